@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{error::Error, io, net::SocketAddr, sync::Arc, time::Duration};
+use swarm_pki::ClockFault;
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
@@ -56,6 +57,9 @@ pub enum CallError {
         /// What TLS said; in the message.
         cause: io::Error,
     },
+    /// The manager's certificate has ended by this host's clock, which is therefore wrong.
+    #[error("{0}")]
+    Clock(ClockFault),
     /// The connection broke, or the other side does not speak HTTP/2.
     #[error("the call to {addr} broke: {}", innermost(.cause))]
     Broken {
@@ -127,10 +131,12 @@ where
         stream.set_nodelay(true).map_err(connect)?;
         let local = stream.local_addr().map_err(connect)?;
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
-        let tls = timeout(CONNECT_TIMEOUT, handshake)
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-            .map_err(|cause| CallError::Tls { addr: addr.to_owned(), cause })?;
+        let tls = timeout(CONNECT_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|cause| {
+            match ClockFault::from_connection_error(&cause) {
+                Some(fault) => CallError::Clock(fault),
+                None => CallError::Tls { addr: addr.to_owned(), cause },
+            }
+        })?;
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)

@@ -4,6 +4,7 @@
 
 use serde::Deserialize;
 use std::{future::Future, pin::Pin};
+use swarm_pki::ClockFault;
 use swarm_types::{ClusterId, InitRequest, JoinRequest, LocalNodeState, NodeId, RemoteManager, Swarm};
 
 /// An operation under way. Dropping it does not undo what was asked.
@@ -39,6 +40,8 @@ pub struct NodeView {
     pub error: String,
     /// Whether the certificate ended before it could be renewed.
     pub is_expired: bool,
+    /// What shows that the host's clock is wrong.
+    pub clock_fault: Option<ClockFault>,
     /// Managers the host knows.
     pub managers: Vec<RemoteManager>,
     /// The manager process of this host.
@@ -107,6 +110,12 @@ pub struct ManagerStatus {
     /// Every manager with its address.
     #[serde(default)]
     pub remote_managers: Vec<RemoteManager>,
+    /// What the operator should know of it.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// What the clocks of the other managers show of this host's clock.
+    #[serde(default)]
+    pub clock_fault: Option<String>,
     /// Names what the node's key is to be sealed with on the disk; nothing unless managers are locked.
     #[serde(default)]
     pub certificate_seal: Option<String>,
@@ -244,6 +253,9 @@ pub enum JoinError {
     /// What answered is not a manager of a swarm.
     #[error("{0}")]
     NotManager(String),
+    /// This host's clock is wrong.
+    #[error(transparent)]
+    Clock(#[from] ClockFault),
     /// Joining goes on in the background.
     #[error("{JOIN_TIMEOUT}")]
     Timeout,

@@ -59,8 +59,12 @@ pub struct Status {
     pub cluster: Option<Swarm>,
     /// Where managers answer.
     pub remote_managers: Vec<RemoteManager>,
+    /// What the operator should know of this manager.
+    pub warnings: Vec<String>,
     /// Names what the key of this node's certificate is to be sealed with on the disk; nothing unless managers are locked.
     pub certificate_seal: Option<String>,
+    /// What the clocks of the other managers show of this host's clock.
+    pub clock_fault: Option<String>,
 }
 
 /// What the handlers hold.
@@ -101,7 +105,9 @@ async fn status(Held(control): Held<Control>) -> Json<Status> {
     let phase = control.phase.borrow().clone();
     let raft = control.raft.borrow().clone();
     let store = raft.as_ref().map(RaftNode::store);
-    Json(status_of(&control, phase, store.as_ref()))
+    let clock_fault = raft.as_ref().and_then(|raft| raft.clock_fault()).map(|fault| fault.to_string());
+    let warnings = raft.as_ref().and_then(RaftNode::slow_disk).into_iter().collect();
+    Json(Status { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
 }
 
 fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> Status {
@@ -116,6 +122,8 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> Status {
         reachable_managers: 0,
         cluster: None,
         remote_managers: Vec::new(),
+        warnings: Vec::new(),
+        clock_fault: None,
         certificate_seal: control.certs.seal_in_force().unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "it is not known how this node's key is to be sealed");
             None

@@ -35,7 +35,7 @@ use std::{
     sync::{Arc, RwLock},
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, LiveIdentity, NodeKey, NodeSubject, RootBundle, RootCa, Stored, UnlockKey};
+use swarm_pki::{CertStore, ClockFault, LiveIdentity, NodeKey, NodeSubject, RootBundle, RootCa, StateIndex, Stored, UnlockKey};
 use swarm_raftlog::{Kek, Keys, KeysError, RaftLog};
 use swarm_state::{Autolock, Batch, Change, Object};
 use swarm_types::{
@@ -130,10 +130,18 @@ impl Identity {
     /// Makes the root and this node's certificate; with a CA outside the cluster both are that one's.
     async fn found(init: &InitFile, certs: &CertStore) -> Result<Self> {
         let now = SystemTime::now();
+        if let Some(fault) = ClockFault::before_first_swarm(now) {
+            return Err(fault.into());
+        }
         let cluster_id = ClusterId::from_random(rand::random());
         let key = NodeKey::generate().context("could not make this node's key")?;
         let csr = key.csr_pem()?;
-        let subject = NodeSubject { node_id: init.node_id.as_str(), role: swarm_pki::Role::Manager, cluster_id: cluster_id.as_str() };
+        let subject = NodeSubject {
+            node_id: init.node_id.as_str(),
+            role: swarm_pki::Role::Manager,
+            cluster_id: cluster_id.as_str(),
+            issued_from: Some(StateIndex::default()),
+        };
         let wishes = &init.request.spec.ca_config;
         let (founding, chain) = match wishes.external_cas.first() {
             Some(first) => {
@@ -192,7 +200,9 @@ async fn start(
     let events = EventLog::default();
     let logs = Logs::new(store.clone(), Arc::clone(&links) as Arc<_>);
     let context = api::Context::new(store.clone(), Arc::clone(&links) as Arc<_>, identity.node_id, events.clone(), logs.clone());
-    let docker_api = api::router(context.with_external(ca::External::new(Arc::clone(&peers))));
+    let clock = raft.clone();
+    let context = context.with_external(ca::External::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
+    let docker_api = api::router(context);
     let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers) };
     let rooms = Rooms {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: identity.node_id },

@@ -149,6 +149,10 @@ impl LeaderLink for Links {
         Box::pin(self.has_no_leader())
     }
 
+    fn clock(&self) -> Option<Timestamp> {
+        self.membership.clock_fault().is_none().then(|| Timestamp::from_system(std::time::SystemTime::now()))
+    }
+
     fn left_elsewhere<'a>(&'a self, left: &'a Left) -> LinkFuture<'a, ()> {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let asked = others.map(|other| async move {

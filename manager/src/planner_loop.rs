@@ -43,8 +43,8 @@ async fn lead(store: &Store) {
         let plan = planner.plan(&state, Timestamp::from_system(SystemTime::now()), &mut ids);
         let mut pause = plan.look_again_in.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         if !plan.changes.is_empty() {
-            match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: plan.changes }).await {
-                Ok(_) => overtaken = 0,
+            match store.propose_in_parts(Actor::Planner, plan.changes).await {
+                Ok(()) => overtaken = 0,
                 // Something changed in between: what it was is among the changes that wait to be taken.
                 Err(ProposeError::Conflict(conflict)) => {
                     tracing::debug!(%conflict, "plan was overtaken");

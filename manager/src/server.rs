@@ -1,4 +1,5 @@
-//! Port 2377: one port, mutual TLS, and one table that says who may call what.
+//! Port 2377: one port, mutual TLS, and one table that says who may call what. The certificate proves which node calls; the replicated
+//! state says what that node is now.
 
 use crate::{
     blocking, ca, dispatcher_routes,
@@ -30,15 +31,16 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{Allow, NodeIdentity, Peer, permits};
-use swarm_types::NodeId;
+use swarm_types::{
+    NodeId,
+    limits::{NODE_MESSAGE_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX},
+};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 
 /// Names the leader's address in an answer of a manager that does not lead.
 pub const LEADER_HEADER: &str = "x-swarm-leader";
-/// Bytes of a message that is read whole at most: a log entry of many batches stays far below.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A client that does not finish the TLS handshake by then is dropped.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Handshakes under way at a time; more wait in the accept queue.
@@ -47,6 +49,10 @@ const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKES_PER_HOST_MAX: usize = 64;
 /// A connection without a certificate ends after this time: it is there for one or two short calls.
 const ANONYMOUS_MAX: Duration = Duration::from_secs(60);
+/// A connection ends this long after the certificate that it began with. Sessions on it end by themselves before.
+const EXPIRED_GRACE: Duration = Duration::from_secs(10);
+/// No connection lasts longer, whatever a wrong clock makes of its certificate. The client connects again.
+const CONNECTION_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Bytes of one stream, and of all of a connection, that a peer may send before they are read. Fixed, because hyper's adaptive
 /// windows ask for an answer to a probe with every message.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -96,6 +102,19 @@ impl IntoResponse for CallError {
 /// A MessagePack body, as request or answer.
 pub struct Msgpack<T>(pub T);
 
+/// Bytes of a message that is read whole, by who may call the route.
+#[derive(Clone, Copy)]
+struct MessageBytesMax(usize);
+
+impl MessageBytesMax {
+    fn of(allow: Allow) -> Self {
+        match allow {
+            Allow::ManagerOnly | Allow::ManagerCertificate => Self(RAFT_MESSAGE_BYTES_MAX),
+            Allow::Anyone | Allow::Node => Self(NODE_MESSAGE_BYTES_MAX),
+        }
+    }
+}
+
 impl<T: Serialize> IntoResponse for Msgpack<T> {
     fn into_response(self) -> Response {
         match rmp_serde::to_vec_named(&self.0) {
@@ -110,7 +129,8 @@ impl<S: Send + Sync, T: DeserializeOwned + Send + 'static> FromRequest<S> for Ms
 
     async fn from_request(request: Request, _state: &S) -> Result<Self, CallError> {
         let bad = |e: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, e.to_string());
-        let bytes: Bytes = axum::body::to_bytes(request.into_body(), MESSAGE_BYTES_MAX).await.map_err(|e| bad(&e))?;
+        let MessageBytesMax(bytes_max) = request.extensions().get().copied().unwrap_or(MessageBytesMax::of(Allow::Anyone));
+        let bytes: Bytes = axum::body::to_bytes(request.into_body(), bytes_max).await.map_err(|e| bad(&e))?;
         let read = if bytes.len() > READ_IN_PLACE_BYTES_MAX {
             blocking::run(move || rmp_serde::from_slice(&bytes)).await.map_err(|e| bad(&e))?
         } else {
@@ -179,15 +199,15 @@ fn table(rooms: &Rooms) -> Vec<Route> {
         route("/dispatch/diagnose", Allow::ManagerOnly, post(dispatcher_routes::diagnose).with_state(agents.clone())),
         route("/dispatch/left", Allow::ManagerOnly, post(dispatcher_routes::left).with_state(agents.clone())),
         route("/dispatch/logs", Allow::ManagerOnly, post(dispatcher_routes::call_for_logs).with_state(agents)),
-        route("/raft/append", Allow::ManagerOnly, post(raft_routes::append).with_state(raft.clone())),
-        route("/raft/vote", Allow::ManagerOnly, post(raft_routes::vote).with_state(raft.clone())),
+        route("/raft/append", Allow::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
+        route("/raft/vote", Allow::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),
         route("/raft/snapshot", Allow::ManagerOnly, post(raft_routes::snapshot).with_state(raft.clone())),
-        route("/raft/read-index", Allow::ManagerOnly, post(raft_routes::read_index).with_state(raft.clone())),
+        route("/raft/read-index", Allow::ManagerCertificate, post(raft_routes::read_index).with_state(raft.clone())),
         route("/raft/hello", Allow::ManagerOnly, post(raft_routes::hello).with_state(raft.clone())),
-        route("/raft/is-member", Allow::ManagerOnly, post(raft_routes::is_member).with_state(raft.clone())),
+        route("/raft/is-member", Allow::ManagerCertificate, post(raft_routes::is_member).with_state(raft.clone())),
         route("/raft/taken-out", Allow::ManagerOnly, post(raft_routes::taken_out).with_state(raft.clone())),
-        route("/raft/join", Allow::ManagerOnly, post(raft_routes::join).with_state(raft.clone())),
-        route("/raft/leave", Allow::ManagerOnly, post(raft_routes::leave).with_state(raft)),
+        route("/raft/join", Allow::ManagerCertificate, post(raft_routes::join).with_state(raft.clone())),
+        route("/raft/leave", Allow::ManagerCertificate, post(raft_routes::leave).with_state(raft)),
     ]
 }
 
@@ -237,19 +257,12 @@ async fn forwarded(api: Router, mut request: Request) -> Response {
     }
 }
 
-async fn checked(rooms: &Rooms, allow: Allow, peer: &Peer, request: Request, next: Next) -> Response {
-    // A certificate that ended while its connection lived on is as good as none.
-    let ended = peer.identity().is_some_and(|i| !i.is_valid_at(SystemTime::now()));
-    if ended && allow != Allow::Anyone {
-        return CallError::new(StatusCode::FORBIDDEN, "Permission denied: the certificate has expired").into_response();
-    }
-    let state = rooms.store.state();
-    let removed = |id: &str| {
-        let id = NodeId::parse(id).ok();
-        id.is_some_and(|id| state.cluster().is_some_and(|c| c.removed_nodes.contains_key(&id)))
-    };
-    match permits(allow, peer, &rooms.cluster_id, removed) {
-        Ok(()) => next.run(request).await,
+async fn checked(rooms: &Rooms, allow: Allow, peer: &Peer, mut request: Request, next: Next) -> Response {
+    match permits(allow, peer, &rooms.cluster_id, |identity| ca::role_in_state(&rooms.store, identity)) {
+        Ok(()) => {
+            request.extensions_mut().insert(MessageBytesMax::of(allow));
+            next.run(request).await
+        }
         Err(denied) => CallError::new(StatusCode::FORBIDDEN, denied.to_string()).into_response(),
     }
 }
@@ -295,7 +308,11 @@ pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
                 Err(error) => return tracing::warn!(%from, %error, "refused a certificate that is not a node's"),
             };
             let is_manager = peer.identity().is_some_and(|i| i.role == swarm_pki::Role::Manager);
-            let time = if peer.identity().is_some() { None } else { Some(ANONYMOUS_MAX) };
+            // Measured from here on, so that a clock that is set meanwhile ends no connection.
+            let time = peer.identity().map_or(ANONYMOUS_MAX, |identity| {
+                let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
+                (valid_for + EXPIRED_GRACE).min(CONNECTION_MAX)
+            });
             let service = router.layer(Extension(peer)).layer(Extension(PeerAddr(from)));
             let service = TowerToHyperService::new(service.into_service::<hyper::body::Incoming>());
             let mut server = auto::Builder::new(TokioExecutor::new());
@@ -311,15 +328,10 @@ pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
                 .max_concurrent_streams(1024);
             server.http1().timer(TokioTimer::new());
             let served = server.serve_connection(TokioIo::new(stream), service);
-            let served = match time {
-                None => served.await,
-                Some(time) => match tokio::time::timeout(time, served).await {
-                    Ok(served) => served,
-                    Err(_) => return tracing::debug!(%from, "ended a connection without a certificate"),
-                },
-            };
-            if let Err(error) = served {
-                tracing::debug!(%from, %error, "connection ended");
+            match tokio::time::timeout(time, served).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::debug!(%from, %error, "connection ended"),
+                Err(_) => tracing::debug!(%from, "ended a connection without a valid certificate"),
             }
         });
     }

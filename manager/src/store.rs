@@ -1,8 +1,8 @@
 //! The replicated state as the rooms of the manager see it: read a root, watch changes, propose a batch.
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
-use swarm_state::{Batch, Cluster, Conflict, Event, Key, State};
-use swarm_types::{NodeId, RemoteManager, Version};
+use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, State};
+use swarm_types::{Actor, NodeId, RemoteManager, Version};
 use tokio::sync::{broadcast, watch};
 
 /// A read whose state does not arrive here within this time fails: this manager was cut off in between, or applies nothing.
@@ -83,12 +83,33 @@ pub enum ProposeError {
     /// No majority confirmed it, within the bound or before another manager led. The batch may still be stored.
     #[error("no majority of the managers confirmed it, and it may still be stored")]
     Unconfirmed,
+    /// It is larger than a batch may be. Nothing was stored.
+    #[error(transparent)]
+    TooLarge(#[from] Box<TooLarge>),
     /// The leader's disk has no room for it. Nothing was stored.
     #[error("{0}")]
     NoRoom(String),
     /// The manager stops, or its storage failed.
     #[error("the log is closed: {0}")]
     Closed(String),
+}
+
+/// A batch that is larger than one of its author may be. The author gets it back, and may propose it in parts.
+#[derive(Clone, thiserror::Error)]
+#[error("the change takes {bytes} bytes, and at most {bytes_max} can be stored at once")]
+pub struct TooLarge {
+    /// What it takes in the log.
+    pub bytes: usize,
+    /// See [`swarm_types::limits`].
+    pub bytes_max: usize,
+    /// What was proposed.
+    pub batch: Batch,
+}
+
+impl std::fmt::Debug for TooLarge {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TooLarge").field("bytes", &self.bytes).field("bytes_max", &self.bytes_max).finish_non_exhaustive()
+    }
 }
 
 /// Why a read that must see every acknowledged write cannot be answered.
@@ -244,6 +265,26 @@ impl Store {
         self.log.propose(batch).await
     }
 
+    /// Stores changes that need not be stored together: as one batch, or in order as several if they are too large for one.
+    ///
+    /// # Errors
+    /// [`ProposeError`] of the first part that was not stored. The parts before it are stored, those after it are not.
+    pub async fn propose_in_parts(&self, by: Actor, changes: Vec<Change>) -> Result<(), ProposeError> {
+        let mut parts = vec![changes];
+        while let Some(changes) = parts.pop() {
+            match self.propose(Batch { by, guards: vec![], changes }).await {
+                Ok(_) => {}
+                Err(ProposeError::TooLarge(refused)) if refused.batch.changes.len() > 1 => {
+                    let mut first = refused.batch.changes;
+                    let second = first.split_off(first.len() / 2);
+                    parts.extend([second, first]);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// A state that holds every write acknowledged before the call, on any manager.
     ///
     /// # Errors
@@ -273,6 +314,7 @@ impl Store {
 /// A log of one manager without Raft, for tests of the rooms above.
 pub mod testing {
     use super::{Batch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version};
+    use crate::raft::proposal::EncodedBatch;
     use std::sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -324,6 +366,7 @@ pub mod testing {
     impl Log for LocalLog {
         fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
             Box::pin(async move {
+                let batch = EncodedBatch::new(batch)?.into_batch();
                 let mut state = self.state.lock().expect("no test panics while holding it");
                 let index = state.applied() + 1;
                 let mut applied = state.apply(index, vec![batch]);
@@ -351,6 +394,28 @@ pub mod testing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use swarm_state::Object;
+    use swarm_types::{Config, ConfigId, PayloadSpec, Timestamp, limits::BATCH_BYTES_MAX};
+
+    fn config(n: u8, bytes: usize) -> Change {
+        let spec = PayloadSpec { name: n.to_string(), data: vec![n; bytes].into(), ..PayloadSpec::default() };
+        let (id, at) = (ConfigId::from_random([n; 16]), Timestamp::default());
+        Change::create(Object::Config(Arc::new(Config { id, version: Version::default(), created_at: at, updated_at: at, spec })))
+    }
+
+    #[tokio::test]
+    async fn changes_that_are_too_large_for_one_batch_are_stored_in_parts() {
+        let (store, _log, _leads) = testing::LocalLog::store(State::default());
+        let changes: Vec<Change> = (0..5).map(|n| config(n, BATCH_BYTES_MAX / 3)).collect();
+        let together = store.propose(Batch { by: Actor::Planner, guards: vec![], changes: changes.clone() }).await;
+        assert!(matches!(together, Err(ProposeError::TooLarge(_))), "{together:?}");
+        assert_eq!(store.state().applied(), 0, "nothing is stored of it");
+        store.propose_in_parts(Actor::Planner, changes).await.expect("stored");
+        let state = store.state();
+        assert_eq!((state.configs().count(), state.applied()), (5, 3));
+        let single = store.propose_in_parts(Actor::Planner, vec![config(9, BATCH_BYTES_MAX)]).await;
+        assert!(matches!(single, Err(ProposeError::TooLarge(_))), "{single:?}");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_read_fails_within_a_bound_when_the_state_does_not_arrive() {

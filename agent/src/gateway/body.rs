@@ -6,10 +6,9 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
+use swarm_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::timeout;
 
-/// Bytes of such a body at most; the largest sensible one is a few kilobytes.
-pub(crate) const BYTES_MAX: usize = 4 << 20;
 /// A client that sends too much is listened to up to here, and so long, so that it reads the answer instead of a broken
 /// connection.
 const DISCARD_MAX: usize = 512 << 20;
@@ -18,7 +17,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
 /// A body that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
-    #[error("request body too large: at most {BYTES_MAX} bytes are accepted")]
+    #[error("request body too large: at most {REQUEST_BYTES_MAX} bytes are accepted")]
     TooLarge,
     #[error("could not read the request body: {0}")]
     Broken(String),
@@ -80,7 +79,7 @@ pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, BodyError> {
         let Some(data) = frame.data_ref() else {
             continue;
         };
-        if bytes.len() + data.len() > BYTES_MAX {
+        if bytes.len() + data.len() > REQUEST_BYTES_MAX {
             drop(timeout(DISCARD_TIMEOUT, discard(body)).await);
             return Err(BodyError::TooLarge);
         }

@@ -106,6 +106,7 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
         remote_managers: (!view.managers.is_empty()).then(|| view.managers.clone()),
         ..SwarmInfo::default()
     };
+    let mut clock_fault = view.clock_fault.map(|fault| fault.to_string()).filter(|fault| *fault != info.error);
     if let Some(manager) = manager.filter(|manager| manager.state == ManagerPhase::Ready) {
         info.control_available = true;
         info.nodes = manager.nodes;
@@ -117,13 +118,16 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
         if !manager.remote_managers.is_empty() {
             info.remote_managers = Some(manager.remote_managers);
         }
+        clock_fault = clock_fault.or(manager.clock_fault);
         if !manager.has_leader {
-            info.error = NO_LEADER.to_owned();
+            info.error = clock_fault.take().unwrap_or_else(|| NO_LEADER.to_owned());
         }
         if manager.managers == 2 && matches!(view.state, LocalNodeState::Active | LocalNodeState::Pending) {
             info.warnings.push(TWO_MANAGERS.to_owned());
         }
+        info.warnings.extend(manager.warnings);
     }
+    info.warnings.extend(clock_fault.map(|fault| format!("WARNING: {fault}")));
     info
 }
 
@@ -166,5 +170,7 @@ mod tests {
         assert_eq!(swarm_info(&view, Some(leaderless)).error, NO_LEADER);
         let two = ManagerStatus { managers: 2, ..manager() };
         assert_eq!(swarm_info(&view, Some(two)).warnings.len(), 1);
+        let warned = ManagerStatus { warnings: vec!["slow".to_owned()], ..manager() };
+        assert_eq!(swarm_info(&view, Some(warned)).warnings, ["slow"]);
     }
 }

@@ -28,6 +28,10 @@ pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace th
 
 /// Why this host does not answer cluster calls.
 pub(crate) fn no_manager(view: &NodeView) -> Failure {
+    let has_trouble = view.state == LocalNodeState::Error || view.manager == ManagerView::NotReady;
+    if let Some(fault) = view.clock_fault.filter(|_| has_trouble) {
+        return Failure::new(StatusCode::SERVICE_UNAVAILABLE, fault.to_string());
+    }
     let message = match (view.state, view.manager) {
         _ if view.is_expired => EXPIRED,
         (_, ManagerView::Locked) => LOCKED,
@@ -84,7 +88,7 @@ impl From<JoinError> for Failure {
             }
             JoinError::Address(_) | JoinError::NoRemote | JoinError::Token(_) => StatusCode::BAD_REQUEST,
             JoinError::Refused { status, .. } => StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
-            JoinError::NotManager(_) | JoinError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            JoinError::NotManager(_) | JoinError::Clock(_) | JoinError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }

@@ -12,7 +12,7 @@ use std::{
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
+use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
 use swarm_session::Generation;
 
 /// How often the root is asked for, and the pause between. Docker's numbers.
@@ -94,7 +94,7 @@ fn is_passing(error: &CallError) -> bool {
     match error {
         CallError::Connect { .. } | CallError::Broken { .. } | CallError::Timeout { .. } => true,
         CallError::Refused { status, .. } => status.is_server_error(),
-        CallError::Tls { .. } | CallError::Answer { .. } => false,
+        CallError::Tls { .. } | CallError::Clock(_) | CallError::Answer { .. } => false,
     }
 }
 
@@ -102,6 +102,7 @@ fn final_error(error: CallError) -> JoinError {
     match error {
         CallError::Refused { status, message } => JoinError::Refused { status: status.as_u16(), message },
         CallError::Connect { .. } | CallError::Timeout { .. } => JoinError::Unavailable(error.to_string()),
+        CallError::Clock(fault) => JoinError::Clock(fault),
         CallError::Tls { .. } | CallError::Broken { .. } | CallError::Answer { .. } => JoinError::NotManager(error.to_string()),
     }
 }
@@ -111,8 +112,12 @@ fn check(issued: Issued, key: NodeKey, local: SocketAddr, now: SystemTime) -> Re
     let refused = |what: String| JoinError::NotManager(format!("the swarm issued a certificate that cannot be used: {what}"));
     let roots = RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
     let credentials = Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
-    roots.check_chain(credentials.chain(), now).map_err(|error| refused(error.to_string()))?;
     let identity = credentials.identity();
+    roots.check_chain(credentials.chain(), now).map_err(|error| match error {
+        // It was issued a moment ago.
+        ChainError::Expired => JoinError::Clock(ClockFault::other_than_managers(now, identity.signed_at())),
+        error => refused(error.to_string()),
+    })?;
     let is_as_said = identity.node_id == issued.node_id.as_str()
         && identity.cluster_id == issued.cluster_id.as_str()
         && role_of(identity.role) == issued.role;

@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, Credentials, LiveIdentity, NodeKey, RootBundle, StoreError};
+use swarm_pki::{CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError};
 use swarm_types::{RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
 
@@ -28,8 +28,10 @@ const AGE_PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from
 const OWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Bytes of its answer at most: a chain and the root certificates.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Between two looks at the system's clock, which may be set while we wait.
-const CLOCK_LOOK: Duration = Duration::from_secs(600);
+/// Between two looks at the wall clock, which may be set while this loop waits.
+const CLOCK_LOOK: Duration = Duration::from_secs(10);
+/// A wall clock that is off by more than this from where it should have got was set. Clocks that drift are corrected in smaller steps.
+const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
 
 /// Why the certificate should be replaced now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub enum RenewalState {
         role: Role,
         /// How many there have been, so that equal ones are told apart.
         count: u64,
+        /// What the new certificate shows of this host's clock.
+        clock_fault: Option<ClockFault>,
     },
     /// It failed and will be repeated.
     Failing {
@@ -61,9 +65,22 @@ pub enum RenewalState {
         error: String,
         /// Whether the certificate has ended meanwhile.
         is_expired: bool,
+        /// What the failure shows of this host's clock. The certificate may well be valid then.
+        clock_fault: Option<ClockFault>,
     },
     /// The cluster does not know the node any more.
     Removed(String),
+}
+
+impl RenewalState {
+    /// What the last attempt showed of this host's clock.
+    #[must_use]
+    pub fn clock_fault(&self) -> Option<ClockFault> {
+        match self {
+            Self::Renewed { clock_fault, .. } | Self::Failing { clock_fault, .. } => *clock_fault,
+            Self::Quiet | Self::Removed(_) => None,
+        }
+    }
 }
 
 /// Keeps the certificate fresh.
@@ -114,6 +131,45 @@ impl RenewError {
             _ => false,
         }
     }
+
+    fn clock_fault(&self) -> Option<ClockFault> {
+        match self {
+            Self::Call(CallError::Clock(fault)) => Some(*fault),
+            _ => None,
+        }
+    }
+}
+
+/// The wall clock at a moment, to notice when it is set.
+#[derive(Debug, Clone, Copy)]
+struct ClockReading {
+    wall: SystemTime,
+    at: Instant,
+}
+
+impl ClockReading {
+    fn now() -> Self {
+        Self { wall: SystemTime::now(), at: Instant::now() }
+    }
+
+    /// Whether the wall clock was set between this reading and a later one.
+    fn was_set_before(self, later: Self) -> bool {
+        let expected = self.wall + later.at.duration_since(self.at);
+        let difference = later.wall.duration_since(expected).unwrap_or_else(|error| error.duration());
+        difference > CLOCK_STEP_MIN
+    }
+}
+
+/// When a certificate has to be replaced because of its age, by a host's clock. One that has not begun was issued by a clock that was
+/// ahead: it would be valid for too long, and is replaced at once.
+fn due_by_clock(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
+    let due = if clock.wall < certificate.not_before { clock.wall } else { certificate.renew_at(fraction) };
+    clock.at + due.duration_since(clock.wall).unwrap_or_default()
+}
+
+/// The same for a certificate that was issued at this moment, whatever the host's clock says.
+fn due_when_new(certificate: &NodeIdentity, at: Instant, fraction: f64) -> Instant {
+    at + certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default()
 }
 
 impl Renewal {
@@ -123,16 +179,22 @@ impl Renewal {
         // What was asked for before this loop came to run counts too.
         let mut forced_done = 0;
         let mut failures = 0u32;
-        let mut age_due = self.age_due();
+        let mut clock = ClockReading::now();
+        let mut age_due = due_by_clock(self.identity.current().identity(), clock, rand::random());
         loop {
+            let reading = ClockReading::now();
+            if clock.was_set_before(reading) {
+                tracing::info!("the clock of this host was set");
+                self.forget_clock_fault();
+                age_due = due_by_clock(self.identity.current().identity(), reading, rand::random());
+            }
+            clock = reading;
             let wish = self.wish.borrow_and_update().clone();
             let is_wished = wish.forced > forced_done || !self.is_as_wished(&wish);
-            let now = SystemTime::now();
-            let is_aged = age_due <= now;
-            if !is_wished && !is_aged {
+            if !is_wished && age_due > clock.at {
                 failures = 0;
-                let wait = age_due.duration_since(now).unwrap_or_default().min(CLOCK_LOOK);
-                self.pause(wait).await;
+                self.forget_failure();
+                self.pause(age_due - clock.at, clock).await;
                 continue;
             }
             let wait = match failures {
@@ -141,8 +203,8 @@ impl Renewal {
                 _ if self.is_removed() => AGE_PAUSES.1,
                 _ => pause_after(failures, if is_wished { ROLE_PAUSES } else { AGE_PAUSES }, rand::random()),
             };
-            if self.pause(wait).await {
-                // Another wish: start its attempts afresh, but never without a pause.
+            if self.pause(wait, clock).await {
+                // Another wish, or another time: start its attempts afresh, but never without a pause.
                 failures = failures.min(1);
                 continue;
             }
@@ -150,11 +212,16 @@ impl Renewal {
                 Ok(role) => {
                     count += 1;
                     forced_done = wish.forced;
-                    age_due = self.age_due();
+                    let current = self.identity.current();
+                    age_due = due_when_new(current.identity(), Instant::now(), rand::random());
+                    let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now());
                     // The old role or root again: the change has not reached the manager that was asked.
                     failures = if self.is_as_wished(&wish) { 0 } else { failures + 1 };
                     tracing::info!(%role, "the certificate was renewed");
-                    self.state.send_replace(RenewalState::Renewed { role, count });
+                    if let Some(fault) = clock_fault {
+                        tracing::warn!("{fault}");
+                    }
+                    self.state.send_replace(RenewalState::Renewed { role, count, clock_fault });
                 }
                 Err(error) => {
                     failures += 1;
@@ -165,13 +232,39 @@ impl Renewal {
         }
     }
 
-    /// Waits; whether another wish ended it early.
-    async fn pause(&mut self, wait: Duration) -> bool {
-        // Both are cancel-safe. Without anyone left to wish, the time alone counts.
-        tokio::select! {
-            () = tokio::time::sleep_until(Instant::now() + wait) => false,
-            Ok(()) = self.wish.changed() => true,
+    /// Waits. Another wish ends it early, and so does a wall clock that was set since this reading; whether one of them did is returned.
+    async fn pause(&mut self, wait: Duration, clock: ClockReading) -> bool {
+        let until = Instant::now() + wait;
+        while Instant::now() < until {
+            // Both are cancel-safe. Without anyone left to wish, the time alone counts.
+            tokio::select! {
+                () = tokio::time::sleep_until(until.min(Instant::now() + CLOCK_LOOK)) => {}
+                Ok(()) = self.wish.changed() => return true,
+            }
+            if clock.was_set_before(ClockReading::now()) {
+                return true;
+            }
         }
+        false
+    }
+
+    /// No renewal is due any more, because the clock was set or the wish withdrawn.
+    fn forget_failure(&self) {
+        self.state.send_if_modified(|state| {
+            let is_failing = matches!(state, RenewalState::Failing { .. });
+            if is_failing {
+                *state = RenewalState::Quiet;
+            }
+            is_failing
+        });
+    }
+
+    /// What the last certificate showed was true of the clock before it was set.
+    fn forget_clock_fault(&self) {
+        self.state.send_if_modified(|state| match state {
+            RenewalState::Renewed { clock_fault, .. } | RenewalState::Failing { clock_fault, .. } => clock_fault.take().is_some(),
+            RenewalState::Quiet | RenewalState::Removed(_) => false,
+        });
     }
 
     fn role(&self) -> Role {
@@ -187,10 +280,6 @@ impl Renewal {
         wish.role.is_none_or(|role| role == self.role()) && wish.issuer.as_ref().is_none_or(is_issuer)
     }
 
-    fn age_due(&self) -> SystemTime {
-        self.identity.current().identity().renew_at(SystemTime::now(), rand::random())
-    }
-
     fn is_removed(&self) -> bool {
         matches!(*self.state.borrow(), RenewalState::Removed(_))
     }
@@ -199,7 +288,8 @@ impl Renewal {
         if error.is_removed() {
             return RenewalState::Removed(error.to_string());
         }
-        RenewalState::Failing { error: error.to_string(), is_expired: self.is_expired() }
+        let clock_fault = error.clock_fault();
+        RenewalState::Failing { error: error.to_string(), is_expired: clock_fault.is_none() && self.is_expired(), clock_fault }
     }
 
     fn is_expired(&self) -> bool {
@@ -212,24 +302,24 @@ impl Renewal {
         let csr = key.csr_pem()?;
         let mut managers = self.managers.borrow().clone();
         let mut last = RenewError::NoManager;
-        if self.is_expired() && self.role() == Role::Manager {
+        let is_valid = self.identity.current().identity().is_valid_at(SystemTime::now());
+        if !is_valid && self.role() == Role::Manager {
             match self.renew_here(&csr).await {
-                Ok(renewed) => return self.take(&renewed, key),
+                Ok(renewed) => return self.take(&renewed, &key),
                 Err(error) => last = error,
             }
         }
         while !managers.is_empty() {
             let manager = managers.swap_remove(rand::random_range(0..managers.len()));
             let roots = self.roots.borrow().clone();
-            match ca_calls::renew(&manager.addr, Arc::clone(&self.identity), &roots, csr.clone()).await {
-                Ok(renewed) => return self.take(&renewed, key),
-                Err(error) => {
-                    let error = RenewError::Call(error);
-                    if error.is_removed() {
-                        return Err(error);
-                    }
-                    last = error;
-                }
+            let renewed = ca_calls::renew(&manager.addr, Arc::clone(&self.identity), &roots, csr.clone()).await;
+            // A manager whose clock is wrong issues certificates that have ended already; another one may do better.
+            match renewed.map_err(RenewError::from).and_then(|renewed| self.take(&renewed, &key)) {
+                Ok(role) => return Ok(role),
+                Err(error) if error.is_removed() => return Err(error),
+                // A wrong clock explains why other managers cannot be reached, too.
+                Err(_) if last.clock_fault().is_some() => {}
+                Err(error) => last = error,
             }
         }
         Err(last)
@@ -249,10 +339,10 @@ impl Renewal {
     }
 
     /// Checks and saves a new certificate, then presents it.
-    fn take(&self, renewed: &Renewed, key: NodeKey) -> Result<Role, RenewError> {
+    fn take(&self, renewed: &Renewed, key: &NodeKey) -> Result<Role, RenewError> {
         let unusable = |what: String| RenewError::Unusable(what);
         let roots = RootBundle::from_pem(&renewed.root_ca).map_err(|e| unusable(e.to_string()))?;
-        let credentials = Credentials::new(&renewed.certificate, key).map_err(|e| unusable(e.to_string()))?;
+        let credentials = Credentials::new(&renewed.certificate, key.clone()).map_err(|e| unusable(e.to_string()))?;
         roots.check_chain(credentials.chain(), SystemTime::now()).map_err(|e| unusable(e.to_string()))?;
         let (old, new) = (self.identity.current(), credentials.identity().clone());
         if old.identity().node_id != new.node_id || old.identity().cluster_id != new.cluster_id {
@@ -277,6 +367,39 @@ fn pause_after(failures: u32, (first, longest): (Duration, Duration), fraction: 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn certificate(issued: SystemTime) -> NodeIdentity {
+        let hour = Duration::from_secs(3600);
+        NodeIdentity {
+            node_id: "n".into(),
+            role: swarm_pki::Role::Worker,
+            cluster_id: "c".into(),
+            not_before: issued - hour,
+            not_after: issued + 90 * 24 * hour,
+            issuer: Vec::new(),
+            issued_from: None,
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_set_decides_anew_what_is_due() {
+        let day = Duration::from_secs(24 * 3600);
+        let (issued, at) = (SystemTime::UNIX_EPOCH + 20_000 * day, Instant::now());
+        let due = |wall: SystemTime| due_by_clock(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
+        assert_eq!(due(issued + 100 * day), Duration::ZERO, "ahead");
+        assert_eq!(due(issued + 10 * day), 35 * day, "right again");
+        assert_eq!(due(issued - day), Duration::ZERO, "issued by a clock that was ahead, or this one is behind");
+        assert_eq!(due_when_new(&certificate(issued), at, 0.0) - at, 45 * day);
+    }
+
+    #[test]
+    fn a_clock_is_set_when_it_leaves_its_course() {
+        let (wall, at, minute) = (SystemTime::UNIX_EPOCH, Instant::now(), Duration::from_secs(60));
+        let before = ClockReading { wall, at };
+        let was_set = |wall| before.was_set_before(ClockReading { wall, at: at + 10 * minute });
+        assert!(!was_set(wall + 10 * minute) && !was_set(wall + 10 * minute + minute / 2));
+        assert!(was_set(wall + 20 * minute) && was_set(wall));
+    }
 
     #[test]
     fn pauses_double_to_their_longest() {

@@ -78,6 +78,7 @@ fn end_of(error: &CallError, addr: &str) -> End {
                 End::Refused(message.clone())
             }
         }
+        CallError::Clock(fault) => End::Clock(*fault),
         other => End::Elsewhere(format!("no session with {addr}: {other}")),
     }
 }

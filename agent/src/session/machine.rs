@@ -1,12 +1,19 @@
 //! One session as a machine: what happens goes in, what is to be done comes out.
 
 use std::{net::IpAddr, time::Duration};
-use swarm_session::{Assign, CloseReason, FromAgent, FromManager, Generation, Hello, LogCall, NodeOrders, PROTOCOL, StatusReport};
-use swarm_types::{Nanos, NetworkId, NodeDescription, NodeId, TunnelEnd};
+use swarm_pki::ClockFault;
+use swarm_session::{Assign, CloseReason, FromAgent, FromManager, Generation, Hello, LogCall, NodeOrders, PROTOCOL, StatusReport, encode};
+use swarm_types::{
+    Nanos, NetworkId, NodeDescription, NodeId, Timestamp, TunnelEnd,
+    limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, cut_status_text},
+};
 
 /// A heartbeat period outside these bounds is a mistake of the manager's.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
+
+/// Bytes of statuses in one message at most: well below what managers take.
+const REPORTS_BYTES_MAX: usize = NODE_MESSAGE_BYTES_MAX / 2;
 
 /// What happens.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +45,8 @@ pub enum Effect {
     Send(FromAgent),
     /// The session is accepted: every status is to be reported again, and a beat sent this often.
     Accepted(Duration),
+    /// The manager's clock says this.
+    ManagerClock(Timestamp),
     /// The heartbeat period is this from now on.
     Period(Duration),
     /// Give this to the worker.
@@ -74,6 +83,8 @@ pub enum End {
     Removed,
     /// No session until one side is replaced.
     Refused(String),
+    /// The host's clock is wrong, so that the manager's certificate seems to have ended. Another manager's may not.
+    Clock(ClockFault),
     /// The agent wanted it.
     Stopped,
 }
@@ -142,7 +153,7 @@ impl Machine {
             (Phase::Open, Event::Reports(reports)) => self.report(reports),
             (Phase::Open, Event::BeatDue) => vec![Effect::Send(FromAgent::Heartbeat)],
             (Phase::Open, Event::Description(description)) => self.describe(*description),
-            (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(problems))],
+            (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(first_problems(problems)))],
             (Phase::Open, Event::InPlace(generation)) => vec![Effect::Send(FromAgent::Applied { generation })],
             (Phase::Open, Event::Assigned(Ok(()))) => vec![],
             // The next session's Hello names what is held, and the manager starts from a complete set.
@@ -152,9 +163,10 @@ impl Machine {
 
     fn step_unwelcome(&mut self, event: Event) -> Vec<Effect> {
         match event {
-            Event::Received(FromManager::Welcome { session_id: _, heartbeat_period }) => {
+            Event::Received(FromManager::Welcome { session_id: _, heartbeat_period, clock }) => {
                 self.phase = Phase::Open;
-                vec![Effect::Accepted(period(heartbeat_period)), Effect::CollectReports]
+                let accepted = [Effect::Accepted(period(heartbeat_period)), Effect::CollectReports];
+                accepted.into_iter().chain(clock.map(Effect::ManagerClock)).collect()
             }
             Event::Received(_) => self.end(End::Elsewhere("the manager spoke before it accepted the session".to_owned())),
             // The Hello has what was known; what changed since is sent once the session is open.
@@ -194,10 +206,14 @@ impl Machine {
         vec![Effect::CollectReports]
     }
 
-    fn report(&mut self, reports: Vec<StatusReport>) -> Vec<Effect> {
+    /// Sends the first statuses. What does not fit into one message is collected again when these are taken.
+    fn report(&mut self, mut reports: Vec<StatusReport>) -> Vec<Effect> {
         if reports.is_empty() {
             return vec![];
         }
+        let fitting = count_fitting(&reports);
+        self.has_news |= fitting < reports.len();
+        reports.truncate(fitting);
         let seq = self.next_seq;
         self.next_seq += 1;
         self.batch = Some((seq, reports.clone()));
@@ -231,6 +247,29 @@ impl Machine {
     }
 }
 
+/// How many of the first statuses fit into one message; at least one.
+fn count_fitting(reports: &[StatusReport]) -> usize {
+    let mut bytes = 0;
+    let fits = |report: &&StatusReport| {
+        // One that cannot be encoded goes alone, and its sending tells why.
+        bytes += encode(report).map_or(REPORTS_BYTES_MAX, |frame| frame.len());
+        bytes <= REPORTS_BYTES_MAX
+    };
+    reports.iter().take_while(fits).count().max(1)
+}
+
+/// The problems that the message in the node's status has room for.
+fn first_problems(mut problems: Vec<String>) -> Vec<String> {
+    let mut bytes = 0;
+    problems.retain_mut(|problem| {
+        let has_room = bytes < STATUS_TEXT_BYTES_MAX;
+        cut_status_text(problem);
+        bytes += problem.len();
+        has_room
+    });
+    problems
+}
+
 fn closed(reason: CloseReason) -> End {
     match reason {
         CloseReason::Elsewhere(why) => End::Elsewhere(why),
@@ -260,7 +299,7 @@ mod tests {
 
     fn open() -> Machine {
         let mut machine = started();
-        let welcome = FromManager::Welcome { session_id: SessionId::from_random([2; 16]), heartbeat_period: 5_000_000_000 };
+        let welcome = FromManager::Welcome { session_id: SessionId::from_random([2; 16]), heartbeat_period: 5_000_000_000, clock: None };
         let effects = machine.step(Event::Received(welcome));
         assert_eq!(effects, [Effect::Accepted(Duration::from_secs(5)), Effect::CollectReports]);
         machine
@@ -295,6 +334,29 @@ mod tests {
         assert_eq!(sent, [Effect::Send(FromAgent::Statuses { seq: 2, reports: vec![report(2)] })]);
         assert_eq!(machine.step(Event::Received(FromManager::StatusesTaken { seq: 2 })), [Effect::Taken(vec![report(2)])]);
         assert_eq!(machine.step(Event::Reports(vec![])), []);
+    }
+
+    #[test]
+    fn statuses_of_any_number_go_in_messages_that_managers_take() {
+        let mut machine = open();
+        let long = |n: u8| StatusReport { status: TaskStatus { err: "x".repeat(62_000), ..TaskStatus::default() }, ..report(n) };
+        let mut unreported: Vec<StatusReport> = (0..170).map(long).collect();
+        let mut effects = machine.step(Event::Reports(unreported.clone()));
+        while let [Effect::Send(FromAgent::Statuses { seq, reports })] = &effects[..] {
+            let message = encode(&FromAgent::Statuses { seq: *seq, reports: reports.clone() }).expect("has a form");
+            assert!(!reports.is_empty() && message.len() <= NODE_MESSAGE_BYTES_MAX, "{} bytes", message.len());
+            unreported.drain(..reports.len());
+            let taken = machine.step(Event::Received(FromManager::StatusesTaken { seq: *seq }));
+            assert_eq!(taken.contains(&Effect::CollectReports), !unreported.is_empty());
+            effects = machine.step(Event::Reports(unreported.clone()));
+        }
+        assert_eq!((unreported, effects), (vec![], vec![]));
+    }
+
+    #[test]
+    fn no_more_problems_are_told_than_a_node_shows() {
+        let told = open().step(Event::Problems(vec!["x".repeat(STATUS_TEXT_BYTES_MAX / 2); 9]));
+        assert!(matches!(&told[..], [Effect::Send(FromAgent::Problems(problems))] if problems.len() == 2), "{told:?}");
     }
 
     #[test]

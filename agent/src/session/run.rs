@@ -8,9 +8,14 @@ use super::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture};
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+use swarm_pki::ClockFault;
 use swarm_session::{FrameDecoder, FromAgent, FromManager, Generation, LogCall, NodeOrders, encode};
-use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, TunnelEnd};
+use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEnd, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
@@ -29,6 +34,8 @@ const REMOVED_PAUSE: Duration = Duration::from_secs(300);
 /// A host that was cut off is to hear soon after it is back what it missed: until then it sends packets to tasks that are gone.
 /// So it pauses no longer than this after it found nobody, nor after its own manager, which was cut off with it, refused it.
 const CUT_OFF_PAUSE_MAX: Duration = Duration::from_millis(300);
+/// A clock that differs by more from that of the managers is wrong. Nothing that this host does by its clock needs more than this.
+const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
 /// A beat is sent up to this part of the period early, so that nodes do not beat together.
 const BEAT_EARLY: f64 = 0.1;
 
@@ -43,6 +50,8 @@ pub struct SessionState {
     pub error: String,
     /// Whether the cluster says that the node was removed.
     pub is_removed: bool,
+    /// What a manager's certificate showed of this host's clock since the last session.
+    pub clock_fault: Option<ClockFault>,
 }
 
 /// What this host holds of cluster networks, beside what it should hold.
@@ -89,6 +98,26 @@ pub struct Session<T> {
     pub stop: CancellationToken,
 }
 
+/// What the clock of the session's manager said when the session began.
+struct ManagerClock {
+    time: SystemTime,
+    at: Instant,
+}
+
+impl ManagerClock {
+    fn new(time: Timestamp) -> Self {
+        let since_epoch = Duration::from_nanos(u64::try_from(time.as_nanos()).unwrap_or(0));
+        Self { time: SystemTime::UNIX_EPOCH + since_epoch, at: Instant::now() }
+    }
+
+    /// What is wrong with this host's clock, which says `now` at the moment `at`.
+    fn fault_of(&self, now: SystemTime, at: Instant) -> Option<ClockFault> {
+        let manager = self.time + at.duration_since(self.at);
+        let difference = now.duration_since(manager).unwrap_or_else(|error| error.duration());
+        (difference > CLOCK_DIFFERENCE_MAX).then(|| ClockFault::other_than_managers(now, manager))
+    }
+}
+
 /// An open stream to a manager.
 struct Stream {
     opened: Opened,
@@ -133,7 +162,7 @@ impl<T: Tasks> Session<T> {
                 End::Elsewhere(_) | End::Unreached(_) if is_stand_in => Duration::ZERO,
                 End::Elsewhere(_) if is_own => backoff.pause(rand::random()).min(CUT_OFF_PAUSE_MAX),
                 End::Unreached(_) => backoff.pause(rand::random()).min(CUT_OFF_PAUSE_MAX),
-                End::Elsewhere(_) | End::Again(_) => backoff.pause(rand::random()),
+                End::Elsewhere(_) | End::Clock(_) | End::Again(_) => backoff.pause(rand::random()),
                 End::Refused(_) => REFUSED_PAUSE,
                 End::Removed => REMOVED_PAUSE,
             };
@@ -143,7 +172,7 @@ impl<T: Tasks> Session<T> {
                 () = self.stop.cancelled() => return,
                 () = sleep(pause) => {}
                 // News of managers are worth an attempt at once, unless the cluster has refused the node.
-                Ok(()) = self.managers.changed(), if matches!(ended, End::Elsewhere(_) | End::Unreached(_)) => candidates.clear(),
+                Ok(()) = self.managers.changed(), if matches!(ended, End::Elsewhere(_) | End::Unreached(_) | End::Clock(_)) => candidates.clear(),
             }
         }
     }
@@ -163,6 +192,7 @@ impl<T: Tasks> Session<T> {
         let error = match end {
             End::Stopped => return,
             End::Elsewhere(why) | End::Unreached(why) | End::Again(why) | End::Refused(why) => why.clone(),
+            End::Clock(fault) => fault.to_string(),
             End::Removed => {
                 format!("rpc error: code = PermissionDenied desc = Permission denied: node {} was removed from swarm", self.node_id)
             }
@@ -171,6 +201,9 @@ impl<T: Tasks> Session<T> {
         self.state.send_modify(|state| {
             state.manager = None;
             state.is_removed = matches!(end, End::Removed);
+            if let End::Clock(fault) = end {
+                state.clock_fault = Some(*fault);
+            }
             state.error = error;
         });
     }
@@ -224,7 +257,15 @@ impl<T: Tasks> Session<T> {
         let mut beat_at = Instant::now();
         let holdings = self.holdings.clone();
         let mut problems = Vec::new();
+        let mut manager_clock = None;
         loop {
+            if self.clock_fault_changed(manager_clock.as_ref()) {
+                for effect in machine.step(Event::Problems(self.with_clock_fault(&problems))) {
+                    if let Err(end) = self.perform(effect, &stream.opened.outgoing).await {
+                        return end;
+                    }
+                }
+            }
             // All are cancel-safe.
             let event = tokio::select! {
                 () = self.stop.cancelled() => Event::Stop("the agent stops".to_owned()),
@@ -245,7 +286,7 @@ impl<T: Tasks> Session<T> {
                 }
                 news = next_problems(holdings.as_deref(), &problems), if machine.is_open() => {
                     problems.clone_from(&news);
-                    Event::Problems(news)
+                    Event::Problems(self.with_clock_fault(&problems))
                 }
                 generation = next_in_place(&mut self.in_place), if machine.is_open() => Event::InPlace(generation),
                 () = sleep_until(welcome_by), if !machine.is_open() => {
@@ -260,6 +301,7 @@ impl<T: Tasks> Session<T> {
                         beat_at = next_beat(period);
                         self.accepted(addr).await;
                     }
+                    Effect::ManagerClock(time) => manager_clock = Some(ManagerClock::new(time)),
                     Effect::Period(every) => {
                         period = every;
                         beat_at = beat_at.min(next_beat(period));
@@ -280,6 +322,24 @@ impl<T: Tasks> Session<T> {
         }
     }
 
+    /// Whether this host's clock has become wrong or right since this was asked last, by the clock of the session's manager.
+    fn clock_fault_changed(&self, manager: Option<&ManagerClock>) -> bool {
+        let Some(manager) = manager else { return false };
+        let fault = manager.fault_of(SystemTime::now(), Instant::now());
+        self.state.send_if_modified(|state| {
+            let is_changed = state.clock_fault.is_some() != fault.is_some();
+            if is_changed {
+                state.clock_fault = fault;
+            }
+            is_changed
+        })
+    }
+
+    /// These problems, and that of the clock.
+    fn with_clock_fault(&self, problems: &[String]) -> Vec<String> {
+        problems.iter().cloned().chain(self.state.borrow().clock_fault.map(|fault| fault.to_string())).collect()
+    }
+
     async fn accepted(&mut self, addr: &str) {
         // The manager is to hear what is in place already.
         if let Some(in_place) = &mut self.in_place {
@@ -292,6 +352,7 @@ impl<T: Tasks> Session<T> {
             was_welcome: true,
             error: String::new(),
             is_removed: false,
+            clock_fault: None,
         });
     }
 
@@ -321,14 +382,14 @@ impl<T: Tasks> Session<T> {
                     // It takes its time, and the session goes on.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        let diagnosis = Box::new(holdings.diagnose(network).await);
+                        let answer = diagnosis(question, holdings.diagnose(network).await);
                         // Of a session that is over nobody waits for it.
-                        drop(send(&outgoing, &FromAgent::Diagnosis { question, diagnosis }).await);
+                        drop(send(&outgoing, &answer).await);
                     });
                 }
                 Ok(None)
             }
-            Effect::Accepted(_) | Effect::Period(_) | Effect::End(_) => Ok(None),
+            Effect::Accepted(_) | Effect::ManagerClock(_) | Effect::Period(_) | Effect::End(_) => Ok(None),
         }
     }
 }
@@ -349,6 +410,16 @@ async fn next_in_place(in_place: &mut Option<watch::Receiver<Generation>>) -> Ge
         return *seen.borrow_and_update();
     }
     std::future::pending().await
+}
+
+/// The answer to a question about networks. One that managers would not take is left out: it would end the session.
+fn diagnosis(question: u64, diagnosis: NodeDiagnosis) -> FromAgent {
+    let answer = FromAgent::Diagnosis { question, diagnosis: Box::new(diagnosis) };
+    if encode(&answer).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
+        return answer;
+    }
+    let error = "too many entries of its networks differ to name them; diagnose one network at a time".to_owned();
+    FromAgent::Diagnosis { question, diagnosis: Box::new(NodeDiagnosis { error, ..NodeDiagnosis::default() }) }
 }
 
 fn next_beat(period: Duration) -> Instant {

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_session::{AssignedTask, HeldPayloads, SharedSpec};
-use swarm_types::{NodeId, RegistryAuth, TaskId, TaskState, Timestamp};
+use swarm_types::{NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
 use tokio::sync::{mpsc, watch};
 
 /// What an actor is told. Lost, merged or doubled changes cost time, never correctness.
@@ -364,7 +364,8 @@ impl Actor {
     }
 
     /// Tells people what stands in the way, once.
-    async fn show_trouble(&mut self, err: String) {
+    async fn show_trouble(&mut self, mut err: String) {
+        cut_status_text(&mut err);
         if self.record.status.err != err && !self.record.status.state.is_terminal() {
             self.record.status.err = err;
             self.record.status.timestamp = now();

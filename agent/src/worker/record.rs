@@ -101,6 +101,7 @@ impl TaskRecord {
             self.status.message = message.to_owned();
         }
         self.status.err = step.err;
+        self.status.cut_texts();
         // As in Docker, a container is told of once it is to run.
         if step.state >= TaskState::Starting {
             self.tell_container(seen);

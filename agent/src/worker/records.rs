@@ -239,7 +239,10 @@ impl Disk {
             let (key, value) = entry?;
             let id = std::str::from_utf8(&key[RECORD.len()..]).ok().and_then(|id| id.parse().ok());
             let id: TaskId = id.ok_or_else(|| Unreadable::Broken("a record without an id".into()))?;
-            records.insert(id, decode::<TaskRecord>(&value)?);
+            let mut record: TaskRecord = decode(&value)?;
+            // Earlier versions kept errors of any length, which no manager takes.
+            record.status.cut_texts();
+            records.insert(id, record);
         }
         Ok(Found { view, records, node: self.value(NODE)? })
     }

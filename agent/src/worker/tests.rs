@@ -187,6 +187,16 @@ async fn refusals_of_the_engine_end_a_task() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_errors_of_the_engine_are_cut() {
+    let mut bed = Bed::new().await;
+    bed.engine.refuse_start(&"x".repeat(7_000_000));
+    bed.assign(&[task(1)]).await;
+    let status = bed.reaches(task(1).id, TaskState::Failed).await;
+    assert!(status.err.starts_with("starting container failed: x"), "{}", status.err);
+    assert!(status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX, "{} bytes", status.err.len());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bad_template_rejects_the_task() {
     let mut bed = Bed::new().await;
     bed.generation += 1;

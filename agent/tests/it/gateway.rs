@@ -269,6 +269,7 @@ async fn without_a_manager_the_words_are_dockers() {
     let worker = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
     let preparing = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
     let expired = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
+    let clock_fault = swarm_pki::ClockFault::before_begin(std::time::SystemTime::UNIX_EPOCH, std::time::SystemTime::now());
     let node_id = Some(NodeId::from_random([1; 16]));
     let active = NodeView { state: LocalNodeState::Active, node_id, ..NodeView::default() };
     for (view, words) in [
@@ -279,6 +280,7 @@ async fn without_a_manager_the_words_are_dockers() {
         // It says that it is ready, but nobody answers.
         (NodeView { manager: ManagerView::Ready, ..active.clone() }, preparing),
         (NodeView { is_expired: true, ..active.clone() }, expired),
+        (NodeView { state: LocalNodeState::Error, clock_fault: Some(clock_fault), ..active.clone() }, &clock_fault.to_string()),
     ] {
         bench.node.set(view);
         let (status, body) = bench.get("/v1.41/services").await;
@@ -333,7 +335,7 @@ async fn tls_with_client_certificates_lets_in_only_those_who_have_one() {
     let now = std::time::SystemTime::now();
     let ca = swarm_pki::RootCa::create(now).expect("a root");
     let key = swarm_pki::NodeKey::generate().expect("a key");
-    let subject = swarm_pki::NodeSubject { node_id: "n", role: swarm_pki::Role::Manager, cluster_id: "c" };
+    let subject = swarm_pki::NodeSubject { node_id: "n", role: swarm_pki::Role::Manager, cluster_id: "c", issued_from: None };
     let csr = key.csr_pem().expect("a request");
     let chain = ca.sign_csr(&csr, subject, crate::support::cluster::VALIDITY, now).expect("signs");
     let file = |name: &str, text: &str| {

@@ -35,12 +35,16 @@ impl Bench {
     }
 
     fn of(cluster: &FakeCluster, role: Role, age: Duration) -> Self {
+        Self::issued(cluster, role, SystemTime::now() - age)
+    }
+
+    fn issued(cluster: &FakeCluster, role: Role, at: SystemTime) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let certificates = CertStore::new(dir.path());
         let (key, node) = (NodeKey::generate().expect("a key"), node());
-        let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.shared.cluster_id.as_str() };
+        let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.shared.cluster_id.as_str(), issued_from: None };
         let csr = key.csr_pem().expect("a request");
-        let chain = cluster.shared.ca.sign_csr(&csr, subject, 90 * DAY, SystemTime::now() - age).expect("signs");
+        let chain = cluster.shared.ca.sign_csr(&csr, subject, 90 * DAY, at).expect("signs");
         let credentials = Credentials::new(&chain, key).expect("credentials");
         certificates.save_roots(cluster.shared.ca.roots()).expect("saves");
         certificates.save(&credentials).expect("saves");
@@ -78,7 +82,8 @@ fn own_manager(cluster: &FakeCluster, socket: &Path) {
             let body = request.collect().await.expect("a body").to_bytes();
             let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
             let node = node();
-            let subject = NodeSubject { node_id: node.as_str(), role: Role::Manager, cluster_id: shared.cluster_id.as_str() };
+            let subject =
+                NodeSubject { node_id: node.as_str(), role: Role::Manager, cluster_id: shared.cluster_id.as_str(), issued_from: None };
             let chain = shared.ca.sign_csr(body["csr"].as_str().expect("a request"), subject, 90 * DAY, SystemTime::now());
             let renewed = serde_json::json!({
                 "role": "manager", "certificate": chain.expect("signs"), "root_ca": shared.ca.cert_pem(),
@@ -149,6 +154,31 @@ async fn a_manager_whose_certificate_has_ended_gets_one_from_its_own_host() {
     let bench = Bench::of(&cluster, Role::Manager, 100 * DAY);
     bench.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { role: swarm_types::Role::Manager, .. })).await;
     assert!(bench.identity.current().identity().not_after > SystemTime::now() + 80 * DAY);
+}
+
+/// It was issued by a manager whose clock was ahead, and would be valid for far too long.
+#[tokio::test]
+async fn a_certificate_that_begins_in_the_future_is_replaced() {
+    let cluster = FakeCluster::start().await;
+    for role in [Role::Worker, Role::Manager] {
+        let bench = Bench::issued(&cluster, role, SystemTime::now() + 365 * DAY);
+        bench.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { clock_fault: None, .. })).await;
+        assert!(bench.identity.current().identity().is_valid_at(SystemTime::now()), "{role}");
+    }
+}
+
+/// By this host's clock each new certificate is old already.
+#[tokio::test]
+async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
+    let cluster = FakeCluster::start().await;
+    *cluster.shared.behind.lock().expect("not poisoned") = 80 * DAY;
+    let bench = Bench::new(&cluster, 80 * DAY);
+    let is_told = |state: &RenewalState| state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"));
+    bench.until_state("a renewal and the fault", is_told).await;
+    // Had the age been a reason for a second renewal, it would have come before this one.
+    bench.wish.send_modify(|wish| wish.forced += 1);
+    bench.until_state("a forced renewal", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
+    assert_eq!(cluster.asked().len(), 2);
 }
 
 #[tokio::test]

@@ -80,7 +80,12 @@ impl Bench {
     fn new(cluster: &FakeCluster, managers: Vec<RemoteManager>, own: Vec<String>) -> Self {
         let node_id = own_node();
         let key = NodeKey::generate().expect("a key");
-        let subject = NodeSubject { node_id: node_id.as_str(), role: Role::Worker, cluster_id: cluster.shared.cluster_id.as_str() };
+        let subject = NodeSubject {
+            node_id: node_id.as_str(),
+            role: Role::Worker,
+            cluster_id: cluster.shared.cluster_id.as_str(),
+            issued_from: None,
+        };
         let csr = key.csr_pem().expect("a request");
         let chain = cluster.shared.ca.sign_csr(&csr, subject, crate::support::cluster::VALIDITY, std::time::SystemTime::now());
         let credentials = Credentials::new(&chain.expect("signs"), key).expect("credentials");
@@ -167,6 +172,25 @@ async fn a_session_is_welcome_beats_reports_and_says_goodbye() {
         }
     }
     soon("the end", bench.session).await.expect("no panic");
+}
+
+#[tokio::test]
+async fn a_clock_that_the_manager_contradicts_is_reported() {
+    let mut cluster = FakeCluster::start().await;
+    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
+    let two_hours_ago = std::time::SystemTime::now() - std::time::Duration::from_secs(7200);
+    let mut peer = cluster.session().await;
+    peer.welcome_by(Some(swarm_types::Timestamp::from_system(two_hours_ago))).await;
+    let problems = loop {
+        match peer.hear().await {
+            FromAgent::Heartbeat => {}
+            other => break other,
+        }
+    };
+    let fault = bench.state.borrow().clock_fault.expect("the clocks differ").to_string();
+    assert!(fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"), "{fault}");
+    assert_eq!(problems, FromAgent::Problems(vec![fault]));
+    bench.stop.cancel();
 }
 
 #[tokio::test]

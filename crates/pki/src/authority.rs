@@ -54,8 +54,22 @@ pub enum Allow {
     Anyone,
     /// Workers and managers of the cluster.
     Node,
-    /// Managers of the cluster.
+    /// Nodes with a manager's certificate, also those that were demoted: with these calls a manager joins, leaves, and hears that it
+    /// is none any more. The route looks at the rest itself.
+    ManagerCertificate,
+    /// Nodes that are managers of the cluster now.
     ManagerOnly,
+}
+
+/// What the cluster's state says of a node now. The node's certificate may be older.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum RoleInState {
+    /// The node was removed from the cluster.
+    Removed,
+    /// The node is a worker.
+    Worker,
+    /// The node is a manager.
+    Manager,
 }
 
 /// Why a peer may not call a route. The texts go to the peer.
@@ -76,20 +90,31 @@ pub enum Denied {
         /// The node's id.
         node_id: String,
     },
-    /// The node's role does not suffice.
+    /// The certificate is a worker's.
     #[error("Permission denied: remote certificate not part of OUs: [swarm-manager]")]
     NotManager,
+    /// The certificate is a manager's, and the node is a worker now.
+    #[error("Permission denied: node {node_id} is no longer a manager of this swarm")]
+    Demoted {
+        /// The node's id.
+        node_id: String,
+    },
 }
 
 /// Whether `peer` may call a route that is for `allow` in the cluster `cluster_id`.
 ///
-/// `removed` tells whether the node with an id was removed from the cluster. A route for anyone
-/// asks nothing: what it does for a node with a certificate it decides with a second call for
-/// [`Allow::Node`].
+/// `role_in_state` looks the node up in the cluster's state: a certificate is valid for months, and the operator may demote or
+/// remove its node at any time. A route for anyone asks nothing: what it does for a node with a certificate it decides with a
+/// second call for [`Allow::Node`].
 ///
 /// # Errors
 /// [`Denied`], to be told to the peer.
-pub fn permits(allow: Allow, peer: &Peer, cluster_id: &str, removed: impl FnOnce(&str) -> bool) -> Result<(), Denied> {
+pub fn permits(
+    allow: Allow,
+    peer: &Peer,
+    cluster_id: &str,
+    role_in_state: impl FnOnce(&NodeIdentity) -> RoleInState,
+) -> Result<(), Denied> {
     if allow == Allow::Anyone {
         return Ok(());
     }
@@ -97,11 +122,11 @@ pub fn permits(allow: Allow, peer: &Peer, cluster_id: &str, removed: impl FnOnce
     if identity.cluster_id != cluster_id {
         return Err(Denied::OtherCluster { cluster_id: cluster_id.to_owned() });
     }
-    if removed(&identity.node_id) {
-        return Err(Denied::Removed { node_id: identity.node_id.clone() });
-    }
-    match (allow, peer) {
-        (Allow::ManagerOnly, Peer::Worker(_)) => Err(Denied::NotManager),
+    let node_id = || identity.node_id.clone();
+    match (allow, identity.role, role_in_state(identity)) {
+        (_, _, RoleInState::Removed) => Err(Denied::Removed { node_id: node_id() }),
+        (Allow::ManagerCertificate | Allow::ManagerOnly, Role::Worker, _) => Err(Denied::NotManager),
+        (Allow::ManagerOnly, Role::Manager, RoleInState::Worker) => Err(Denied::Demoted { node_id: node_id() }),
         _ => Ok(()),
     }
 }
@@ -120,24 +145,28 @@ mod tests {
             not_before: UNIX_EPOCH,
             not_after: UNIX_EPOCH,
             issuer: Vec::new(),
+            issued_from: None,
         })
     }
 
     #[test]
     fn the_whole_table() {
+        use RoleInState::{Manager, Removed, Worker};
         let peers = [
-            ("none", Peer::Anonymous, false),
-            ("worker", peer(Role::Worker, "c1"), false),
-            ("manager", peer(Role::Manager, "c1"), false),
-            ("removed worker", peer(Role::Worker, "c1"), true),
-            ("removed manager", peer(Role::Manager, "c1"), true),
-            ("foreign worker", peer(Role::Worker, "c2"), false),
-            ("foreign manager", peer(Role::Manager, "c2"), false),
+            ("none", Peer::Anonymous, Worker),
+            ("worker", peer(Role::Worker, "c1"), Worker),
+            ("manager", peer(Role::Manager, "c1"), Manager),
+            ("promoted worker", peer(Role::Worker, "c1"), Manager),
+            ("demoted manager", peer(Role::Manager, "c1"), Worker),
+            ("removed worker", peer(Role::Worker, "c1"), Removed),
+            ("removed manager", peer(Role::Manager, "c1"), Removed),
+            ("foreign worker", peer(Role::Worker, "c2"), Worker),
+            ("foreign manager", peer(Role::Manager, "c2"), Manager),
         ];
         let mut table = String::new();
-        for allow in [Allow::Anyone, Allow::Node, Allow::ManagerOnly] {
-            for (name, peer, is_removed) in &peers {
-                let verdict = match permits(allow, peer, "c1", |id| *is_removed && id == "n1") {
+        for allow in [Allow::Anyone, Allow::Node, Allow::ManagerCertificate, Allow::ManagerOnly] {
+            for (name, peer, role_in_state) in &peers {
+                let verdict = match permits(allow, peer, "c1", |_| *role_in_state) {
                     Ok(()) => "ok".to_owned(),
                     Err(denied) => denied.to_string().replace("Permission denied: ", ""),
                 };
@@ -151,6 +180,8 @@ mod tests {
 Anyone, none: ok
 Anyone, worker: ok
 Anyone, manager: ok
+Anyone, promoted worker: ok
+Anyone, demoted manager: ok
 Anyone, removed worker: ok
 Anyone, removed manager: ok
 Anyone, foreign worker: ok
@@ -158,13 +189,26 @@ Anyone, foreign manager: ok
 Node, none: no client certificates in request
 Node, worker: ok
 Node, manager: ok
+Node, promoted worker: ok
+Node, demoted manager: ok
 Node, removed worker: node n1 was removed from swarm
 Node, removed manager: node n1 was removed from swarm
 Node, foreign worker: remote certificate not part of organization: c1
 Node, foreign manager: remote certificate not part of organization: c1
+ManagerCertificate, none: no client certificates in request
+ManagerCertificate, worker: remote certificate not part of OUs: [swarm-manager]
+ManagerCertificate, manager: ok
+ManagerCertificate, promoted worker: remote certificate not part of OUs: [swarm-manager]
+ManagerCertificate, demoted manager: ok
+ManagerCertificate, removed worker: node n1 was removed from swarm
+ManagerCertificate, removed manager: node n1 was removed from swarm
+ManagerCertificate, foreign worker: remote certificate not part of organization: c1
+ManagerCertificate, foreign manager: remote certificate not part of organization: c1
 ManagerOnly, none: no client certificates in request
 ManagerOnly, worker: remote certificate not part of OUs: [swarm-manager]
 ManagerOnly, manager: ok
+ManagerOnly, promoted worker: remote certificate not part of OUs: [swarm-manager]
+ManagerOnly, demoted manager: node n1 is no longer a manager of this swarm
 ManagerOnly, removed worker: node n1 was removed from swarm
 ManagerOnly, removed manager: node n1 was removed from swarm
 ManagerOnly, foreign worker: remote certificate not part of organization: c1

@@ -15,7 +15,7 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 use zeroize::Zeroizing;
 
-use crate::identity::Role;
+use crate::identity::{Role, StateIndex};
 use crate::key::forget;
 use crate::outside::node_names;
 use crate::random::{RandomError, random_bytes};
@@ -128,6 +128,8 @@ pub struct NodeSubject<'a> {
     pub role: Role,
     /// The cluster's id.
     pub cluster_id: &'a str,
+    /// The state that the role was read from; `None` if there is none yet.
+    pub issued_from: Option<StateIndex>,
 }
 
 /// A root certificate with its key: it signs the certificates of nodes.

@@ -120,7 +120,7 @@ mod tests {
 
     fn credentials(ca: &RootCa, intermediate: &str) -> Credentials {
         let key = NodeKey::generate().expect("a key");
-        let subject = NodeSubject { node_id: "n1", role: Role::Worker, cluster_id: "c1" };
+        let subject = NodeSubject { node_id: "n1", role: Role::Worker, cluster_id: "c1", issued_from: None };
         let chain = ca.sign_csr(&key.csr_pem().expect("a request"), subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).expect("signs");
         Credentials::new(&(chain + intermediate), key).expect("a pair")
     }

@@ -7,7 +7,11 @@ use rustls_pki_types::CertificateDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
 use crate::ca::NODE_BACKDATE;
+use crate::outside::dns_names;
 use crate::x509;
+
+/// What the name begins with that holds the [`StateIndex`] in a certificate.
+const STATE_INDEX_PREFIX: &str = "swarm-state-";
 
 /// What a node is in its swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -39,6 +43,30 @@ impl fmt::Display for Role {
             Self::Worker => "worker",
             Self::Manager => "manager",
         })
+    }
+}
+
+/// A version of the cluster's replicated state: the epoch of the cluster, then the log index.
+///
+/// A certificate names the one from which its role was read. A manager that has applied at least as much knows the node's role
+/// better than the certificate does. A manager that was away knows less, and believes the certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StateIndex {
+    /// Epoch of the cluster; zero until it is made anew of one manager.
+    pub epoch: u64,
+    /// Index of the last applied log entry.
+    pub index: u64,
+}
+
+impl StateIndex {
+    /// The form in which certificates hold it: a DNS name, because every authority outside the cluster signs those.
+    pub(crate) fn dns_name(self) -> String {
+        format!("{STATE_INDEX_PREFIX}{}-{}", self.epoch, self.index)
+    }
+
+    fn from_dns_name(name: &str) -> Option<Self> {
+        let (epoch, index) = name.strip_prefix(STATE_INDEX_PREFIX)?.split_once('-')?;
+        Some(Self { epoch: epoch.parse().ok()?, index: index.parse().ok()? })
     }
 }
 
@@ -83,6 +111,8 @@ pub struct NodeIdentity {
     pub not_after: SystemTime,
     /// Subject name of the certificate that signed this one, DER.
     pub issuer: Vec<u8>,
+    /// The state that the role was read from; `None` in certificates of authorities that did not know of it.
+    pub issued_from: Option<StateIndex>,
 }
 
 impl NodeIdentity {
@@ -101,6 +131,7 @@ impl NodeIdentity {
             not_before: x509::system_time(certificate.validity().not_before),
             not_after: x509::system_time(certificate.validity().not_after),
             issuer: certificate.issuer().as_raw().to_vec(),
+            issued_from: dns_names(&certificate).iter().find_map(|name| StateIndex::from_dns_name(name)),
         })
     }
 
@@ -118,19 +149,23 @@ impl NodeIdentity {
         self.not_before <= now && now <= self.not_after
     }
 
+    /// When the certificate was signed, by the clock of the authority.
+    pub fn signed_at(&self) -> SystemTime {
+        let signed_at = self.not_before + NODE_BACKDATE;
+        if signed_at < self.not_after { signed_at } else { self.not_before }
+    }
+
     /// When the certificate should be renewed: a point between 50 and 80 % of its life, so that
     /// nodes that joined together do not renew together. `fraction` (0 to 1, clamped) picks the
-    /// point; the result is never before `now`.
+    /// point.
     ///
     /// Life is counted from the signing: the backdated hour before it is left out, or short-lived
     /// certificates would be due as soon as they are issued.
-    pub fn renew_at(&self, now: SystemTime, fraction: f64) -> SystemTime {
-        let signed_at = self.not_before + NODE_BACKDATE;
-        let start = if signed_at < self.not_after { signed_at } else { self.not_before };
-        let life = self.not_after.duration_since(start).unwrap_or_default();
+    pub fn renew_at(&self, fraction: f64) -> SystemTime {
+        let life = self.not_after.duration_since(self.signed_at()).unwrap_or_default();
         // NaN falls to the lower bound.
         let fraction = if fraction > 0.0 { fraction.min(1.0) } else { 0.0 };
-        (start + life.mul_f64(0.5 + 0.3 * fraction)).max(now)
+        self.signed_at() + life.mul_f64(0.5 + 0.3 * fraction)
     }
 }
 
@@ -171,6 +206,7 @@ mod tests {
             not_before: issued - NODE_BACKDATE,
             not_after: issued + validity,
             issuer: Vec::new(),
+            issued_from: None,
         }
     }
 
@@ -181,20 +217,13 @@ mod tests {
         let hundredth_of_a_second = Duration::from_millis(10);
         let near =
             |a: SystemTime, b: SystemTime| a.duration_since(b).or_else(|e| Ok::<_, ()>(e.duration())).unwrap() < hundredth_of_a_second;
-        assert!(near(node.renew_at(issued, 0.0), issued + 45 * DAY));
-        assert!(near(node.renew_at(issued, 1.0), issued + 72 * DAY));
-        assert!(near(node.renew_at(issued, f64::NAN), issued + 45 * DAY));
-        assert!(near(node.renew_at(issued, 7.0), issued + 72 * DAY));
+        assert!(near(node.renew_at(0.0), issued + 45 * DAY));
+        assert!(near(node.renew_at(1.0), issued + 72 * DAY));
+        assert!(near(node.renew_at(f64::NAN), issued + 45 * DAY));
+        assert!(near(node.renew_at(7.0), issued + 72 * DAY));
         // A certificate of seconds is not due at once although it is backdated by an hour.
         let short = identity(issued, Duration::from_secs(30));
-        assert!(near(short.renew_at(issued, 0.0), issued + Duration::from_secs(15)));
-    }
-
-    #[test]
-    fn overdue_renewal_is_now() {
-        let issued = UNIX_EPOCH + 1000 * DAY;
-        let late = issued + 100 * DAY;
-        assert_eq!(identity(issued, 90 * DAY).renew_at(late, 0.5), late);
+        assert!(near(short.renew_at(0.0), issued + Duration::from_secs(15)));
     }
 
     proptest! {
@@ -208,7 +237,7 @@ mod tests {
         fn renewal_is_within_life(validity in 1u64..10_000_000, fraction in 0.0f64..1.0) {
             let issued = UNIX_EPOCH + 1000 * DAY;
             let node = identity(issued, Duration::from_secs(validity));
-            let at = node.renew_at(issued, fraction);
+            let at = node.renew_at(fraction);
             prop_assert!(issued <= at && at < node.not_after);
         }
     }

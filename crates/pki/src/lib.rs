@@ -24,6 +24,7 @@ mod roots;
 mod token;
 mod unlock_key;
 
+mod clock;
 mod identity;
 mod key;
 mod x509;
@@ -39,13 +40,14 @@ mod authority;
 mod live;
 mod tls;
 
-pub use authority::{Allow, Denied, Peer, permits};
+pub use authority::{Allow, Denied, Peer, RoleInState, permits};
 pub use base36::{id25, is_id25};
 pub use ca::{CaError, NODE_BACKDATE, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, NodeSubject};
 pub use ca::{ROOT_NAME, ROOT_VALIDITY, RootCa, SignError, node_validity};
+pub use clock::ClockFault;
 pub use credentials::{Credentials, CredentialsError};
 pub use cross::{CrossSignError, check_successor};
-pub use identity::{IdentityError, NodeIdentity, Role, peer_identity};
+pub use identity::{IdentityError, NodeIdentity, Role, StateIndex, peer_identity};
 pub use key::{KeyError, NodeKey};
 pub use live::LiveIdentity;
 pub use outside::{IssuedError, check_issued, node_names};

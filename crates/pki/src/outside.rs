@@ -4,11 +4,12 @@ use std::time::SystemTime;
 
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use rustls_pki_types::CertificateDer;
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use crate::ca::{NodeSubject, RootCa, SignError, requested_key};
 use crate::cross::name;
-use crate::identity::{IdentityError, peer_identity};
+use crate::identity::{IdentityError, StateIndex, peer_identity};
 use crate::key::forget;
 use crate::roots::{ChainError, RootBundle};
 use crate::x509::{self, PemError};
@@ -45,11 +46,12 @@ pub enum IssuedError {
 }
 
 /// The names that a node's certificate is for besides its subject.
-pub fn node_names<'a>(subject: NodeSubject<'a>) -> Vec<&'a str> {
-    let mut names = vec![subject.role.organizational_unit(), subject.node_id];
+pub fn node_names(subject: NodeSubject<'_>) -> Vec<String> {
+    let mut names = vec![subject.role.organizational_unit().to_owned(), subject.node_id.to_owned()];
     if subject.role == crate::Role::Manager {
-        names.push(crate::ROOT_NAME);
+        names.push(crate::ROOT_NAME.to_owned());
     }
+    names.extend(subject.issued_from.map(StateIndex::dns_name));
     names
 }
 
@@ -71,9 +73,9 @@ pub fn check_issued(
     if found != wanted {
         return Err(IssuedError::Subject { found, wanted });
     }
-    let names = names_of(&chain[0]);
-    if let Some(missing) = node_names(subject).into_iter().find(|name| !names.iter().any(|has| has == name)) {
-        return Err(IssuedError::Name(missing.to_owned()));
+    let names = x509::parse(&chain[0]).map(|leaf| dns_names(&leaf)).unwrap_or_default();
+    if let Some(missing) = node_names(subject).into_iter().find(|name| !names.contains(name)) {
+        return Err(IssuedError::Name(missing));
     }
     if key_of(&chain[0]).as_deref() != Some(requested_key(csr_pem)?.der_bytes()) {
         return Err(IssuedError::Key);
@@ -123,9 +125,8 @@ impl RootCa {
 }
 
 /// The DNS names that a certificate is for.
-fn names_of(der: &CertificateDer<'_>) -> Vec<String> {
-    let certificate = x509::parse(der).ok();
-    let names = certificate.as_ref().and_then(|certificate| certificate.subject_alternative_name().ok()?);
+pub(crate) fn dns_names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|extension| &extension.value.general_names);
     let dns = names.filter_map(|name| match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
@@ -149,7 +150,7 @@ mod tests {
         let (root, other) = (root.expect("a root"), other.expect("a root"));
         let csr = || NodeKey::generate().expect("a key").csr_pem().expect("a request");
         let (asked, foreign) = (csr(), csr());
-        let subject = |node_id, role| NodeSubject { node_id, role, cluster_id: "c1" };
+        let subject = |node_id, role| NodeSubject { node_id, role, cluster_id: "c1", issued_from: None };
         let wanted = subject("n1", Role::Worker);
         let signed = |ca: &RootCa, csr: &str, subject| ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, now).expect("signs");
         let check = |chain: String| check_issued(&chain, &asked, wanted, root.roots(), now);

@@ -18,6 +18,7 @@ use x509_parser::oid_registry::{
 use x509_parser::public_key::PublicKey;
 
 use crate::base36;
+use crate::clock::BeginIgnored;
 use crate::tls::provider;
 use crate::x509::{self, PemError};
 
@@ -112,9 +113,6 @@ pub enum ChainError {
     /// A certificate of the chain is past its end.
     #[error("the certificate has expired")]
     Expired,
-    /// A certificate of the chain is before its start; the clocks of the nodes differ.
-    #[error("the certificate is not valid yet")]
-    NotYetValid,
     /// No trusted root signed the chain: a foreign cluster, or a rotated root.
     #[error("the certificate is signed by an unknown authority")]
     UnknownAuthority,
@@ -192,7 +190,8 @@ impl RootBundle {
         if self.digest == expected { Ok(()) } else { Err(DigestMismatch { expected: expected.hex() }) }
     }
 
-    /// Whether `chain` (leaf first) leads to one of the roots at time `now`.
+    /// Whether `chain` (leaf first) leads to one of the roots and has not ended at `now`. One that has not begun is accepted, as in
+    /// connections.
     ///
     /// The leaf must be allowed for client use, which all node certificates are.
     ///
@@ -233,12 +232,11 @@ impl RootBundle {
     /// The verifier of peers that act as TLS clients.
     pub(crate) fn client_verifier(&self, anonymous: Anonymous) -> Arc<dyn ClientCertVerifier> {
         let builder = WebPkiClientVerifier::builder_with_provider(self.trust(), provider());
-        match anonymous {
+        let verifier = match anonymous {
             Anonymous::Allowed => builder.allow_unauthenticated(),
             Anonymous::Refused => builder,
-        }
-        .build()
-        .expect("a bundle holds at least one root, and no revocation list is given")
+        };
+        Arc::new(BeginIgnored(verifier.build().expect("a bundle holds at least one root, and no revocation list is given")))
     }
 
     fn tls_info_with(&self, issuer: &X509Certificate<'_>) -> TlsInfo {
@@ -261,9 +259,6 @@ impl ChainError {
     fn from_rustls(error: rustls::Error) -> Self {
         match error {
             rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => Self::Expired,
-            rustls::Error::InvalidCertificate(CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. }) => {
-                Self::NotYetValid
-            }
             // A foreign root of the same name shows as a bad signature.
             rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => Self::UnknownAuthority,
             other => Self::Refused(other),

@@ -7,13 +7,14 @@
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WantsClientCert};
+use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, ServerConfig, SignatureScheme, WantsVerifier};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::ca::ROOT_NAME;
+use crate::clock::BeginIgnored;
 use crate::identity::Role;
 use crate::live::LiveIdentity;
 use crate::roots::{Anonymous, RootBundle};
@@ -43,7 +44,7 @@ pub fn ca_server_name() -> ServerName<'static> {
 /// For the cluster port: presents `identity`, and verifies clients that have a certificate.
 ///
 /// A client may come without a certificate, since it needs one to join; one with an expired or
-/// foreign certificate fails the handshake. The handshake does not look at role and cluster:
+/// foreign certificate fails the handshake. A certificate whose validity has not begun is accepted. The handshake does not look at role and cluster:
 /// that is [`crate::Peer`] and [`crate::permits`].
 pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerConfig {
     let mut config = ServerConfig::builder_with_provider(provider())
@@ -94,7 +95,10 @@ fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 }
 
 fn trusting(roots: &RootBundle) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    client_builder().with_root_certificates(roots.trust())
+    let verifier: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder_with_provider(roots.trust(), provider())
+        .build()
+        .expect("a bundle holds at least one root, and no revocation list is given");
+    client_builder().dangerous().with_custom_certificate_verifier(Arc::new(BeginIgnored(verifier)))
 }
 
 fn finish(mut config: ClientConfig) -> ClientConfig {

@@ -12,6 +12,9 @@ use swarm_types::{
 /// Runtime of such tasks, as Docker has it.
 const RUNTIME: &str = "attachment";
 
+/// Bytes of all that names a container. Every manager stores it, and a name that DNS can carry has 253 at most.
+const NAMES_BYTES_MAX: usize = 16 << 10;
+
 /// A container that a node wants on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asked {
@@ -47,6 +50,9 @@ pub enum AttachRefused {
     /// The node was removed.
     #[error("node {0} not found")]
     NoNode(NodeId),
+    /// Its names are too long to be stored.
+    #[error("the names of the container take {0} bytes, and at most {NAMES_BYTES_MAX} can be stored")]
+    LongNames(usize),
     /// No address is free, or the one asked for is not.
     #[error("{0}")]
     Address(String),
@@ -85,6 +91,10 @@ pub fn attach_container(
     if let Some(task) = attachments_of(state, node).find(|t| is_for(t, &asked.container, network.id)) {
         let attachment = task.attachments[0].clone();
         return Ok(AttachPlan { task: task.id, network, attachment, guards: Vec::new(), changes: Vec::new() });
+    }
+    let names_bytes = asked.aliases.iter().chain([&asked.container, &asked.name]).map(String::len).sum();
+    if names_bytes > NAMES_BYTES_MAX {
+        return Err(AttachRefused::LongNames(names_bytes));
     }
     let addresses = addresses::choose(state, &network, &asked.addresses, now).map_err(AttachRefused::Address)?;
     let spec = spec_of(asked, network.id, ids);

@@ -53,8 +53,9 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     if stored.node_id != Some(node) {
         return Err(ReportError::ForeignTask);
     }
+    let status = bounded(status, state, stored);
     let (from, to) = (stored.status.state, status.state);
-    if from == to && stored.status == *status {
+    if from == to && stored.status == status {
         return Ok(None);
     }
     // More may be learnt about an ended task by its agent, but not about one that the managers ended.
@@ -63,10 +64,21 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
         return Err(ReportError::Backward { stored: from, reported: to });
     }
     let mut task = (**stored).clone();
-    task.status = status.clone();
+    task.status = status;
     task.updated_at = now;
     if to == TaskState::Running {
         task.running_since.get_or_insert(now);
     }
     Ok(Some(task))
+}
+
+/// The status as it may be stored, whatever the node says: with short texts, and with no more ports than the task publishes.
+fn bounded(status: &TaskStatus, state: &State, task: &Task) -> TaskStatus {
+    let mut status = status.clone();
+    status.cut_texts();
+    let published = state.spec(task.spec).and_then(|spec| spec.endpoint.as_ref()).map_or(0, |endpoint| endpoint.ports.len());
+    let ports = &mut status.port_status.ports;
+    ports.truncate(published);
+    ports.iter_mut().for_each(|port| port.name.clear());
+    status
 }

@@ -109,7 +109,7 @@ pub enum LogError {
         /// The database's directory.
         path: PathBuf,
     },
-    /// An entry is larger than [`ENTRY_BYTES_MAX`](crate::ENTRY_BYTES_MAX).
+    /// An entry is larger than [`ENTRY_BYTES_MAX`](swarm_types::limits::ENTRY_BYTES_MAX).
     #[error("log entry {index} is {bytes} bytes long, at most {bytes_max} are taken")]
     TooLarge {
         /// Index of the entry.

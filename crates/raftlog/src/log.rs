@@ -16,14 +16,10 @@ use crate::codec;
 use crate::seal::{Kind, Label, Sealer};
 use crate::view::LogView;
 use crate::writer::{Request, SharedBackend, with_backend};
-use crate::{LogError, LogUsage};
+use crate::{LogError, LogUsage, SyncTime};
 
 /// Folder of the database within the state directory.
 pub(crate) const LOG_DIR: &str = "log";
-
-/// Largest entry that is taken, encoded. Far above what the API lets through, and small enough to be
-/// held in memory a few times over on the way to all members.
-pub const ENTRY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Entry bytes that go to a follower in one message at most, unless one entry is larger. openraft
 /// gives such a message one heartbeat interval to be answered.
@@ -48,6 +44,7 @@ pub struct RaftLog<C: RaftTypeConfig<NodeId = u64>> {
     reader: LogReader<C>,
     requests: mpsc::Sender<Request>,
     status: watch::Receiver<LogStatus>,
+    sync_time: SyncTime,
     /// Number of the last append handed to the writer.
     appends: u64,
     written: Arc<AtomicU64>,
@@ -99,6 +96,11 @@ impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
     /// Tells how much the log holds, also after the log was handed to consensus.
     pub fn usage(&self) -> LogUsage {
         self.reader.shared.view().usage().clone()
+    }
+
+    /// Tells how long the disk takes for a sync, also after the log was handed to consensus.
+    pub fn sync_time(&self) -> SyncTime {
+        self.sync_time.clone()
     }
 
     /// Waits for room in the writer's queue. What is sent through the permit cannot fail, so bounds

@@ -79,6 +79,8 @@ pub struct SledBackend {
 struct Marker {
     file: MarkFile,
     pending: Mark,
+    /// The next write of the mark must be durable.
+    must_sync: bool,
 }
 
 struct Database {
@@ -116,7 +118,7 @@ impl SledBackend {
             database: None,
             unsynced_bytes: AtomicUsize::new(0),
             broken: AtomicBool::new(false),
-            marker: Mutex::new(Marker { pending: *marker.written(), file: marker }),
+            marker: Mutex::new(Marker { pending: *marker.written(), file: marker, must_sync: false }),
             journal: Mutex::new(None),
         };
         let database = backend.open_unlocked()?;
@@ -192,10 +194,11 @@ impl SledBackend {
     /// What was written is durable, so it must be there from now on.
     fn raise_mark(&self) -> Result<(), LogError> {
         let mut marker = self.marker();
-        let Marker { file, pending } = &mut *marker;
-        // Rare, and what elections depend on. Of the entries' mark the last seconds may be lost.
-        let durable = pending.without_committed() != file.written().without_committed();
-        file.write(pending, durable)
+        let Marker { file, pending, must_sync } = &mut *marker;
+        // What elections depend on, so it is synced soon; with the next sync, because a vote waits for this one. Of the entries' mark
+        // the last seconds may be lost.
+        let has_vote = pending.without_committed() != file.written().without_committed();
+        file.write(pending, std::mem::replace(must_sync, has_vote))
     }
 
     fn store(&self, record: &StoredRecord) -> Result<(), LogError> {
@@ -261,7 +264,7 @@ impl SledBackend {
     /// Before records are deleted: the mark must not ask for one of them any more.
     fn lower_mark(&self, goes: impl Fn(u64) -> bool) -> Result<(), LogError> {
         let mut marker = self.marker();
-        let Marker { file, pending } = &mut *marker;
+        let Marker { file, pending, .. } = &mut *marker;
         if pending.last.is_some_and(|(index, _)| goes(index)) {
             pending.last = None;
         }

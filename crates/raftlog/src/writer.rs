@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, watch};
 
-use crate::LogError;
 use crate::backend::{LogBackend, MetaKey, PurgeStep, StoredRecord};
 use crate::log::LogStatus;
 use crate::seal::{Label, Sealer};
+use crate::{LogError, SyncTime};
 
 /// Writes waiting for the thread. openraft waits for most of them, so few are ever used; whoever
 /// finds the queue full waits.
@@ -86,6 +87,9 @@ pub(crate) struct Writer {
     /// Number of the last append that is stored.
     pub(crate) written: Arc<AtomicU64>,
     pub(crate) status: watch::Sender<LogStatus>,
+    pub(crate) sync_time: SyncTime,
+    /// What each sync takes besides, in a simulation.
+    pub(crate) latency: Duration,
     /// Entries up to here are purged, durably, and not all deleted yet.
     pub(crate) purge_upto: Option<u64>,
     /// The failure after which nothing is written.
@@ -103,13 +107,14 @@ impl Writer {
     }
 
     /// Like [`run`](Self::run), on the runtime of the caller. `latency` says how long the next write takes.
-    pub(crate) async fn run_in_place(mut self, mut latency: impl FnMut() -> std::time::Duration) {
+    pub(crate) async fn run_in_place(mut self, mut latency: impl FnMut() -> Duration) {
         loop {
             while let Some(upto) = self.purge_upto {
                 self.purge_step(upto);
             }
             let Some(first) = self.requests.recv().await else { break };
-            tokio::time::sleep(latency()).await;
+            self.latency = latency();
+            tokio::time::sleep(self.latency).await;
             let group = self.join(first);
             self.perform(group);
         }
@@ -163,7 +168,9 @@ impl Writer {
             }
         }
         if durable && result.is_ok() {
+            let begun = Instant::now();
             result = self.sync();
+            self.record_sync(begun.elapsed() + self.latency);
         }
         match result {
             Ok(()) => {
@@ -200,6 +207,17 @@ impl Writer {
 
     fn sync(&self) -> Result<(), LogError> {
         self.write(|backend| backend.sync())
+    }
+
+    fn record_sync(&mut self, took: Duration) {
+        let was_slow = self.sync_time.is_slow();
+        self.sync_time.record(took);
+        let (is_slow, average, path) = (self.sync_time.is_slow(), self.sync_time.average(), self.path.display());
+        if is_slow && !was_slow {
+            tracing::warn!(%path, ?average, "the disk of the log is slow: each change of the cluster waits for it to sync");
+        } else if was_slow && !is_slow {
+            tracing::info!(%path, ?average, "the disk of the log is fast enough again");
+        }
     }
 
     fn purge_step(&mut self, upto: u64) {

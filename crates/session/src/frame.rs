@@ -68,11 +68,6 @@ impl FrameDecoder {
         Self { buffer: BytesMut::new(), bytes_max }
     }
 
-    /// Refuses longer frames from now on.
-    pub fn set_max(&mut self, bytes_max: usize) {
-        self.bytes_max = bytes_max;
-    }
-
     /// Adds received bytes.
     pub fn extend(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);

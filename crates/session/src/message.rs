@@ -5,7 +5,7 @@ use std::sync::Arc;
 pub use swarm_types::SharedSpec;
 use swarm_types::{
     Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, RegistryAuth, RemoteManager, Role, Secret,
-    SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus,
+    SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
 /// The version of this protocol that both sides name; a different one is refused with the reason.
@@ -80,7 +80,7 @@ pub enum FromAgent {
     },
     /// The host's description changed.
     Description(Box<NodeDescription>),
-    /// What the host cannot have for a task or a network, for operators. A session begins without any.
+    /// What the host cannot have for a task or a network, and that its clock is wrong, for operators. A session begins without any.
     Problems(Vec<String>),
     /// The answer to [`FromManager::Diagnose`].
     Diagnosis {
@@ -136,6 +136,9 @@ pub enum FromManager {
         session_id: SessionId,
         /// How often the agent has to send [`FromAgent::Heartbeat`].
         heartbeat_period: Nanos,
+        /// What the manager's clock says; absent if the other managers contradict it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        clock: Option<Timestamp>,
     },
     /// What the node is to the cluster; sent first and on each change.
     Node(NodeOrders),

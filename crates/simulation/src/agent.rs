@@ -21,6 +21,7 @@ use swarm_agent::{
     session::{Dial, Opened, Session, SessionState, machine::End},
     worker::{WorkerConfig, WorkerHandle},
 };
+use swarm_pki::StateIndex;
 use swarm_session::{Generation, NodeOrders};
 use swarm_types::{NodeDescription, Platform, RemoteManager, Resources};
 use tokio::sync::{mpsc, watch};
@@ -163,6 +164,6 @@ impl Dial for Way {
 
 /// The port of the agent at a place.
 pub(crate) fn port(net: &crate::net::Net, place: usize) -> Port {
-    let peer = swarm_pki::Peer::Worker(identity(place, swarm_pki::Role::Worker));
+    let peer = swarm_pki::Peer::Worker(identity(place, swarm_pki::Role::Worker, StateIndex::default()));
     Port { net: net.clone(), own: crate::manager::host(place), peer }
 }

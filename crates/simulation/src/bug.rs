@@ -19,6 +19,8 @@ pub(crate) enum Bug {
     StaleReads,
     /// An agent that loses its session stops a container.
     NervousAgent,
+    /// Managers believe the certificate of a demoted manager.
+    BelievedCertificate,
 }
 
 impl Bug {
@@ -29,7 +31,7 @@ impl Bug {
     pub(crate) fn store(self, store: &Store) -> Store {
         match self {
             Self::DroppedWrites | Self::StaleReads => store.over(|log| Arc::new(Faulty { log, bug: self, writes: AtomicU64::new(0) })),
-            Self::LyingDisk | Self::NervousAgent => store.clone(),
+            Self::LyingDisk | Self::NervousAgent | Self::BelievedCertificate => store.clone(),
         }
     }
 }

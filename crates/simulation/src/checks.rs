@@ -1,6 +1,10 @@
 //! What must hold of every committed state, and from one to the next.
 
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{intruder, manager::node_id};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, PublishMode, ServiceId, TaskId, TaskState};
 
@@ -10,7 +14,17 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
     forward_only(before, now)?;
     addresses(now)?;
     mesh_ports(now)?;
+    forged_reports(now)?;
     now.nodes().try_for_each(|node| resources(now, node.id()))
+}
+
+/// A node reports the states of its own tasks alone.
+fn forged_reports(state: &State) -> Result<(), String> {
+    let is_forged = |task: &&Arc<Task>| task.status.message == intruder::FORGED && task.node_id != Some(node_id(intruder::PLACE));
+    match state.tasks().find(is_forged) {
+        Some(task) => Err(format!("the state of task {} was reported by another node", task.id)),
+        None => Ok(()),
+    }
 }
 
 /// Tasks go forward, and those that are gone do not come back.

@@ -20,6 +20,8 @@ use swarm_pki::Peer;
 pub(crate) const KEYS: usize = 2;
 /// Set by clients; the others are the cluster's own.
 pub(crate) const KEY_PREFIX: &str = "key-";
+/// The network that containers may attach to.
+pub(crate) const ATTACHABLE: &str = "other";
 /// A client gives up after this time, as curl would.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -115,7 +117,7 @@ pub(crate) fn networks() -> [Value; 3] {
     let small = json!({ "Driver": "default", "Config": [{ "Subnet": "10.9.0.0/27" }] });
     [
         json!({ "Name": "small", "Driver": "overlay", "IPAM": small }),
-        json!({ "Name": "other", "Driver": "overlay" }),
+        json!({ "Name": ATTACHABLE, "Driver": "overlay", "Attachable": true }),
         json!({ "Name": "ingress", "Driver": "overlay", "Ingress": true }),
     ]
 }
@@ -146,7 +148,7 @@ fn spec(number: usize, key: &str, value: &str, has_networks: bool) -> Value {
     };
     let networks = match template {
         _ if !has_networks => json!([]),
-        2 => json!([{ "Target": "small" }, { "Target": "other" }]),
+        2 => json!([{ "Target": "small" }, { "Target": ATTACHABLE }]),
         _ => json!([{ "Target": "small" }]),
     };
     json!({

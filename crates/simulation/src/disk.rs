@@ -1,11 +1,15 @@
-//! A disk in memory. What was not synced is lost when the power goes.
+//! A disk in memory. What was not synced is lost when the power goes, and a sync may take seconds.
 
 use crate::system::Dice;
 use std::{
     collections::BTreeMap,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 use swarm_raftlog::{LogBackend, LogError, MetaKey, PurgeStep, StoredRecord, StoredRecords};
 
@@ -52,12 +56,18 @@ struct Platters {
 pub(crate) struct Disk {
     platters: Arc<Mutex<Platters>>,
     path: PathBuf,
+    /// What a sync takes at most.
+    sync_ms_max: Arc<AtomicU64>,
 }
+
+/// What a sync of a good disk takes at most.
+pub(crate) const GOOD_SYNC_MS: u64 = 8;
 
 impl Disk {
     /// `lies`: the dice of a disk that does not keep what it promises.
     pub(crate) fn new(name: &str, lies: Option<Dice>) -> Self {
-        Self { platters: Arc::new(Mutex::new(Platters { lies, ..Platters::default() })), path: PathBuf::from(name) }
+        let platters = Arc::new(Mutex::new(Platters { lies, ..Platters::default() }));
+        Self { platters, path: PathBuf::from(name), sync_ms_max: Arc::new(GOOD_SYNC_MS.into()) }
     }
 
     /// The power goes. Of what was not synced, some of the first writes may have come to the platters all the same.
@@ -69,6 +79,17 @@ impl Disk {
             }
             p.written = p.synced.clone();
         });
+    }
+
+    /// From now on a sync takes so long at most, and half of it at least.
+    pub(crate) fn set_sync_time(&self, ms_max: u64) {
+        self.sync_ms_max.store(ms_max, Ordering::Relaxed);
+    }
+
+    /// What the next sync takes.
+    pub(crate) fn sync_time(&self) -> Duration {
+        let ms_max = self.sync_ms_max.load(Ordering::Relaxed);
+        Duration::from_millis(rand::random_range(ms_max.div_ceil(2)..=ms_max))
     }
 
     /// Nothing is on it any more.
@@ -164,7 +185,7 @@ mod tests {
         fn copy(&self) -> Self {
             let copy =
                 self.with(|p| Platters { written: p.written.clone(), synced: p.synced.clone(), unsynced: p.unsynced.clone(), lies: None });
-            Self { platters: Arc::new(Mutex::new(copy)), path: self.path.clone() }
+            Self { platters: Arc::new(Mutex::new(copy)), ..self.clone() }
         }
     }
 

@@ -77,25 +77,25 @@ impl Engine {
         self.with(|e| e.containers.iter().filter(|(_, held)| matches!(held.phase, Phase::Running(_))).map(|(task, _)| *task).collect())
     }
 
-    /// The process in the container ends by itself.
-    pub(crate) fn die(&self, task: TaskId, exit_code: i64) {
-        self.with(|e| e.end(task, exit_code));
+    /// The process in the container ends by itself. The engine may have something to say about it.
+    pub(crate) fn die(&self, task: TaskId, exit_code: i64, error: String) {
+        self.with(|e| e.end(task, exit_code, error));
     }
 
     /// Every process ends with its host; containers are still there after a boot.
     pub(crate) fn lose_power(&self) {
         for task in self.running() {
-            self.die(task, LOST);
+            self.die(task, LOST, String::new());
         }
     }
 }
 
 impl Inner {
-    fn end(&mut self, task: TaskId, exit_code: i64) {
+    fn end(&mut self, task: TaskId, exit_code: i64, error: String) {
         if let Some(held) = self.containers.get_mut(&task)
             && matches!(held.phase, Phase::Running(_))
         {
-            held.phase = Phase::Ended(Ended { exit_code, error: String::new() });
+            held.phase = Phase::Ended(Ended { exit_code, error });
             self.addresses.lock().expect("nothing panics while holding it").retain(|_, holder| *holder != task);
             self.tell(task, ContainerEventKind::Died { exit_code });
         }
@@ -190,7 +190,7 @@ impl Executor for Engine {
                 if e.containers.get(&task).is_some_and(|held| matches!(held.phase, Phase::Running(_))) {
                     e.stopped.push(task);
                 }
-                e.end(task, STOPPED);
+                e.end(task, STOPPED, String::new());
             });
             Ok(())
         })

@@ -1,19 +1,29 @@
 //! What is done to a world while it breaks.
 
 use crate::{
-    manager::host,
+    client::ATTACHABLE,
+    manager::{addr, host},
+    system,
     world::{NODES, World},
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
+use swarm_manager::peer::Peers;
+use swarm_session::{AttachAnswer, AttachRequest};
 
+const HOUR: i64 = 3600;
 /// A host or process that went down is back after this many milliseconds at most.
 const BACK_MS_MAX: usize = 5000;
+/// Bytes that an engine says about the end of a container at most: more than a message of a node may have.
+const ERROR_BYTES_MAX: usize = 9 << 20;
+/// Bytes of an oversized message: from what a node may send to what a log entry cannot hold.
+const MESSAGE_BYTES_MIN: usize = 1 << 20;
+const MESSAGE_BYTES_MAX: usize = 66 << 20;
 
 impl World {
     /// One fault, by the dice.
     pub(crate) fn fault(&mut self) {
         let place = self.dice.below(NODES);
-        match self.dice.below(20) {
+        match self.dice.below(26) {
             0..=3 => self.cut_power(place),
             4 | 5 => self.kill_manager(place),
             6 => self.kill_agent(place),
@@ -33,10 +43,14 @@ impl World {
                 self.places[place].stalled_until = self.now + span;
             }
             16..=18 => self.let_container_die(place),
+            19 => self.send_oversized(place),
+            20 => (0..NODES).for_each(|place| self.cut_power(place)),
+            21 => (0..NODES).for_each(|place| self.kill_manager(place)),
+            22 | 23 => self.set_clock_wrong(place),
             _ => {
-                for place in 0..NODES {
-                    self.cut_power(place);
-                }
+                let ms = [130, 700, 3000][self.dice.below(3)];
+                self.tell(format!("a sync of the disk of host {place} takes up to {ms} ms"));
+                self.places[place].start.disk.set_sync_time(ms);
             }
         }
     }
@@ -97,14 +111,37 @@ impl World {
         }
     }
 
+    /// Sets the wall clock of a host by hours, months or a year, or back to when computers without a battery begin.
+    pub(crate) fn set_clock_wrong(&mut self, place: usize) {
+        let offsets = [-2 * HOUR, 2 * HOUR, 24 * 30 * HOUR, 24 * 365 * HOUR, 60 - system::BEGINNING as i64];
+        let offset = offsets[self.dice.below(offsets.len())];
+        self.tell(format!("the clock of host {place} is set wrong by {offset} s"));
+        self.places[place].clock_offset = offset;
+    }
+
     fn let_container_die(&mut self, place: usize) {
         let engine = self.places[place].agent_start.engine.clone();
         let running = engine.running();
         if !running.is_empty() {
             let task = running[self.dice.below(running.len())];
             let exit_code = self.dice.below(3) as i64;
-            self.tell(format!("the process of task {task} on host {place} ends with {exit_code}"));
-            engine.die(task, exit_code);
+            let error_bytes = if self.dice.percent(10) { self.dice.below(ERROR_BYTES_MAX) } else { 0 };
+            self.tell(format!("the process of task {task} on host {place} ends with {exit_code} and an error of {error_bytes} bytes"));
+            engine.die(task, exit_code, "x".repeat(error_bytes));
         }
+    }
+
+    /// A worker sends a change that is larger than what managers store and send to each other.
+    fn send_oversized(&mut self, place: usize) {
+        let bytes = MESSAGE_BYTES_MIN + self.dice.below(MESSAGE_BYTES_MAX - MESSAGE_BYTES_MIN);
+        let manager = self.dice.below(NODES);
+        self.tell(format!("host {place} sends manager {manager} a container with a name of {bytes} bytes"));
+        let port = self.places[place].agent_start.port.clone();
+        self.places[place].agent.start_beside(async move {
+            let (container, name, network) = ("c".into(), "x".repeat(bytes), ATTACHABLE.into());
+            let attach = AttachRequest { container, name, network, addresses: vec![], aliases: vec![] };
+            let answer = Peers::over(Arc::new(port)).call::<_, AttachAnswer>(&addr(manager), "/networks/attach", &attach).await;
+            assert!(!matches!(answer, Ok(AttachAnswer::Attached { .. })), "a name of {bytes} bytes was stored");
+        });
     }
 }

@@ -16,6 +16,13 @@ impl Host {
         self.runtime = Some(runtime);
     }
 
+    /// Starts another program, if the host is up.
+    pub(crate) fn start_beside(&self, program: impl Future<Output = ()> + Send + 'static) {
+        if let Some(runtime) = &self.runtime {
+            runtime.spawn(program);
+        }
+    }
+
     /// Lets the host's clock and programs go on.
     pub(crate) fn run(&self, span: Duration) {
         if let Some(runtime) = &self.runtime {

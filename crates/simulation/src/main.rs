@@ -1,7 +1,7 @@
 //! Managers, agents and clients on one thread with virtual time, in a world made of a seed.
 //!
 //! First the world is broken: messages are lost and late, hosts are cut off, crash, lose what they had not synced, stand still,
-//! are promoted and demoted. What must always hold is checked at every step. Then everything heals, and the cluster must become
+//! are promoted and demoted. In every third world a demoted manager uses its certificates against the cluster. What must always hold is checked at every step. Then everything heals, and the cluster must become
 //! what was asked for. What clients were told is checked for linearizability.
 //!
 //! Each seed lives in a process of its own, since hash seeds and counters of a process are part of what a seed repeats.
@@ -16,6 +16,7 @@ mod engine;
 mod faults;
 mod history;
 mod host;
+mod intruder;
 mod manager;
 mod net;
 mod networks;

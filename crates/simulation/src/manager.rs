@@ -4,7 +4,9 @@ use crate::{
     bug::Bug,
     disk::Disk,
     net::{Delivery, Net, Port},
+    system,
     witness::Witness,
+    world::NODES,
 };
 use axum::{Router, body::Body};
 use http::Request;
@@ -30,12 +32,13 @@ use swarm_manager::{
     server::{self, PeerAddr, Rooms},
     store::{Leadership, Store},
 };
-use swarm_pki::{NodeIdentity, Peer};
+use swarm_pki::{NodeIdentity, Peer, StateIndex};
 use swarm_raftlog::{Keys, RaftLog};
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{Actor, Availability, ClusterId, NodeId, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
 use tower::ServiceExt;
 
+const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A joiner asks the next manager after this pause.
 const JOIN_RETRY: Duration = Duration::from_millis(500);
 
@@ -58,9 +61,29 @@ pub(crate) fn addr(place: usize) -> String {
     format!("{}:2377", host(place))
 }
 
-pub(crate) fn identity(place: usize, role: swarm_pki::Role) -> NodeIdentity {
-    let (not_before, not_after) = (SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH + Duration::from_secs(4_000_000_000));
-    NodeIdentity { node_id: node_id(place).to_string(), role, cluster_id: cluster_id().to_string(), not_before, not_after, issuer: vec![] }
+/// When the certificate of the node on this host ends.
+pub(crate) fn certificate_end_of(address: &str) -> SystemTime {
+    let place = (0..=NODES).find(|place| host(*place) == address).expect("only nodes are called");
+    certificate_end(place)
+}
+
+/// When the certificate of the node at a place ends. They differ, so that to a clock that is ahead some have ended and others not.
+pub(crate) fn certificate_end(place: usize) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(system::BEGINNING) + (20 + 16 * place as u32) * DAY
+}
+
+/// What the certificate of a node says that was given out by the cluster in this state.
+pub(crate) fn identity(place: usize, role: swarm_pki::Role, issued_from: StateIndex) -> NodeIdentity {
+    let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(system::BEGINNING) - DAY / 24;
+    NodeIdentity {
+        node_id: node_id(place).to_string(),
+        role,
+        cluster_id: cluster_id().to_string(),
+        not_before,
+        not_after: certificate_end(place),
+        issuer: vec![],
+        issued_from: Some(issued_from),
+    }
 }
 
 /// What the world can look at while the manager runs.
@@ -75,6 +98,8 @@ pub(crate) struct Running {
 pub(crate) struct Start {
     pub(crate) place: usize,
     pub(crate) raft_id: u64,
+    /// The state from which the node's certificate was given out.
+    pub(crate) certificate_from: StateIndex,
     pub(crate) disk: Disk,
     pub(crate) dir: PathBuf,
     pub(crate) net: Net,
@@ -96,11 +121,12 @@ pub(crate) async fn run(start: Start) {
     let place = start.place;
     let own = addr(place);
     let mut deliveries = start.net.listen(&own);
-    let port = Port { net: start.net.clone(), own: host(place), peer: Peer::Manager(identity(place, swarm_pki::Role::Manager)) };
+    let identity = identity(place, swarm_pki::Role::Manager, start.certificate_from);
+    let port = Port { net: start.net.clone(), own: host(place), peer: Peer::Manager(identity) };
     let peers = Arc::new(Peers::over(Arc::new(port)));
     let keys = Keys::open(&start.dir, None).expect("keys");
-    let latency = || Duration::from_millis(rand::random_range(1..8));
-    let log = RaftLog::open_in_place(Box::new(start.disk.clone()), &keys, latency).expect("a log");
+    let disk = start.disk.clone();
+    let log = RaftLog::open_in_place(Box::new(start.disk.clone()), &keys, move || disk.sync_time()).expect("a log");
     // Small, so that a short life has snapshots and purges in it.
     let tuning = Tuning {
         snapshot_interval: 60,
@@ -158,6 +184,10 @@ async fn fail_loudly(place: usize, raft: RaftNode) {
 /// Requests of other nodes go to port 2377, those of clients on the host to its private socket.
 async fn answer(delivery: Delivery, port: Router, docker_api: Router, net: Net, own: String) {
     let Delivery { from, peer, mut request, answer } = delivery;
+    // As TLS does, by this host's clock: the connection ends without an answer.
+    if peer.identity().is_some_and(|identity| identity.not_after < SystemTime::now()) {
+        return;
+    }
     let is_client = matches!(peer, Peer::Anonymous);
     request.extensions_mut().insert(peer);
     // Clients are on no host.

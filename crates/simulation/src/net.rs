@@ -1,6 +1,6 @@
 //! The network of the world: every message is delayed, lost or stopped at a cut by the seed's dice.
 
-use crate::system::Dice;
+use crate::{manager, system::Dice};
 use axum::body::{Body, Bytes};
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use http::{Request, Response};
@@ -8,10 +8,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 use swarm_manager::peer::{PeerError, Transport};
-use swarm_pki::Peer;
+use swarm_pki::{ClockFault, Peer};
 use tokio::sync::{mpsc, oneshot};
 
 /// A silent host costs a dial so long.
@@ -236,6 +236,12 @@ impl Port {
     pub(crate) async fn send_one(&self, to: &str, request: Request<Body>) -> Result<Response<Body>, PeerError> {
         let dial = |kind: io::ErrorKind| PeerError::Dial { addr: to.to_owned(), source: kind.into() };
         let broken = || PeerError::Http { addr: to.to_owned(), source: "the connection broke".into() };
+        // As TLS does, by this host's clock.
+        let (now, end) = (SystemTime::now(), manager::certificate_end_of(host_of(to)));
+        if self.peer != Peer::Anonymous && end < now {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            return Err(PeerError::Dial { addr: to.to_owned(), source: io::Error::other(ClockFault::after_end(now, end)) });
+        }
         let (parts, body) = request.into_parts();
         let body = match parts.uri.path() {
             "/session" => self.net.carry(body, &self.own, host_of(to)),

@@ -1,8 +1,8 @@
 //! The operator: promotes, demotes and drains nodes while the world breaks, and makes all of them active in the end.
 
 use crate::{
-    client,
-    manager::{addr, call},
+    client, intruder,
+    manager::{addr, call, node_id},
     net::{Net, Port},
 };
 use serde_json::{Value, json};
@@ -65,7 +65,9 @@ impl Operator {
 
     async fn act(&self, port: &Port, healing: bool) -> Option<()> {
         let to = addr(rand::random_range(0..self.nodes));
-        let (200, Value::Array(nodes)) = call(port, &to, "GET", "/nodes", None).await? else { return None };
+        let (200, Value::Array(mut nodes)) = call(port, &to, "GET", "/nodes", None).await? else { return None };
+        // It was demoted for good.
+        nodes.retain(|node| node["ID"] != node_id(intruder::PLACE).as_str());
         if healing {
             let idle = |n: &&Value| n["Spec"]["Availability"] != "active";
             let Some(node) = nodes.iter().find(idle) else {

@@ -4,12 +4,12 @@
 //! crate ends at: hash seeds, the order in which `select!` looks at its branches, election timeouts, ids and wall clocks.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
 /// The time of day at which every world begins, seconds: some day in 2026.
-const BEGINNING: u64 = 1_790_000_000;
+pub(crate) const BEGINNING: u64 = 1_790_000_000;
 
 /// How long the machine has been up when a world begins, seconds.
 const UPTIME: u64 = 1000;
@@ -17,6 +17,8 @@ const UPTIME: u64 = 1000;
 static IN_WORLD: AtomicBool = AtomicBool::new(false);
 static ENTROPY: AtomicU64 = AtomicU64::new(0);
 static NANOS: AtomicU64 = AtomicU64::new(0);
+/// What the wall clock of the host that runs now is off, in seconds.
+static CLOCK_OFFSET: AtomicI64 = AtomicI64::new(0);
 static REAL_SYSCALL: AtomicUsize = AtomicUsize::new(0);
 
 /// From now on this process lives in the world of this seed.
@@ -28,6 +30,11 @@ pub(crate) fn enter(seed: u64) {
 /// Sets the time since the beginning.
 pub(crate) fn set_time(nanos: u64) {
     NANOS.store(nanos, Relaxed);
+}
+
+/// Gives the host that runs from now on a wall clock that is off by so many seconds.
+pub(crate) fn set_clock_offset(seconds: i64) {
+    CLOCK_OFFSET.store(seconds, Relaxed);
 }
 
 /// What this process has taken of the processors.
@@ -129,8 +136,9 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
     };
     if base > 0 && IN_WORLD.load(Relaxed) {
         let nanos = NANOS.load(Relaxed);
-        let now =
-            libc::timespec { tv_sec: (base + nanos / 1_000_000_000) as libc::time_t, tv_nsec: (nanos % 1_000_000_000) as libc::c_long };
+        let offset = if clock == libc::CLOCK_REALTIME { CLOCK_OFFSET.load(Relaxed) } else { 0 };
+        let seconds = (base + nanos / 1_000_000_000) as libc::time_t + offset;
+        let now = libc::timespec { tv_sec: seconds, tv_nsec: (nanos % 1_000_000_000) as libc::c_long };
         // SAFETY: the caller owns what `time` points at.
         unsafe { time.write(now) };
         return 0;

@@ -5,9 +5,10 @@ use crate::{
     bug::Bug,
     checks,
     client::{self, Client, KEY_PREFIX, KEYS},
-    disk::Disk,
+    disk::{Disk, GOOD_SYNC_MS},
     engine::{Addresses, Engine},
     host::Host,
+    intruder::{self, Intruder},
     manager::{self, Running, Start, addr, node_id},
     net::Net,
     networks::Kernel,
@@ -25,6 +26,7 @@ use std::{
     time::Duration,
 };
 use swarm_manager::store::Leadership;
+use swarm_pki::StateIndex;
 use swarm_session::Generation;
 use swarm_state::State;
 use swarm_types::{NodeState, RemoteManager, Role, TaskId, TaskState};
@@ -42,9 +44,14 @@ const FOUNDING_MAX: Duration = Duration::from_secs(30);
 const BREAKING: Duration = Duration::from_secs(10);
 /// A healed world has to agree by then: elections, sessions, grace of nodes, updates and restarts of tasks.
 const HEALING_MAX: Duration = Duration::from_secs(240);
+/// One host's clock is wrong for so long: longer than it takes to miss a node.
+const WRONG_CLOCK: Duration = Duration::from_secs(30);
 /// A node that was away while all managers that it knew were replaced asks those that it was told of one after the other. One that
 /// was never told of them, or of others, is told by its operator after this time.
 const LOST_FOR: Duration = Duration::from_secs(120);
+/// One world of so many has slow disks, which stay so when everything else heals.
+const SLOW_DISKS_OF: u64 = 4;
+const SLOW_SYNC_MS: u64 = 500;
 
 /// The last thing that happened, for a world that stands still.
 static LAST: Mutex<String> = Mutex::new(String::new());
@@ -68,6 +75,8 @@ pub(crate) struct Place {
     told: (u64, Role),
     /// The newest generation in this life of the agent.
     generation: Generation,
+    /// What its wall clock is off, in seconds.
+    pub(crate) clock_offset: i64,
     /// It stands still until then, as a host that swaps does.
     pub(crate) stalled_until: Duration,
     /// When it is started again.
@@ -105,11 +114,14 @@ pub(crate) struct World {
     pub(crate) places: Vec<Place>,
     clients: Host,
     clients_stop: Arc<AtomicBool>,
+    /// A demoted manager, in every third world.
+    intruder: Option<(Host, Intruder)>,
     /// Services are on networks of the cluster: in every second world, because those take longer.
     has_networks: bool,
+    /// What a sync takes at most while nothing is wrong.
+    sync_ms_max: u64,
     operator: Operator,
     pub(crate) now: Duration,
-    raft_ids: u64,
     pub(crate) crashes: usize,
     /// When everything healed.
     healed_at: Option<Duration>,
@@ -126,6 +138,8 @@ impl World {
         let net = Net::new(dice.next());
         let witness = Witness::default();
         let addresses = Addresses::default();
+        let is_believed = bug == Some(Bug::BelievedCertificate);
+        let intruder = Intruder { net: net.clone(), is_believed };
         let places = (0..NODES).map(|place| Place::new(place, bug, &mut dice, (&net, &witness, &addresses), dir)).collect();
         let (heal, content, changes, update) = Default::default();
         Self {
@@ -136,9 +150,10 @@ impl World {
             witness,
             clients: Host::default(),
             clients_stop: Arc::default(),
+            intruder: (is_believed || seed % 3 == 0).then(|| (Host::default(), intruder)),
             has_networks: seed % 2 == 1,
+            sync_ms_max: if seed % SLOW_DISKS_OF == 0 { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
-            raft_ids: NODES as u64,
             crashes: 0,
             healed_at: None,
             is_calm: false,
@@ -162,6 +177,7 @@ impl World {
 
     fn found(&mut self) -> Result<(), String> {
         self.places[..FOUNDERS].iter_mut().for_each(|place| place.takes_part = true);
+        self.places.iter().for_each(|place| place.start.disk.set_sync_time(self.sync_ms_max));
         for place in 0..FOUNDERS {
             self.boot_manager(place);
             let joined = Arc::clone(&self.places[place].start.joined);
@@ -210,6 +226,9 @@ impl World {
 
     fn break_it(&mut self) -> Result<(), String> {
         let end = self.now + BREAKING;
+        if let Some((host, intruder)) = &mut self.intruder {
+            host.start(intruder.clone().run());
+        }
         while self.now < end {
             let calm = Duration::from_millis(50 + self.dice.below(1200) as u64);
             self.fault();
@@ -247,12 +266,17 @@ impl World {
             }
             let there = &self.places[place];
             if there.stalled_until <= self.now {
+                system::set_clock_offset(there.clock_offset);
                 there.manager.run(TICK);
                 there.agent.run(TICK);
+                system::set_clock_offset(0);
                 self.supervise(place);
             }
         }
         self.clients.run(TICK);
+        if let Some((host, _)) = &self.intruder {
+            host.run(TICK);
+        }
         self.check()
     }
 
@@ -325,10 +349,13 @@ impl World {
 
     /// A node that is no member asks to be one, under a new id.
     fn join(&mut self, place: usize) {
-        self.raft_ids += 1;
+        // As the daemon does: whoever is not told the id cannot send the new member anything.
+        let raft_id = self.dice.next() >> 1 | 1;
         let there = &mut self.places[place];
         let known = there.agent_start.record.lock().expect("not poisoned").managers.iter().map(|m| m.addr.clone()).collect();
-        (there.start.raft_id, there.start.join, there.start.found) = (self.raft_ids, known, None);
+        (there.start.raft_id, there.start.join, there.start.found) = (raft_id, known, None);
+        // Any manager gives it, once it has the newest state.
+        there.start.certificate_from = StateIndex { epoch: 0, index: self.newest.applied() };
         there.takes_part = true;
         self.boot_manager(place);
     }
@@ -397,10 +424,13 @@ impl World {
     fn heal(&mut self) -> Result<(), String> {
         self.tell("everything heals".to_owned());
         self.healed_at = Some(self.now);
+        self.intruder = None;
         self.net.heal_cuts();
         self.net.set_weather(0, 2);
         for place in &mut self.places {
             place.stalled_until = Duration::ZERO;
+            place.start.disk.set_sync_time(self.sync_ms_max);
+            place.clock_offset = 0;
             place.agent_back = place.agent_back.map(|_| Duration::ZERO);
             place.manager_back = place.manager_back.map(|_| Duration::ZERO);
         }
@@ -415,11 +445,10 @@ impl World {
         self.converge()?;
         self.tell("all is as it should be".to_owned());
         self.is_calm = true;
-        self.operator.update.store(true, Ordering::Relaxed);
-        let update = Arc::clone(&self.operator.update);
-        self.until(HEALING_MAX, "no service can be updated", |_| !update.load(Ordering::Relaxed))?;
+        self.update_service()?;
         self.converge()?;
         self.tell("an update went through".to_owned());
+        self.survive_wrong_clock()?;
         let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();
         self.witness.listed(&self.witness.known(), &names, "in the end");
         for number in 0..KEYS {
@@ -430,6 +459,48 @@ impl World {
         }
         self.witness.check_histories()?;
         self.witness.violation().map_or(Ok(()), Err)
+    }
+
+    fn update_service(&mut self) -> Result<(), String> {
+        self.operator.update.store(true, Ordering::Relaxed);
+        let update = Arc::clone(&self.operator.update);
+        self.until(HEALING_MAX, "no service can be updated", |_| !update.load(Ordering::Relaxed))
+    }
+
+    /// Sets the clock of one host wrong, while nothing else happens. The other hosts must not notice.
+    fn survive_wrong_clock(&mut self) -> Result<(), String> {
+        let managers = (0..NODES).filter(|place| self.places[*place].takes_part).count();
+        let place = self.dice.below(NODES);
+        if self.places[place].takes_part && managers < FOUNDERS {
+            // The others are no majority without it.
+            return Ok(());
+        }
+        // With the short heartbeat period of the worlds, the leader misses sessions with a manager that is cut off before that manager
+        // sends the nodes elsewhere.
+        let others: Vec<usize> = (0..NODES).filter(|other| *other != place && !self.has_session_with(*other, place)).collect();
+        self.set_clock_wrong(place);
+        // That host may be cut off, and sends connections to tasks that have stopped until it is back.
+        self.is_calm = false;
+        let end = self.now + WRONG_CLOCK;
+        while self.now < end {
+            self.step()?;
+            let is_down = |other: &&usize| {
+                let node = self.newest.node(node_id(**other));
+                node.is_none_or(|node| node.api.status.state != NodeState::Ready)
+            };
+            if let Some(other) = others.iter().find(is_down) {
+                return Err(format!("only the clock of host {place} is wrong, and node {other} is down"));
+            }
+        }
+        self.update_service()?;
+        self.places[place].clock_offset = 0;
+        self.tell(format!("the clock of host {place} is right again"));
+        self.converge()
+    }
+
+    fn has_session_with(&self, place: usize, manager: usize) -> bool {
+        let seen = self.places[place].agent_start.seen.lock().expect("not poisoned").clone();
+        seen.is_some_and(|seen| seen.session.borrow().manager.as_deref() == Some(&addr(manager)))
     }
 
     fn converge(&mut self) -> Result<(), String> {
@@ -524,13 +595,14 @@ impl Place {
         let start = Start {
             place,
             raft_id: place as u64 + 1,
+            certificate_from: StateIndex::default(),
             disk: Disk::new(&format!("disk-{place}"), lies),
             dir: folder,
             net: net.clone(),
             witness: witness.clone(),
             bug,
             join: vec![addr(0)],
-            found: (place == 0).then(|| (1..NODES).map(|p| (p, role(p))).collect()),
+            found: (place == 0).then(|| (1..NODES).chain([intruder::PLACE]).map(|p| (p, role(p))).collect()),
             running: Arc::default(),
             joined: Arc::default(),
             over: Arc::default(),
@@ -554,6 +626,7 @@ impl Place {
             takes_part: false,
             told: (0, if place < FOUNDERS { Role::Manager } else { Role::Worker }),
             generation: Generation::default(),
+            clock_offset: 0,
             stalled_until: Duration::ZERO,
             manager_back: None,
             agent_back: None,

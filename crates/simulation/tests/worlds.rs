@@ -88,6 +88,13 @@ fn a_manager_that_reads_what_it_happens_to_have_is_noticed() {
 }
 
 #[test]
+fn a_demoted_manager_whose_certificate_is_believed_is_noticed() {
+    let words =
+        ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "failed:", "applied"];
+    is_noticed("believed-certificate", &words);
+}
+
+#[test]
 fn an_agent_that_stops_a_container_unasked_is_noticed() {
     is_noticed("nervous-agent", &["stopped the container of task"]);
 }

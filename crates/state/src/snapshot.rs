@@ -7,11 +7,9 @@ use crate::{Object, State};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
+use swarm_types::limits::SNAPSHOT_OBJECT_BYTES_MAX;
 
 const FORMAT: u8 = 1;
-/// Bytes of one object at most; a larger length means that the stream is not a snapshot.
-const OBJECT_BYTES_MAX: u32 = 64 << 20;
-
 #[derive(Serialize, Deserialize)]
 struct Header {
     applied: u64,
@@ -28,9 +26,9 @@ pub enum SnapshotError {
     /// An unknown format byte.
     #[error("unknown snapshot format {0}")]
     Format(u8),
-    /// An object's length makes no sense.
+    /// An object is larger than [`SNAPSHOT_OBJECT_BYTES_MAX`], or the stream is not a snapshot.
     #[error("snapshot holds an object of {0} bytes")]
-    Length(u32),
+    Length(usize),
     /// An object could not be written.
     #[error("could not encode an object of the snapshot")]
     Encode(#[from] rmp_serde::encode::Error),
@@ -78,6 +76,16 @@ impl State {
         Ok(())
     }
 
+    /// How much [`write_to`](Self::write_to) writes. Takes about as long as that.
+    ///
+    /// # Errors
+    /// As writing it.
+    pub fn snapshot_bytes(&self) -> Result<u64, SnapshotError> {
+        let mut counted = Counted(0);
+        self.write_to(&mut counted)?;
+        Ok(counted.0)
+    }
+
     /// Reads a whole state.
     ///
     /// # Errors
@@ -98,10 +106,24 @@ impl State {
     }
 }
 
+/// Counts what is written to it.
+struct Counted(u64);
+
+impl Write for Counted {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 fn write_frame<T: Serialize>(out: &mut impl Write, value: &T) -> Result<(), SnapshotError> {
     let bytes = rmp_serde::to_vec_named(value)?;
-    let length = u32::try_from(bytes.len()).ok().filter(|l| *l <= OBJECT_BYTES_MAX).ok_or(SnapshotError::Length(u32::MAX))?;
-    out.write_all(&length.to_be_bytes())?;
+    let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX);
+    out.write_all(&length.ok_or(SnapshotError::Length(bytes.len()))?.to_be_bytes())?;
     out.write_all(&bytes)?;
     Ok(())
 }
@@ -109,11 +131,11 @@ fn write_frame<T: Serialize>(out: &mut impl Write, value: &T) -> Result<(), Snap
 fn read_frame<T: serde::de::DeserializeOwned>(input: &mut impl Read) -> Result<T, SnapshotError> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length);
-    if length > OBJECT_BYTES_MAX {
+    let length = u32::from_be_bytes(length) as usize;
+    if length > SNAPSHOT_OBJECT_BYTES_MAX {
         return Err(SnapshotError::Length(length));
     }
-    let mut bytes = vec![0; length as usize];
+    let mut bytes = vec![0; length];
     input.read_exact(&mut bytes)?;
     Ok(rmp_serde::from_slice(&bytes)?)
 }

@@ -15,6 +15,7 @@ pub mod time;
 pub mod capabilities;
 pub mod container;
 pub mod diagnosis;
+pub mod limits;
 pub mod mount;
 pub mod network;
 pub mod node;

@@ -1,7 +1,8 @@
 //! Tasks: single attempts to run a container, and the one table of who may move them.
 
 use crate::{
-    GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default, text_enum::text_enum,
+    GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default, limits::cut_status_text,
+    text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -143,6 +144,14 @@ pub struct TaskStatus {
     pub container_status: Option<ContainerStatus>,
     /// Ports open on its node.
     pub port_status: PortStatus,
+}
+
+impl TaskStatus {
+    /// Cuts its texts to the length that is stored.
+    pub fn cut_texts(&mut self) {
+        let container = self.container_status.as_mut().map(|container| &mut container.container_id);
+        [&mut self.message, &mut self.err].into_iter().chain(container).for_each(cut_status_text);
+    }
 }
 
 /// What is known of a task's container.

@@ -47,6 +47,7 @@ use crate::{ca::External, events::EventLog, logs::Logs, store::Store};
 use axum::{Router, body::Body, extract::State as Held};
 use http::{Request, Response};
 use std::{future::Future, pin::Pin, sync::Arc, time::SystemTime};
+use swarm_pki::ClockFault;
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, RemoteManager, Timestamp};
 use tokio::sync::Mutex;
 
@@ -100,6 +101,8 @@ pub struct Context {
     logs: Logs,
     /// For changes of who signs certificates.
     external: External,
+    /// Tells what is wrong with this manager's clock.
+    clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
 }
 
 impl Context {
@@ -107,7 +110,13 @@ impl Context {
     #[must_use]
     pub fn new(store: Store, forward: Arc<dyn Forward>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
         let (ports, networks, external) = (Arc::default(), Arc::default(), External::default());
-        Self { store, forward, node_id, ports, networks, events, logs, external }
+        Self { store, forward, node_id, ports, networks, events, logs, external, clock_fault: Arc::new(|| None) }
+    }
+
+    /// Asks so what is wrong with this manager's clock. Where there is no leader, that is what clients are told.
+    #[must_use]
+    pub fn with_clock(self, clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static) -> Self {
+        Self { clock_fault: Arc::new(clock_fault), ..self }
     }
 
     /// Asks CAs outside the cluster so.

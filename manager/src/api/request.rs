@@ -7,9 +7,8 @@ use http::{HeaderMap, Request, header, request::Parts};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use swarm_types::limits::REQUEST_BYTES_MAX;
 
-/// Bytes of a body at most. The largest spec that makes sense is far smaller, and all of it goes into the log.
-pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
 /// A client that sends too much is listened to up to here, and so long: one that is cut off while it sends reads a broken
 /// connection instead of the answer.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
@@ -23,7 +22,7 @@ const REGISTRY_AUTH_HEADER: &str = "x-registry-auth";
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     /// More bytes than any spec has.
-    #[error("the request body is larger than {} MiB", BODY_BYTES_MAX >> 20)]
+    #[error("the request body is larger than {} MiB", REQUEST_BYTES_MAX >> 20)]
     TooLarge,
     /// Said to be something else than JSON.
     #[error("unsupported Content-Type header ({0}): must be 'application/json'")]
@@ -92,7 +91,7 @@ async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| BodyError::Broken(error.to_string()))?;
         let Some(data) = frame.data_ref() else { continue };
-        if bytes.len() + data.len() > BODY_BYTES_MAX {
+        if bytes.len() + data.len() > REQUEST_BYTES_MAX {
             // A client that goes on for longer has to live with the broken connection.
             drop(tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await);
             return Err(BodyError::TooLarge);

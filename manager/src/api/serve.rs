@@ -34,7 +34,11 @@ enum Tried {
 /// Answers a request, whatever it is.
 pub(super) async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
     let answer = tokio::time::timeout(DEADLINE, answer(context, request)).await;
-    answer.unwrap_or(Err(ApiError::Deadline)).unwrap_or_else(IntoResponse::into_response)
+    let answer = answer.unwrap_or(Err(ApiError::Deadline)).map_err(|error| match (error, (context.clock_fault)()) {
+        (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault),
+        (error, _) => error,
+    });
+    answer.unwrap_or_else(IntoResponse::into_response)
 }
 
 async fn answer(context: &Context, request: Request<Body>) -> Result<Response<Body>, ApiError> {

@@ -3,13 +3,14 @@
 use super::{
     filters::FilterError, go_json::DecodeError, later::Later, logs::LogsError, query::QueryError, request::BodyError, resolve::ResolveError,
 };
-use crate::ca::rotation::RotationError;
+use crate::{ca::rotation::RotationError, store::TooLarge};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
+use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, NetworkInUse, NetworkRefused};
 use swarm_types::{
     NodeId, ServiceId,
@@ -215,6 +216,9 @@ pub enum ApiError {
     /// Nobody leads, or not for long enough to answer.
     #[error("{}", crate::NO_LEADER)]
     NoLeader,
+    /// There is no leader for this manager because its clock is wrong.
+    #[error("{0}")]
+    Clock(ClockFault),
     /// A write was under way when the leader lost its majority, or its office: it may be stored yet.
     #[error("{} It is not known whether this change was stored; it may still be", crate::NO_LEADER)]
     Unconfirmed,
@@ -227,6 +231,9 @@ pub enum ApiError {
     /// The whole request took too long.
     #[error("context deadline exceeded")]
     Deadline,
+    /// What the request changes is larger than one change may be. Nothing was stored.
+    #[error(transparent)]
+    TooLarge(Box<TooLarge>),
     /// The leader's disk is full. Nothing was stored.
     #[error("{0}")]
     NoRoom(String),
@@ -252,7 +259,7 @@ impl ApiError {
         };
         match self {
             Self::NoSuchPage => Told::Plain(StatusCode::NOT_FOUND),
-            Self::Body(BodyError::TooLarge) => Told::Plain(StatusCode::PAYLOAD_TOO_LARGE),
+            Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => Told::Plain(StatusCode::PAYLOAD_TOO_LARGE),
             Self::Resolve(ResolveError::NotFound { .. }) => Told::Plain(StatusCode::NOT_FOUND),
             Self::Later(_) => Told::Plain(StatusCode::NOT_IMPLEMENTED),
             Self::NotReady => Told::Plain(StatusCode::SERVICE_UNAVAILABLE),
@@ -299,7 +306,7 @@ impl ApiError {
                 Told::Rpc(FailedPrecondition)
             }
             // The text has its prefix already: other rooms use it too.
-            Self::NoLeader | Self::Unconfirmed | Self::NotLeading => Told::Plain(StatusCode::INTERNAL_SERVER_ERROR),
+            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => Told::Plain(StatusCode::INTERNAL_SERVER_ERROR),
             Self::OutOfSequence | Self::LeaderLost(_) => Told::Rpc(Unknown),
             Self::Deadline => Told::Rpc(DeadlineExceeded),
             Self::NoRoom(_) => Told::Rpc(ResourceExhausted),

@@ -70,7 +70,7 @@ pub enum Reason {
 #[derive(Serialize)]
 struct SignRequest<'a> {
     certificate_request: &'a str,
-    hosts: Vec<&'a str>,
+    hosts: Vec<String>,
     subject: Subject<'a>,
     #[serde(skip_serializing_if = "str::is_empty")]
     profile: &'a str,
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn requests_are_cfssls() {
-        let subject = NodeSubject { node_id: "n1", role: swarm_pki::Role::Manager, cluster_id: "c1" };
+        let subject = NodeSubject { node_id: "n1", role: swarm_pki::Role::Manager, cluster_id: "c1", issued_from: None };
         let request = SignRequest {
             certificate_request: "csr",
             hosts: node_names(subject),

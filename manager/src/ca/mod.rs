@@ -2,16 +2,21 @@
 //!
 //! The root key is part of the replicated state, so any manager signs. Admitting a node writes: the node object and its
 //! certificate come from one decision of the leader, and a node exists before its certificate is given out. Renewing writes
-//! only if the certificate holds longer than all before (`lasting.rs`).
+//! only if the certificate holds longer than all before (`lasting.rs`). What a node may do with its certificate depends on the state,
+//! too (`authorization.rs`).
 
 mod admit;
+mod authorization;
 pub mod external;
 mod lasting;
 pub mod rotation;
 
 pub use admit::{AdmitError, admit, first_node};
+pub(crate) use authorization::role_in_state;
 pub use external::External;
 pub use lasting::given;
+
+use authorization::state_index;
 
 use crate::{
     peer::Peers,
@@ -198,7 +203,8 @@ pub async fn certify(
         return sign(state, csr, node_id, role, now);
     }
     let cluster_id = cluster.id().to_string();
-    let subject = NodeSubject { node_id: node_id.as_str(), role: pki_role(role), cluster_id: &cluster_id };
+    let subject =
+        NodeSubject { node_id: node_id.as_str(), role: pki_role(role), cluster_id: &cluster_id, issued_from: Some(state_index(state)) };
     let signed = External::new(Arc::clone(peers)).sign(&outside, root, csr, subject).await;
     let chain = signed.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))?;
     Ok(format!("{}\n{}", chain.trim_end(), vouchers(cluster, now)))
@@ -232,7 +238,8 @@ pub fn sign(state: &State, csr: &str, node_id: NodeId, role: Role, now: SystemTi
     }
     let ca = RootCa::from_pem(root, key).map_err(|e| internal(&e))?;
     let cluster_id = cluster.id().to_string();
-    let subject = NodeSubject { node_id: node_id.as_str(), role: pki_role(role), cluster_id: &cluster_id };
+    let subject =
+        NodeSubject { node_id: node_id.as_str(), role: pki_role(role), cluster_id: &cluster_id, issued_from: Some(state_index(state)) };
     let signed = ca.sign_csr(csr, subject, validity(state), now).map(|certificate| certificate + &vouchers(cluster, now));
     signed.map_err(|error: SignError| {
         let status = if error.is_bad_request() { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR };

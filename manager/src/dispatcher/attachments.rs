@@ -81,8 +81,8 @@ async fn try_detach(store: &Store, node: NodeId, request: &DetachRequest) -> Lea
         if changes.is_empty() {
             return LeaderAnswer::Done;
         }
-        match store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await {
-            Ok(_) => return LeaderAnswer::Done,
+        match store.propose_in_parts(Actor::Planner, changes).await {
+            Ok(()) => return LeaderAnswer::Done,
             Err(ProposeError::Conflict(_)) => {}
             Err(ProposeError::NotLeader(_)) => return LeaderAnswer::NotLeader,
             Err(error) => return LeaderAnswer::Failed(error.to_string()),

@@ -17,7 +17,7 @@ use std::{
 };
 use swarm_session::CloseReason;
 use swarm_state::{Key, State};
-use swarm_types::{NodeId, NodeState, Timestamp};
+use swarm_types::{NodeId, NodeState, Timestamp, limits::cut_status_text};
 use tokio::{
     sync::{broadcast, mpsc, oneshot},
     time::Instant,
@@ -277,7 +277,11 @@ impl Term {
                 self.writes.ask(node_id, Wish::Register { description, addr, data_path_addr, tunnel }, answer);
             }
             LeaderMessage::Description { node_id, description } => self.writes.ask(node_id, Wish::Describe(description), answer),
-            LeaderMessage::Problems { node_id, problems } => self.writes.ask(node_id, Wish::Complain(problems.join("; ")), answer),
+            LeaderMessage::Problems { node_id, problems } => {
+                let mut text = problems.join("; ");
+                cut_status_text(&mut text);
+                self.writes.ask(node_id, Wish::Complain(text), answer);
+            }
             LeaderMessage::Statuses { node_id, reports } => {
                 let request = StatusRequest { node_id, reports, answer };
                 if let Err(mpsc::error::TrySendError::Full(request) | mpsc::error::TrySendError::Closed(request)) =

@@ -45,7 +45,7 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_session::{AttachAnswer, AttachRequest, CloseReason, DetachRequest, FindAnswer, FindRequest, LogCall, StatusReport};
-use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, SessionId};
+use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, SessionId, Timestamp};
 use tokio::{
     sync::{Notify, broadcast, mpsc, watch},
     time::Instant,
@@ -197,6 +197,11 @@ pub trait LeaderLink: Send + Sync {
     /// Whether nobody leads, this manager included, as a majority of the managers says. `false` also when too few answer.
     fn nobody_leads(&self) -> LinkFuture<'_, bool> {
         Box::pin(std::future::ready(false))
+    }
+
+    /// What this manager's clock says; `None` if the other managers contradict it.
+    fn clock(&self) -> Option<Timestamp> {
+        None
     }
 
     /// Ends when the nodes with sessions on the other managers know that something left; at once without other managers.

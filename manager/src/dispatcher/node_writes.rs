@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 use swarm_session::CloseReason;
-use swarm_state::{Batch, Change, Node, Object};
+use swarm_state::{Change, Node, Object};
 use swarm_types::{Actor, NodeDescription, NodeId, NodeState, Timestamp};
 use tokio::sync::oneshot;
 
@@ -192,9 +192,8 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderAnswer, BTreeSet
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
-        let batch = Batch { by: Actor::Operator, guards: vec![], changes: nodes.into_values().map(update).collect() };
-        match store.propose(batch).await {
-            Ok(_) => return (LeaderAnswer::Done, gone),
+        match store.propose_in_parts(Actor::Operator, nodes.into_values().map(update).collect()).await {
+            Ok(()) => return (LeaderAnswer::Done, gone),
             Err(ProposeError::Conflict(_)) => {}
             Err(ProposeError::NotLeader(_)) => return (LeaderAnswer::NotLeader, gone),
             Err(error) => return (LeaderAnswer::Failed(error.to_string()), gone),

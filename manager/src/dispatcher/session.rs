@@ -14,7 +14,7 @@ use std::{
 use swarm_pki::NodeIdentity;
 use swarm_session::{Assign, CloseReason, FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, StatusReport, encode};
 use swarm_state::State;
-use swarm_types::{NodeDescription, NodeId, SessionId, TaskId};
+use swarm_types::{NodeDescription, NodeId, SessionId, TaskId, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -28,10 +28,6 @@ const FRAMES_WAITING_MAX: usize = 16;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of secrets and configs in one message, about. A node may need more than a message can have.
 const PAYLOAD_BYTES_AT_ONCE: usize = 4 << 20;
-/// Bytes of a hello at most: what a host says of itself takes a few kilobytes.
-const HELLO_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a later message of an agent at most: the statuses of some ten thousand tasks.
-const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 /// The newest state lacks what a node knows by no more than entries without changes, which are applied by then.
 const LAST_ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +49,7 @@ enum End {
 pub(super) fn open(inner: Arc<Inner>, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
     let (frames, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(FRAMES_WAITING_MAX);
     tokio::spawn(async move {
-        let mut session = Session { inner, frames, decoder: FrameDecoder::with_max(HELLO_BYTES_MAX), epoch: 0 };
+        let mut session = Session { inner, frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
         let end = session.run(&peer, from, body).await;
         if let End::Close(reason) = end {
             tracing::debug!(node = %peer.node_id, ?reason, "session closed");
@@ -86,7 +82,6 @@ impl Session {
             Ok(Err(end)) => return end,
             Err(_) => return End::Close(CloseReason::Refused("no hello came in time".into())),
         };
-        self.decoder.set_max(MESSAGE_BYTES_MAX);
         let node_id = hello.node_id;
         if let Err(end) = self.check_hello(&mut hello, peer).await {
             return end;
@@ -178,7 +173,9 @@ impl Session {
         let mut told = Told::nothing_since(hello.generation);
         let mut draining = Draining::new();
         let mut beat = self.inner.timing.beat(&self.inner.store.state());
-        if let Err(end) = self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(beat) }).await {
+        if let Err(end) =
+            self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(beat), clock: self.inner.link.clock() }).await
+        {
             return end;
         }
         self.journal_knows(hello.generation).await;

@@ -7,7 +7,7 @@ use super::{LeaderAnswer, leader::TRIES_MAX, leader::now};
 use crate::store::{ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_session::StatusReport;
-use swarm_state::{Batch, Conflict};
+use swarm_state::Conflict;
 use swarm_types::{Actor, NodeId, TaskId, TaskStatus};
 use tokio::sync::{mpsc, oneshot};
 
@@ -76,8 +76,8 @@ async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderAnsw
         if changes.is_empty() {
             return LeaderAnswer::Done;
         }
-        match store.propose(Batch { by: Actor::Agent, guards: vec![], changes }).await {
-            Ok(_) => return LeaderAnswer::Done,
+        match store.propose_in_parts(Actor::Agent, changes).await {
+            Ok(()) => return LeaderAnswer::Done,
             Err(ProposeError::Conflict(Conflict::Move { task, from, to })) => {
                 tracing::warn!(%task, %from, %to, "a report asked for a move that is not allowed");
             }

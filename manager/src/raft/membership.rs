@@ -6,6 +6,7 @@
 
 use super::{
     Member, RaftNode,
+    network::hello_path,
     roles::{self, Step},
 };
 use crate::store::{Committed, Peer, ProposeError, Store};
@@ -14,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
+use swarm_pki::ClockFault;
 use swarm_state::{Batch, Change, Event, Key, Node, Object};
 use swarm_types::{Actor, NodeId, RemoteManager, Role, Timestamp, Version};
 use tokio::sync::{Mutex, broadcast};
@@ -103,6 +105,12 @@ impl Membership {
     pub fn new(node: RaftNode) -> Self {
         let store = node.store();
         Self { node, store, one_at_a_time: Arc::default() }
+    }
+
+    /// What the clocks of the other managers show of this one's.
+    #[must_use]
+    pub fn clock_fault(&self) -> Option<ClockFault> {
+        self.node.clock_fault()
     }
 
     /// Makes the node a voter: learner first, voter when caught up, then recorded in its node object.
@@ -262,7 +270,7 @@ impl Membership {
     }
 
     async fn take_step(&self, step: &Step) -> Result<(), MembershipError> {
-        let now = Timestamp::from_system(std::time::SystemTime::now());
+        let now = Timestamp::from_system(SystemTime::now());
         let demote = |node: &mut Node| {
             (node.raft_id, node.manager_addr) = (None, None);
             node.role = Role::Worker;
@@ -308,7 +316,7 @@ impl Membership {
     /// A manager that cannot be reached back must not become a voter.
     async fn check_answers(&self, request: &JoinRequest) -> Result<(), MembershipError> {
         let no_answer = |reason: String| MembershipError::NoAnswer { addr: request.addr.clone(), reason };
-        let answer = self.node.peers.call::<_, Hello>(&request.addr, "/raft/hello", &()).await;
+        let answer = self.node.peers.call::<_, Hello>(&request.addr, &hello_path(request.raft_id), &()).await;
         let hello = answer.map_err(|e| no_answer(crate::chain(&e)))?;
         if hello.node_id == request.node_id && hello.raft_id == request.raft_id {
             Ok(())
@@ -410,6 +418,12 @@ pub struct Hello {
     /// Where its log ends; `None` if it is empty.
     #[serde(default)]
     pub log_end: Option<u64>,
+    /// What its clock says.
+    #[serde(default)]
+    pub clock: Option<SystemTime>,
+    /// Whether its clock is wrong, by the clocks of the other managers.
+    #[serde(default)]
+    pub has_clock_fault: bool,
 }
 
 fn raft_error(error: RaftError<u64, ClientWriteError<u64, Member>>) -> MembershipError {

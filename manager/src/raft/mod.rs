@@ -10,10 +10,13 @@
 //! - A raft id is never used again: each time a node becomes a manager it gets a new one.
 
 pub mod ahead;
+mod clock_check;
 mod compaction;
+mod elections;
 mod forgotten;
 mod leadership;
 pub mod membership;
+mod message_check;
 pub mod network;
 pub mod node;
 pub mod proposal;

@@ -3,6 +3,7 @@
 use super::{
     Member, StateSnapshot, TypeConfig,
     ahead::{Ahead, Appended, Taken},
+    message_check::NamesVote,
 };
 use crate::{
     blocking,
@@ -84,6 +85,11 @@ pub struct Addressee {
 
 fn path_to(path: &str, target: u64) -> String {
     format!("{path}?to={target}")
+}
+
+/// Where a member says what it is.
+pub(super) fn hello_path(raft_id: u64) -> String {
+    path_to("/raft/hello", raft_id)
 }
 
 const APPEND: &str = "/raft/append";
@@ -168,24 +174,32 @@ impl PeerClient {
     }
 }
 
+/// The answer, unless it names a term that no member can know: this manager would take that term over.
+fn require_possible<A: NamesVote>(sent: &Vote<u64>, answer: A) -> Result<A, Unreachable> {
+    match answer.check_answer(sent) {
+        Ok(()) => Ok(answer),
+        Err(error) => {
+            tracing::warn!(%error, "refused the answer to a Raft message");
+            Err(Unreachable::new(&error))
+        }
+    }
+}
+
 fn rpc_error<E: std::error::Error>(error: &PeerError) -> Rpc<E> {
     if must_back_off(error) { RPCError::Unreachable(Unreachable::new(error)) } else { RPCError::Network(NetworkError::new(error)) }
 }
 
-/// A refused dial must back off, and so must a call to a member that is not there any more, has just started or has no room; a
-/// broken connection is worth one retry at once.
+/// A refused dial must back off, and so must a call to a member that is not there any more, has just started, has no room or does not
+/// take this manager for a member; a broken connection is worth one retry at once.
 fn must_back_off(error: &PeerError) -> bool {
     use http::StatusCode;
-    const WAIT: [StatusCode; 3] = [StatusCode::GONE, StatusCode::SERVICE_UNAVAILABLE, StatusCode::INSUFFICIENT_STORAGE];
+    const WAIT: [StatusCode; 4] =
+        [StatusCode::GONE, StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE, StatusCode::INSUFFICIENT_STORAGE];
     error.is_unreachable() || matches!(error, PeerError::Status { status, .. } if WAIT.contains(status))
 }
 
-impl RaftNetwork<TypeConfig> for PeerClient {
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Rpc<RaftError<u64>>> {
+impl PeerClient {
+    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> Appended {
         let (vote, before, ttl) = (rpc.vote, rpc.prev_log_id, option.hard_ttl());
         let (Some(ahead), last) = (self.ahead.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
             return self.call(RPCTypes::AppendEntries, APPEND, &rpc, ttl).await;
@@ -206,9 +220,21 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         ahead.end(self.target, vote, before, last, &answer);
         answer
     }
+}
+
+impl RaftNetwork<TypeConfig> for PeerClient {
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, Rpc<RaftError<u64>>> {
+        let vote = rpc.vote;
+        require_possible(&vote, self.append(rpc, option).await?).map_err(RPCError::Unreachable)
+    }
 
     async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, Rpc<RaftError<u64>>> {
-        self.call(RPCTypes::Vote, "/raft/vote", &rpc, option.hard_ttl()).await
+        let answer = self.call(RPCTypes::Vote, "/raft/vote", &rpc, option.hard_ttl()).await?;
+        require_possible(&rpc.vote, answer).map_err(RPCError::Unreachable)
     }
 
     async fn full_snapshot(
@@ -224,7 +250,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => match sent {
-                Ok(Ok(response)) => Ok(response),
+                Ok(Ok(response)) => require_possible(&vote, response).map_err(StreamingError::Unreachable),
                 Ok(Err(fatal)) => Err(StreamingError::RemoteError(RemoteError::new(self.target, fatal))),
                 Err(error) if must_back_off(&error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
                 Err(error) => Err(StreamingError::Network(NetworkError::new(&error))),

@@ -3,7 +3,7 @@
 use super::{
     Member, Raft, TypeConfig,
     ahead::{Ahead, AheadLog},
-    compaction,
+    clock_check, compaction, elections,
     leadership::{leadership_of, watch_leadership},
     network::Network,
     proposer::Proposer,
@@ -15,7 +15,7 @@ use crate::{
     blocking,
     loops::Loops,
     peer::{PeerError, Peers},
-    room::{NoRoom, Room},
+    room::{NoRoom, Purpose, Room},
     store::{Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, Store},
 };
 use http::StatusCode;
@@ -34,7 +34,8 @@ use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
-use swarm_raftlog::{Keys, LogError, LogStatus, LogUsage, RaftLog, SnapshotError, SnapshotStore};
+use swarm_pki::ClockFault;
+use swarm_raftlog::{Keys, LogError, LogStatus, LogUsage, RaftLog, SnapshotError, SnapshotStore, SyncTime};
 use swarm_state::Batch;
 use swarm_types::Version;
 use tokio::sync::{Notify, watch};
@@ -128,6 +129,10 @@ pub struct RaftNode {
     pub(super) log_usage: LogUsage,
     /// The loops that support openraft.
     pub(super) loops: Loops,
+    pub(super) sync_time: SyncTime,
+    /// Whether it stands for election when there is no leader.
+    pub(super) stands: Arc<watch::Sender<bool>>,
+    clock_fault: watch::Receiver<Option<ClockFault>>,
     /// What the last leader's snapshot that did not fit took until then; zero if it did.
     snapshot_bytes: Arc<AtomicU64>,
 }
@@ -158,7 +163,7 @@ impl RaftNode {
         let keep = NonZeroUsize::new(keep).unwrap_or(NonZeroUsize::MIN);
         let snapshots = Arc::new(SnapshotStore::open(dir, keys, keep)?);
         let room = Room::new(dir);
-        let (log_status, log_usage) = (log.status(), log.usage());
+        let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());
         let machine = match load_machine(Arc::clone(&snapshots), &room, &mut log).await {
             Ok(machine) => machine,
             Err(error) => {
@@ -182,6 +187,8 @@ impl RaftNode {
             purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
             max_payload_entries: 64,
             replication_lag_threshold: CATCH_UP_LAG_MAX,
+            // `elections` does it.
+            enable_elect: false,
             ..Config::default()
         };
         let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
@@ -194,7 +201,8 @@ impl RaftNode {
         let proposer = Proposer::start(&loops, raft.clone(), room.clone(), ahead);
         let (store, reads) = store_over(&loops, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&told_out), proposer);
         let snapshot_bytes = Arc::default();
-        let holds_back = Arc::default();
+        let (holds_back, stands) = (Arc::default(), Arc::new(watch::Sender::new(true)));
+        let (clock_fault_tx, clock_fault) = watch::channel(None);
         let node = Self {
             raft,
             raft_id,
@@ -208,10 +216,15 @@ impl RaftNode {
             snapshots,
             log_usage,
             loops,
+            sync_time,
+            stands,
+            clock_fault,
             snapshot_bytes,
         };
         node.loops.spawn("log compaction", compaction::keep_small(node.clone(), tuning.clone()));
+        node.loops.spawn("elections", elections::stand_without_leader(node.clone(), tuning.clone()));
         node.loops.spawn("disk space", step_aside::keep_out_of_the_way(node.clone()));
+        node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)
     }
 
@@ -221,12 +234,27 @@ impl RaftNode {
         self.store.clone()
     }
 
+    /// Says so if the disk of the state folder is slow.
+    #[must_use]
+    pub fn slow_disk(&self) -> Option<String> {
+        let average = self.sync_time.average().as_millis();
+        self.sync_time.is_slow().then(|| {
+            format!("WARNING: The disk of this manager is slow: a write takes {average} ms, and each change of the swarm waits for it")
+        })
+    }
+
+    /// What the clocks of the other managers show of this one's.
+    #[must_use]
+    pub fn clock_fault(&self) -> Option<ClockFault> {
+        *self.clock_fault.borrow()
+    }
+
     /// Whether a leader's snapshot may be received: one that did not fit would be sent in vain again and again.
     ///
     /// # Errors
     /// [`NoRoom`]
     pub fn check_room_for_snapshot(&self) -> Result<(), NoRoom> {
-        self.room.check(self.snapshot_bytes.load(Ordering::Relaxed))
+        self.room.check(Purpose::Upkeep, self.snapshot_bytes.load(Ordering::Relaxed))
     }
 
     /// Remembers what a leader's snapshot took, if it did not fit.

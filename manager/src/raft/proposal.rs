@@ -4,6 +4,10 @@
 //! batches are encoded by whoever proposes them, and everything after that copies bytes. Applying takes the batches
 //! themselves: from then on an entry that is kept for slow followers is its bytes and nothing more.
 
+use crate::{
+    room::Purpose,
+    store::{ProposeError, TooLarge},
+};
 use bytes::Bytes;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -14,27 +18,49 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 use swarm_state::Batch;
+use swarm_types::{
+    Actor,
+    limits::{BATCH_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
+};
 
 /// First byte of a MessagePack array whose length follows in four bytes.
 const ARRAY_32: u8 = 0xdd;
 
-/// A batch and its bytes.
-pub(super) struct EncodedBatch {
+/// A batch and its bytes, no more than a batch may have.
+pub(crate) struct EncodedBatch {
     batch: Batch,
     bytes: Vec<u8>,
 }
 
 impl EncodedBatch {
     /// # Errors
-    /// When the batch has no form in the log.
-    pub(super) fn new(batch: Batch) -> Result<Self, rmp_serde::encode::Error> {
-        let bytes = rmp_serde::to_vec_named(&batch)?;
+    /// [`ProposeError::TooLarge`]. A log entry that no manager takes would end consensus.
+    pub(crate) fn new(batch: Batch) -> Result<Self, ProposeError> {
+        let bytes = rmp_serde::to_vec_named(&batch);
+        let bytes = bytes.map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
+        let bytes_max = match batch.by {
+            Actor::Operator => OPERATOR_BATCH_BYTES_MAX,
+            Actor::Planner | Actor::Agent => BATCH_BYTES_MAX,
+        };
+        if bytes.len() > bytes_max {
+            return Err(Box::new(TooLarge { bytes: bytes.len(), bytes_max, batch }).into());
+        }
         Ok(Self { batch, bytes })
+    }
+
+    /// The batch alone.
+    pub(crate) fn into_batch(self) -> Batch {
+        self.batch
     }
 
     /// How many changes there are in it.
     pub(super) fn change_count(&self) -> usize {
         self.batch.changes.len()
+    }
+
+    /// What its room on the disk is needed for.
+    pub(super) fn purpose(&self) -> Purpose {
+        Purpose::of(&self.batch)
     }
 
     /// What it takes in an entry.

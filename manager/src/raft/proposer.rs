@@ -9,7 +9,11 @@ use super::{
     node::QUORUM_TIMEOUT,
     proposal::{EncodedBatch, Proposal},
 };
-use crate::{loops::Loops, room::Room, store::ProposeError};
+use crate::{
+    loops::Loops,
+    room::{Purpose, Room},
+    store::ProposeError,
+};
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use std::{collections::BTreeSet, sync::Arc};
@@ -21,8 +25,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 const BATCHES_PER_ENTRY_MAX: usize = 512;
 /// Changes in one entry at most, unless a single batch has more: bounds the entry's size and the time to apply it.
 const CHANGES_PER_ENTRY_MAX: usize = 4096;
-/// Bytes of changes in one entry at most, unless a single batch has more. A follower must take an entry within one Raft
-/// heartbeat, and port 2377 takes no message above 64 MiB.
+/// Bytes of changes in one entry at most, unless a single batch has more: a follower should take an entry within one Raft heartbeat.
 const BYTES_PER_ENTRY_MAX: usize = 2 << 20;
 /// Batches that may wait; more make their proposers wait in turn.
 const BATCHES_WAITING_MAX: usize = 4096;
@@ -59,7 +62,7 @@ impl Proposer {
     pub async fn propose(&self, batch: Batch) -> Result<Version, ProposeError> {
         let (answer, answered) = oneshot::channel();
         let closed = || ProposeError::Closed("the proposer stopped".into());
-        let batch = EncodedBatch::new(batch).map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
+        let batch = EncodedBatch::new(batch)?;
         self.queue.send(Waiting { batch, answer }).await.map_err(|_| closed())?;
         answered.await.map_err(|_| closed())?
     }
@@ -97,12 +100,14 @@ async fn run(raft: Raft, room: Room, ahead: Arc<Ahead>, mut queue: mpsc::Receive
             }
             batches.push(next);
         }
-        let (contents, answers): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.batch, w.answer)).unzip();
         // What is already on its way to the disk must still fit, so this is asked before and not found out by a failure.
-        if let Err(error) = room.check(bytes as u64) {
-            answer_all(answers, Err(ProposeError::NoRoom(error.to_string())));
+        if room.check(Purpose::Addition, bytes as u64).is_err() {
+            batches = refuse_without_room(&room, batches, bytes as u64);
+        }
+        if batches.is_empty() {
             continue;
         }
+        let (contents, answers): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.batch, w.answer)).unzip();
         let overwritten = ahead.overwritten();
         // Submitted here, so that entries keep their order; only the waiting is done aside.
         match raft.client_write_ff(Proposal::new(contents)).await {
@@ -127,6 +132,19 @@ async fn run(raft: Raft, room: Room, ahead: Arc<Ahead>, mut queue: mpsc::Receive
             Err(fatal) => answer_all(answers, Err(ProposeError::Closed(fatal.to_string()))),
         }
     }
+}
+
+/// Refuses the batches for whose purpose there is no room, and gives back the others. All of them have `bytes`.
+fn refuse_without_room(room: &Room, batches: Vec<Waiting>, bytes: u64) -> Vec<Waiting> {
+    let mut accepted = Vec::new();
+    for waiting in batches {
+        match room.check(waiting.batch.purpose(), bytes) {
+            Ok(()) => accepted.push(waiting),
+            // A proposer that gave up waiting does not read its answer.
+            Err(error) => drop(waiting.answer.send(Err(ProposeError::NoRoom(error.to_string())))),
+        }
+    }
+    accepted
 }
 
 /// Voters in the larger half of a change that is under way, as a rule all of them.

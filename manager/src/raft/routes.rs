@@ -1,14 +1,17 @@
-//! Raft's part of port 2377. Every route is for managers only; the authority table in [`crate::server`] says so.
+//! Raft's part of port 2377. Every route is for managers only; the authority table in [`crate::server`] says so. Messages of Raft are
+//! taken from members of the group alone, each in its own name.
 
 use super::{
     JoinRequest, MembershipError, RaftNode, TypeConfig,
     membership::{Hello, Membership},
+    message_check::{ImpossibleMessage, KnownLog},
     network::{Addressee, receive_snapshot},
     node::ReadIndexRequest,
 };
 use crate::{
-    room::NoRoom,
-    server::{CallError, Msgpack, PeerAddr},
+    ca,
+    room::{NoRoom, Purpose},
+    server::{CallError, Msgpack, PeerAddr, caller, node_of},
     store::Leadership,
 };
 use axum::{
@@ -18,12 +21,12 @@ use axum::{
 };
 use http::StatusCode;
 use openraft::{
-    Snapshot,
+    Snapshot, Vote,
     error::{Fatal, RaftError},
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
-use std::net::SocketAddr;
-use swarm_pki::Peer;
+use std::{net::SocketAddr, time::SystemTime};
+use swarm_pki::{Denied, Peer, RoleInState};
 use swarm_types::{NodeId, Timestamp};
 
 /// What the handlers hold.
@@ -42,28 +45,77 @@ pub const NOT_WANTED: StatusCode = StatusCode::CONFLICT;
 
 type Answer<T, E = openraft::error::Infallible> = Result<Msgpack<Result<T, RaftError<u64, E>>>, CallError>;
 
+/// Refuses what is for a member that was here before.
+fn require_raft_id(held: &RaftRoutes, to: &Addressee) -> Result<(), CallError> {
+    if to.to != held.node.raft_id {
+        // The own id is not named: a new manager is reached only by those that it told its id.
+        return Err(CallError::new(StatusCode::GONE, format!("member {} is not here", to.to)));
+    }
+    Ok(())
+}
+
 /// Refuses what is for a member that was here before, and everything while this one does not know whether it still is one.
 fn require_addressee(held: &RaftRoutes, to: &Addressee) -> Result<(), CallError> {
-    if to.to != held.node.raft_id {
-        return Err(CallError::new(StatusCode::GONE, format!("member {} is not here; this is member {}", to.to, held.node.raft_id)));
-    }
+    require_raft_id(held, to)?;
     if held.node.holds_back() {
         return Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "this manager has just started and asks whether it is a member"));
     }
     Ok(())
 }
 
+/// Refuses a message unless it comes from a manager that is the member whose vote it names.
+///
+/// A message with an older vote than this member's has no effect here. It is answered all the same: in this way a leader that was taken
+/// out of the group hears of its successor.
+fn require_member(held: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<(), CallError> {
+    let (own_vote, known) = {
+        let metrics = held.node.raft.metrics();
+        let metrics = metrics.borrow();
+        let member = vote.leader_id().voted_for().and_then(|id| metrics.membership_config.membership().get_node(&id).cloned());
+        (metrics.vote, member)
+    };
+    if *vote < own_vote {
+        return Ok(());
+    }
+    let forbidden = |text: String| Err(CallError::new(StatusCode::FORBIDDEN, text));
+    let (identity, store) = (caller(peer)?, held.node.store());
+    if ca::role_in_state(&store, identity) != RoleInState::Manager {
+        return forbidden(Denied::Demoted { node_id: identity.node_id.clone() }.to_string());
+    }
+    let (sender, raft_id) = (node_of(identity)?, vote.leader_id().voted_for());
+    let is_member = match known {
+        Some(member) => member.node_id == sender,
+        // It may have joined since. A member is recorded in the state after it has joined, so one that is recorded was taken out.
+        None => store.state().node(sender).is_none_or(|node| node.raft_id != raft_id),
+    };
+    if is_member { Ok(()) } else { forbidden(format!("node {sender} is not the Raft member {}", raft_id.unwrap_or_default())) }
+}
+
+fn known_log(held: &RaftRoutes) -> KnownLog {
+    KnownLog::of(&held.node.raft.metrics().borrow())
+}
+
+impl From<ImpossibleMessage> for CallError {
+    fn from(error: ImpossibleMessage) -> Self {
+        tracing::warn!(%error, "refused a Raft message");
+        Self::new(StatusCode::BAD_REQUEST, error.to_string())
+    }
+}
+
 /// `POST /raft/append`
 ///
 /// # Errors
-/// 410 when it is for another member than this one; 503 right after its start; 507 when there is no room for entries.
+/// 403 when the sender is not the member that it names; 400 when no leader can have sent it; 410 when it is for another member than this one; 503 right after its start; 507 when there is no room for entries.
 pub async fn append(
     Held(held): Held<RaftRoutes>,
+    Extension(peer): Extension<Peer>,
     Query(to): Query<Addressee>,
     Msgpack(rpc): Msgpack<AppendEntriesRequest<TypeConfig>>,
 ) -> Answer<AppendEntriesResponse<u64>> {
     require_addressee(&held, &to)?;
-    match held.node.room.check(0) {
+    require_member(&held, &peer, &rpc.vote)?;
+    known_log(&held).check_append(&rpc)?;
+    match held.node.room.check(Purpose::Removal, 0) {
         Err(error) if !rpc.entries.is_empty() => Err(append_without_room(&held.node, rpc, &error).await),
         _ => Ok(Msgpack(held.node.raft.append_entries(rpc).await)),
     }
@@ -84,10 +136,13 @@ async fn append_without_room(node: &RaftNode, rpc: AppendEntriesRequest<TypeConf
 /// As [`append`].
 pub async fn vote(
     Held(held): Held<RaftRoutes>,
+    Extension(peer): Extension<Peer>,
     Query(to): Query<Addressee>,
     Msgpack(rpc): Msgpack<VoteRequest<u64>>,
 ) -> Answer<VoteResponse<u64>> {
     require_addressee(&held, &to)?;
+    require_member(&held, &peer, &rpc.vote)?;
+    known_log(&held).check_vote_request(&rpc)?;
     Ok(Msgpack(held.node.raft.vote(rpc).await))
 }
 
@@ -97,6 +152,7 @@ pub async fn vote(
 /// As [`append`], 400 when the stream breaks, and 507 when the disk does not take it.
 pub async fn snapshot(
     Held(held): Held<RaftRoutes>,
+    Extension(peer): Extension<Peer>,
     Query(to): Query<Addressee>,
     body: Body,
 ) -> Result<Msgpack<Result<SnapshotResponse<u64>, Fatal<u64>>>, CallError> {
@@ -104,6 +160,8 @@ pub async fn snapshot(
     let no_room = |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
     held.node.check_room_for_snapshot().map_err(|e| no_room(&e))?;
     let received = receive_snapshot(body).await.map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
+    require_member(&held, &peer, &received.head.vote)?;
+    known_log(&held).check_snapshot(&received.head.vote, &received.head.meta)?;
     let snapshot = Snapshot { meta: received.head.meta, snapshot: Box::new(received.state) };
     let installed = held.node.install_snapshot(received.head.vote, snapshot).await;
     held.node.snapshot_received(received.bytes, installed.is_ok());
@@ -133,9 +191,18 @@ pub async fn read_index(
 }
 
 /// `POST /raft/hello`
-pub async fn hello(Held(held): Held<RaftRoutes>, Msgpack(()): Msgpack<()>) -> Msgpack<Hello> {
-    let (has_room, log_end) = (held.node.room.check(0).is_ok(), held.node.log_end());
-    Msgpack(Hello { node_id: held.node_id, raft_id: held.node.raft_id, has_room, log_end })
+///
+/// # Errors
+/// 410 when it is for another member than this one.
+pub async fn hello(
+    Held(held): Held<RaftRoutes>,
+    Query(to): Query<Addressee>,
+    Msgpack(()): Msgpack<()>,
+) -> Result<Msgpack<Hello>, CallError> {
+    require_raft_id(&held, &to)?;
+    let (has_room, log_end) = (held.node.room.check(Purpose::Addition, 0).is_ok(), held.node.log_end());
+    let (clock, has_clock_fault) = (Some(SystemTime::now()), held.node.clock_fault().is_some());
+    Ok(Msgpack(Hello { node_id: held.node_id, raft_id: held.node.raft_id, has_room, log_end, clock, has_clock_fault }))
 }
 
 /// `POST /raft/is-member`: whether the group still has a member of this id. Members that nobody told of their end ask for it.
@@ -176,7 +243,7 @@ pub async fn join(
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can join only for itself"));
     }
     request.addr = reachable_addr(&request.addr, from);
-    let now = Timestamp::from_system(std::time::SystemTime::now());
+    let now = Timestamp::from_system(SystemTime::now());
     held.membership.join(&request, now).await.map_err(membership_status)?;
     Ok(Msgpack(request.addr))
 }
@@ -193,7 +260,7 @@ pub async fn leave(
     if peer.identity().is_none_or(|i| i.node_id != node_id.as_str()) {
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can leave only for itself"));
     }
-    let now = Timestamp::from_system(std::time::SystemTime::now());
+    let now = Timestamp::from_system(SystemTime::now());
     held.membership.leave(node_id, now).await.map(Msgpack).map_err(membership_status)
 }
 

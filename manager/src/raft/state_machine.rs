@@ -18,7 +18,7 @@ use super::Member;
 
 type Meta = SnapshotMeta<u64, Member>;
 
-/// A snapshot that found no room is tried again after this time at the earliest.
+/// After a snapshot that found no room, the next one is made after this time at the earliest.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(2);
 
 /// Applies committed entries to the state and publishes each.
@@ -82,8 +82,17 @@ pub struct Builder {
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError<u64>> {
-        save_when_there_is_room(&self.snapshots, &self.meta, &self.state, &self.room).await?;
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(StateSnapshot(self.state.clone())) })
+        match try_save(&self.snapshots, &self.meta, &self.state, &self.room).await {
+            Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(StateSnapshot(self.state.clone())) }),
+            // A failure would end consensus. An empty snapshot replaces none: nothing is purged, and the next one is of the state as it
+            // is then, which may have got smaller.
+            Err(error) if room::is_full(&*error) => {
+                tracing::warn!(error = crate::chain(&*error), "there is no room for a snapshot on the disk");
+                tokio::time::sleep(SNAPSHOT_RETRY).await;
+                Ok(Snapshot { meta: Meta::default(), snapshot: Box::new(StateSnapshot(State::default())) })
+            }
+            Err(error) => Err(snapshot_error(&self.meta, error)),
+        }
     }
 }
 
@@ -131,7 +140,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<StateSnapshot>) -> Result<(), StorageError<u64>> {
-        save_when_there_is_room(&self.snapshots, meta, &snapshot.0, &self.room).await?;
+        // It is on the disk already, see `RaftNode::install_snapshot`.
+        save(&self.snapshots, meta, &snapshot.0, &self.room).await?;
         self.state = snapshot.0;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -166,26 +176,6 @@ pub(super) async fn save(
     room: &Room,
 ) -> Result<(), StorageError<u64>> {
     try_save(snapshots, meta, state, room).await.map_err(|error| snapshot_error(meta, error))
-}
-
-/// As [`save`], but waits for room: to openraft a failure would be the end. Until then nothing is purged, and the log takes no
-/// more than what is left of the disk.
-async fn save_when_there_is_room(
-    snapshots: &Arc<SnapshotStore<TypeConfig>>,
-    meta: &Meta,
-    state: &State,
-    room: &Room,
-) -> Result<(), StorageError<u64>> {
-    loop {
-        match try_save(snapshots, meta, state, room).await {
-            Err(error) if room::is_full(&*error) => {
-                tracing::warn!(error = crate::chain(&*error), "a snapshot waits for room on the disk");
-                tokio::time::sleep(SNAPSHOT_RETRY).await;
-                room.until_enough(0).await;
-            }
-            saved => return saved.map_err(|error| snapshot_error(meta, error)),
-        }
-    }
 }
 
 async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, room: &Room) -> Result<(), SaveError> {

@@ -1,11 +1,14 @@
-//! A leader without room on its disk lets another manager lead.
+//! A leader without room on its disk, or with a wrong clock, lets another manager lead.
 //!
-//! openraft 0.9 cannot hand leadership over. So the leader falls silent until the others have elected one of them, and does not
-//! stand for election while it lacks room and somebody else has some, who knows as much: others cannot be elected. When nobody can
-//! take its place, things stay as they are: such a leader refuses writes with the reason and still answers reads.
+//! openraft 0.9 cannot hand leadership over. So the leader falls silent until the others have elected one of them. It does not stand for
+//! election while another manager is fit to lead and has a log that is as long: others cannot be elected. If no manager can take its
+//! place, things stay as they are: a leader without room refuses writes with the reason and still answers reads.
 
-use super::{RaftNode, membership::Hello};
-use crate::store::{Leadership, Peer};
+use super::{RaftNode, membership::Hello, network::hello_path};
+use crate::{
+    room::Purpose,
+    store::{Leadership, Peer},
+};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,14 +25,14 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Runs until consensus stops.
 pub(super) async fn keep_out_of_the_way(node: RaftNode) {
     let mut leadership = node.store().leadership();
-    let (mut was_full, mut stands) = (false, true);
+    let mut was_full = false;
     let mut led_at = Instant::now();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         if leadership.has_changed().is_err() {
             return;
         }
-        let full = node.room.check(0).err();
+        let full = node.room.check(Purpose::Addition, 0).err();
         if full.is_some() != was_full {
             was_full = full.is_some();
             match &full {
@@ -40,31 +43,29 @@ pub(super) async fn keep_out_of_the_way(node: RaftNode) {
         if *leadership.borrow() != Leadership::None {
             led_at = Instant::now();
         }
-        let give_way = full.is_some() && led_at.elapsed() < LEADERLESS_MAX && somebody_can_lead(&node).await;
-        if give_way == stands {
-            stands = !give_way;
-            node.raft.runtime_config().elect(stands);
-        }
+        let is_unfit = full.is_some() || node.clock_fault().is_some();
+        let give_way = is_unfit && led_at.elapsed() < LEADERLESS_MAX && somebody_can_lead(&node).await;
+        node.stands.send_if_modified(|stands| std::mem::replace(stands, !give_way) == give_way);
         if give_way && leadership.borrow_and_update().is_own() {
-            tracing::warn!("another manager has room on its disk and shall lead");
+            tracing::warn!("this manager stops leading, and another one takes over");
             node.raft.runtime_config().heartbeat(false);
             let replaced = tokio::time::timeout(SILENT_MAX, node.deposed()).await;
             node.raft.runtime_config().heartbeat(true);
             if replaced.is_err() {
-                tracing::warn!("no other manager was elected; this one goes on leading without room on its disk");
+                tracing::warn!("no other manager was elected; this one goes on leading");
             }
         }
     }
 }
 
-/// Whether another manager has room, and everything that this one has.
+/// Whether another manager has room, a clock that is right, and everything that this one has.
 async fn somebody_can_lead(node: &RaftNode) -> bool {
     let own_end = node.log_end();
     let is_other = |peer: &Peer| peer.voter && peer.raft_id != node.raft_id;
     let others: Vec<Peer> = node.store().peers().into_iter().filter(is_other).collect();
     let ask = async |peer: &Peer| {
-        let hello = tokio::time::timeout(ASK_TIMEOUT, node.peers.call::<_, Hello>(&peer.addr, "/raft/hello", &())).await;
-        matches!(hello, Ok(Ok(hello)) if hello.raft_id == peer.raft_id && hello.has_room && hello.log_end >= own_end)
+        let hello = tokio::time::timeout(ASK_TIMEOUT, node.peers.call::<_, Hello>(&peer.addr, &hello_path(peer.raft_id), &())).await;
+        matches!(hello, Ok(Ok(hello)) if hello.raft_id == peer.raft_id && hello.has_room && !hello.has_clock_fault && hello.log_end >= own_end)
     };
     join_all(others.iter().map(ask)).await.contains(&true)
 }

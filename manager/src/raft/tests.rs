@@ -13,7 +13,7 @@ use http::{Request, Response};
 use std::{collections::BTreeSet, io::ErrorKind, path::Path, sync::Arc, time::Duration};
 use swarm_raftlog::{Keys, LogStatus, RaftLog};
 use swarm_state::{Batch, Change, Node, Object, State};
-use swarm_types::{Actor, Availability, NodeId, Timestamp, Version};
+use swarm_types::{Actor, Availability, Config, ConfigId, NodeId, PayloadSpec, Timestamp, Version, limits::ENTRY_BYTES_MAX};
 use tokio::sync::watch;
 
 /// Writes that are proposed at once.
@@ -28,7 +28,7 @@ impl Transport for Slow {
     fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
         Box::pin(async move {
             match request.uri().path() {
-                "/raft/hello" => Ok(Msgpack(Hello { node_id: id(2), raft_id: 2, has_room: true, log_end: None }).into_response()),
+                "/raft/hello" => Ok(Msgpack(hello()).into_response()),
                 _ => Err(PeerError::Dial { addr: addr.to_owned(), source: ErrorKind::ConnectionRefused.into() }),
             }
         })
@@ -37,6 +37,10 @@ impl Transport for Slow {
     fn takes_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async { true })
     }
+}
+
+fn hello() -> Hello {
+    Hello { node_id: id(2), raft_id: 2, has_room: true, log_end: None, clock: None, has_clock_fault: false }
 }
 
 fn id(n: u8) -> NodeId {
@@ -86,6 +90,18 @@ async fn writes_that_come_together_share_entries() {
     let written = join_all((1..=WRITES).map(|n| record(&node, n))).await;
     let entries: BTreeSet<u64> = written.into_iter().map(|version| version.expect("stored").index).collect();
     assert!(entries.len() <= ENTRIES_MAX, "{WRITES} writes took {} entries", entries.len());
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_batch_that_no_log_entry_holds_is_refused_and_consensus_goes_on() {
+    let (_dir, node) = leader().await;
+    let spec = PayloadSpec { name: "large".into(), data: vec![0; ENTRY_BYTES_MAX].into(), ..PayloadSpec::default() };
+    let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at(), updated_at: at(), spec };
+    let batch = Batch { by: Actor::Planner, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
+    let refused = node.store().propose(batch).await;
+    assert!(matches!(refused, Err(ProposeError::TooLarge(_))), "{refused:?}");
+    record(&node, 2).await.expect("the leader still leads");
     node.shutdown().await;
 }
 

@@ -3,9 +3,9 @@
 use axum::body::Body;
 use http::{Method, Request, StatusCode};
 use openraft::{
-    CommittedLeaderId, LogId, Vote,
+    CommittedLeaderId, Entry, EntryPayload, LogId, Vote,
     error::{Infallible, RaftError},
-    raft::{VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
 };
 use std::{
     collections::BTreeMap,
@@ -20,13 +20,17 @@ use swarm_manager::{
     links::Links,
     logs::Logs,
     peer::{PeerError, Peers},
-    raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes},
+    raft::{Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
     server::{self, Rooms},
-    store::Leadership,
+    store::{Leadership, Store},
 };
 use swarm_pki::{Allow, Credentials, LiveIdentity, NodeKey, NodeSubject, RootCa};
-use swarm_state::{Batch, Change, Cluster, Object};
-use swarm_types::{Actor, ClusterId, JoinTokens, NodeId, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
+use swarm_session::{AttachAnswer, AttachRequest};
+use swarm_state::{Batch, Change, Cluster, Node, Object};
+use swarm_types::{
+    Actor, Availability, ClusterId, Config, ConfigId, JoinTokens, NodeId, PayloadSpec, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version,
+    limits::{ENTRY_BYTES_MAX, NODE_MESSAGE_BYTES_MAX},
+};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -35,6 +39,7 @@ struct World {
     root: RootCa,
     cluster_id: ClusterId,
     routes: Vec<(&'static str, Allow)>,
+    store: Store,
     _dir: tempfile::TempDir,
 }
 
@@ -44,7 +49,7 @@ fn id(n: u8) -> NodeId {
 
 fn credentials(ca: &RootCa, node: NodeId, role: swarm_pki::Role, cluster: ClusterId, issued: SystemTime) -> Credentials {
     let key = NodeKey::generate().expect("a key");
-    let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.as_str() };
+    let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.as_str(), issued_from: None };
     let chain = ca.sign_csr(&key.csr_pem().expect("a request"), subject, DAY, issued).expect("signs");
     Credentials::new(&chain, key).expect("a pair")
 }
@@ -67,8 +72,17 @@ async fn world() -> World {
     let at = Timestamp::from_system(now);
     let removed_nodes = BTreeMap::from([(id(9), at.after(DAY))]);
     let cluster = Cluster { removed_nodes, ..Cluster::new(swarm(cluster_id, &root, at), root.key_pem().to_string()) };
-    let change = Change::create(Object::Cluster(Arc::new(cluster)));
-    store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![change] }).await.expect("recorded");
+    let recorded = |n, role| {
+        let node = ca::first_node(id(n), u64::from(n), "127.0.0.1:1", Availability::Active, at);
+        Change::create(Object::Node(Arc::new(Node { role, ..node })))
+    };
+    let changes = vec![
+        Change::create(Object::Cluster(Arc::new(cluster))),
+        recorded(2, Role::Worker),
+        recorded(3, Role::Manager),
+        recorded(8, Role::Worker),
+    ];
+    store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("recorded");
     let membership = Membership::new(node.clone());
     let links = Arc::new(Links::new(store.clone(), Arc::clone(&peers), id(1), membership.clone()));
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&links) as Arc<_>, Timing::default());
@@ -87,7 +101,7 @@ async fn world() -> World {
     };
     let tls = Arc::new(RwLock::new(Arc::new(swarm_pki::server_config(live, root.roots()))));
     tokio::spawn(server::serve(listener, tls, server::router(&rooms)));
-    World { addr, root, cluster_id, routes: server::authority(&rooms), _dir: dir }
+    World { addr, root, cluster_id, routes: server::authority(&rooms), store: rooms.store, _dir: dir }
 }
 
 fn swarm(id: ClusterId, root: &RootCa, at: Timestamp) -> Swarm {
@@ -112,6 +126,8 @@ enum Caller {
     None,
     Worker,
     Manager,
+    /// With the certificate that it had as a manager.
+    DemotedManager,
     RemovedWorker,
     RemovedManager,
     OtherClusterSameRoot,
@@ -119,10 +135,11 @@ enum Caller {
     Expired,
 }
 
-const CALLERS: [Caller; 8] = [
+const CALLERS: [Caller; 9] = [
     Caller::None,
     Caller::Worker,
     Caller::Manager,
+    Caller::DemotedManager,
     Caller::RemovedWorker,
     Caller::RemovedManager,
     Caller::OtherClusterSameRoot,
@@ -139,6 +156,7 @@ impl Caller {
             Self::None => return Peers::new(Arc::new(swarm_pki::client_config_ca(root.roots()))),
             Self::Worker => credentials(root, id(2), Worker, cluster, now),
             Self::Manager => credentials(root, id(3), Manager, cluster, now),
+            Self::DemotedManager => credentials(root, id(8), Manager, cluster, now),
             Self::RemovedWorker => credentials(root, id(9), Worker, cluster, now),
             Self::RemovedManager => credentials(root, id(9), Manager, cluster, now),
             Self::OtherClusterSameRoot => credentials(root, id(4), Manager, ClusterId::from_random([8; 16]), now),
@@ -156,7 +174,8 @@ impl Caller {
     fn may(self, allow: Allow) -> bool {
         match allow {
             Allow::Anyone => true,
-            Allow::Node => matches!(self, Self::Worker | Self::Manager),
+            Allow::Node => matches!(self, Self::Worker | Self::Manager | Self::DemotedManager),
+            Allow::ManagerCertificate => matches!(self, Self::Manager | Self::DemotedManager),
             Allow::ManagerOnly => self == Self::Manager,
         }
     }
@@ -189,19 +208,70 @@ async fn every_route_answers_exactly_those_it_is_for() {
     }
 }
 
+type Answer = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
+
+/// After the highest term there can be no election any more.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_raft_message_of_a_node_stops_the_cluster() {
+    let world = world().await;
+    let ask = async |caller: Caller, raft_id, term, index| {
+        let last = LogId::new(CommittedLeaderId::new(term, raft_id), index);
+        let request = VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(last) };
+        // The leader does not vote for others as long as a majority answers it, which here is the leader itself.
+        match caller.peers(&world).call::<_, Answer>(&world.addr.to_string(), "/raft/vote?to=1", &request).await {
+            Err(PeerError::Status { status, message, .. }) => (status, message),
+            other => panic!("{caller:?} with term {term} was heard: {other:?}"),
+        }
+    };
+    let forbidden = |message: String| (StatusCode::FORBIDDEN, message);
+    let demoted = format!("Permission denied: node {} is no longer a manager of this swarm", id(8));
+    assert_eq!(ask(Caller::DemotedManager, 8, u64::MAX, 1).await, forbidden(demoted));
+    assert_eq!(ask(Caller::Manager, 1, 9, 1).await, forbidden(format!("node {} is not the Raft member 1", id(3))));
+    assert_eq!(ask(Caller::Manager, 3, 9, 1).await, forbidden(format!("node {} is not the Raft member 3", id(3))), "it was taken out");
+    let (status, message) = ask(Caller::Manager, 33, u64::MAX, 1).await;
+    assert!(status == StatusCode::BAD_REQUEST && message.starts_with(&format!("term {} cannot be reached", u64::MAX)), "{message}");
+    let (status, message) = ask(Caller::Manager, 33, 9, u64::MAX).await;
+    assert!(status == StatusCode::BAD_REQUEST && message.starts_with(&format!("log index {} cannot be reached", u64::MAX)), "{message}");
+    world.store.linearizable().await.expect("the manager still leads");
+}
+
+/// It may not know that it was taken out, and would lead on for ever.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_leader_hears_of_its_successor() {
+    let world = world().await;
+    let (vote, entries) = (Vote::new_committed(0, 8), vec![]);
+    let heartbeat = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries, leader_commit: None };
+    type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
+    let answer = Caller::DemotedManager.peers(&world).call::<_, Answer>(&world.addr.to_string(), "/raft/append?to=1", &heartbeat).await;
+    assert!(matches!(answer, Ok(Ok(AppendEntriesResponse::HigherVote(_)))), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_demoted_manager_reads_no_secrets_through_other_managers() {
+    let world = world().await;
+    for path in ["/forward/swarm/unlockkey", "/forward/secrets"] {
+        let get = async |caller: Caller| {
+            let request = Request::get(path).body(Body::empty()).expect("a request");
+            caller.peers(&world).send(&world.addr.to_string(), request).await.expect("answers").status()
+        };
+        assert_eq!(get(Caller::Manager).await, StatusCode::OK, "{path}");
+        assert_eq!(get(Caller::DemotedManager).await, StatusCode::FORBIDDEN, "{path}");
+    }
+}
+
 /// A node that came back under a new id answers where its former self did. It must not vote in that one's name.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_for_a_former_member_is_refused() {
     let world = world().await;
     let peers = Caller::Manager.peers(&world);
     let addr = world.addr.to_string();
-    let last = LogId::new(CommittedLeaderId::new(8, 3), 1_000_000);
-    let request = VoteRequest { vote: Vote::new(9, 3), last_log_id: Some(last) };
-    type Answer = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
+    // Recorded members that are not in the group were taken out; this one joins under another id.
+    let last = LogId::new(CommittedLeaderId::new(8, 33), 1_000_000);
+    let request = VoteRequest { vote: Vote::new(9, 33), last_log_id: Some(last) };
     let to_former = peers.call::<_, Answer>(&addr, "/raft/vote?to=77", &request).await;
     match to_former.expect_err("the member is another one") {
         PeerError::Status { status: StatusCode::GONE, message, .. } => {
-            assert_eq!(message, "member 77 is not here; this is member 1");
+            assert_eq!(message, "member 77 is not here");
         }
         other => panic!("{other}"),
     }
@@ -216,4 +286,35 @@ async fn a_message_for_a_former_member_is_refused() {
     let to_self = peers.call::<_, Answer>(&addr, "/raft/vote?to=1", &request).await;
     let answer = to_self.expect("answers").expect("consensus runs");
     assert!(answer.vote.leader_id.term <= 9, "it was asked: {answer:?}");
+}
+
+/// An entry that stores a config of so many bytes.
+fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
+    let (at, spec) = (Timestamp::default(), PayloadSpec { data: vec![0; payload_bytes].into(), ..PayloadSpec::default() });
+    let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at, updated_at: at, spec };
+    let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
+    // As earlier versions wrote it, without any limit.
+    let proposal: Proposal = rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("has a form")).expect("is read");
+    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 3), 9), payload: EntryPayload::Normal(proposal) }
+}
+
+/// An entry that a log holds and no message carries would leave the managers without a leader for ever.
+#[tokio::test(flavor = "multi_thread")]
+async fn managers_take_the_largest_entry_of_a_log_and_no_such_message_of_a_worker() {
+    let world = world().await;
+    let addr = world.addr.to_string();
+    let encode = |entry: &Entry<TypeConfig>| rmp_serde::to_vec_named(entry).expect("has a form").len();
+    let nearly = ENTRY_BYTES_MAX - 1024;
+    let entry = entry_with(nearly + ENTRY_BYTES_MAX - encode(&entry_with(nearly)));
+    assert_eq!(encode(&entry), ENTRY_BYTES_MAX);
+    let request: AppendEntriesRequest<TypeConfig> =
+        AppendEntriesRequest { vote: Vote::new(0, 3), prev_log_id: None, entries: vec![entry], leader_commit: None };
+    type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64, Infallible>>;
+    let answer = Caller::Manager.peers(&world).call::<_, Answer>(&addr, "/raft/append?to=1", &request).await;
+    let answer = answer.expect("is read").expect("consensus runs");
+    assert!(matches!(answer, AppendEntriesResponse::HigherVote(_)), "{answer:?}");
+    let name = "x".repeat(NODE_MESSAGE_BYTES_MAX);
+    let attach = AttachRequest { container: "c".into(), name, network: "n".into(), addresses: vec![], aliases: vec![] };
+    let refused = Caller::Worker.peers(&world).call::<_, AttachAnswer>(&addr, "/networks/attach", &attach).await;
+    assert!(matches!(refused, Err(PeerError::Status { status: StatusCode::BAD_REQUEST, .. })), "{refused:?}");
 }

@@ -236,12 +236,14 @@ impl Member {
         let manager_state = self.manager.as_ref().map(|manager| manager.state.borrow().clone());
         let session = self.session_state.borrow().clone();
         let renewal = self.renewal_state.borrow().clone();
-        let is_expired = matches!(renewal, RenewalState::Failing { is_expired: true, .. });
+        // The manager of the session knows better than the one that issued the certificate.
+        let clock_fault = session.clock_fault.or(renewal.clock_fault().filter(|_| session.manager.is_none()));
+        let is_expired = clock_fault.is_none() && matches!(renewal, RenewalState::Failing { is_expired: true, .. });
         let error = match (&renewal, &manager_state) {
             _ if session.is_removed => session.error,
             (RenewalState::Removed(error), _) => error.clone(),
             (_, Some(ManagerState::Failed(error))) => error.clone(),
-            _ => String::new(),
+            _ => clock_fault.filter(|_| session.manager.is_none()).map(|fault| fault.to_string()).unwrap_or_default(),
         };
         let state = match () {
             () if is_expired || !error.is_empty() => LocalNodeState::Error,
@@ -255,6 +257,7 @@ impl Member {
             node_addr: host_of(&self.record.advertise_addr),
             error,
             is_expired,
+            clock_fault,
             managers: self.record.managers.clone(),
             manager: match manager_state {
                 None => ManagerView::None,
@@ -306,8 +309,8 @@ impl Member {
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
         marked.map_err(|error| InitError::State(error.to_string()))?;
-        // If it has expired, the new cluster gives this node another certificate as soon as it is there.
-        if self.identity.current().identity().not_after < SystemTime::now() {
+        // If it is not valid, the new cluster gives this node another certificate as soon as it is there.
+        if !self.identity.current().identity().is_valid_at(SystemTime::now()) {
             self.wish.send_modify(|wish| wish.forced += 1);
         }
         Ok(self.node_id)

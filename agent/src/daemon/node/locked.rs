@@ -65,6 +65,7 @@ impl LockedOut {
             node_addr: host_of(&self.record.advertise_addr),
             managers: self.record.managers.clone(),
             is_expired: false,
+            clock_fault: None,
         }
     }
 

@@ -134,3 +134,15 @@ fn unreadable_records_are_set_aside() {
     assert!(dir.with_extension("broken").join("db").exists());
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
 }
+
+#[test]
+fn long_errors_in_records_of_earlier_versions_are_cut() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (records, _) = open(dir.path());
+    let mut record = TaskRecord::new(&task(1), &spec(), owner());
+    record.status.err = "x".repeat(62_000);
+    records.save_record(task(1).id, &record).expect("saves");
+    drop(records);
+    let (_records, found) = open(dir.path());
+    assert!(found.records[&task(1).id].status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX);
+}

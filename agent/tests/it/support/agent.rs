@@ -256,7 +256,7 @@ fn make_cluster(state: &Path, certificates: &CertStore, file: &str) {
     let cluster = ClusterId::from_random(super::cluster::random());
     let node = init["node_id"].as_str().expect("an id");
     let key = NodeKey::generate().expect("a key");
-    let subject = NodeSubject { node_id: node, role: Role::Manager, cluster_id: cluster.as_str() };
+    let subject = NodeSubject { node_id: node, role: Role::Manager, cluster_id: cluster.as_str(), issued_from: None };
     let csr = key.csr_pem().expect("a request");
     let chain = ca.sign_csr(&csr, subject, super::cluster::VALIDITY, SystemTime::now()).expect("signs");
     certificates.save_roots(ca.roots()).expect("saves");

@@ -17,7 +17,7 @@ use std::{
 };
 use swarm_pki::{Credentials, JoinToken, LiveIdentity, NodeKey, NodeSubject, Peer, Role, RootCa};
 use swarm_session::{FrameDecoder, FromAgent, FromManager, Generation, NodeOrders, encode};
-use swarm_types::{ClusterId, NodeId, RemoteManager, SessionId, TaskDefaults};
+use swarm_types::{ClusterId, NodeId, RemoteManager, SessionId, TaskDefaults, Timestamp};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) renew_as: Mutex<Role>,
     /// Answers certificate requests with this refusal, if there is one.
     pub(crate) refusal: Mutex<Option<(StatusCode, String)>>,
+    /// How far the manager's clock is behind that of this host.
+    pub(crate) behind: Mutex<Duration>,
     asked: Mutex<Vec<String>>,
     new_sessions: mpsc::UnboundedSender<SessionPeer>,
 }
@@ -68,10 +70,15 @@ impl SessionPeer {
     }
 
     pub(crate) async fn welcome(&mut self) {
+        self.welcome_by(None).await;
+    }
+
+    /// Accepts the session as a manager whose clock says this.
+    pub(crate) async fn welcome_by(&mut self, clock: Option<Timestamp>) {
         let hello = self.hear().await;
         assert!(matches!(hello, FromAgent::Hello(_)), "{hello:?}");
         let session_id = SessionId::from_random([5; 16]);
-        self.say(&FromManager::Welcome { session_id, heartbeat_period: 1_000_000_000 }).await;
+        self.say(&FromManager::Welcome { session_id, heartbeat_period: 1_000_000_000, clock }).await;
     }
 }
 
@@ -97,6 +104,7 @@ impl FakeCluster {
             manager_token: JoinToken::generate(digest).expect("randomness"),
             renew_as: Mutex::new(Role::Worker),
             refusal: Mutex::new(None),
+            behind: Mutex::default(),
             asked: Mutex::default(),
             new_sessions,
             ca,
@@ -196,8 +204,9 @@ impl Shared {
     }
 
     fn sign(&self, csr: &str, node: NodeId, role: Role) -> String {
-        let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: self.cluster_id.as_str() };
-        self.ca.sign_csr(csr, subject, VALIDITY, SystemTime::now()).expect("signs")
+        let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: self.cluster_id.as_str(), issued_from: None };
+        let behind = *self.behind.lock().expect("not poisoned");
+        self.ca.sign_csr(csr, subject, VALIDITY, SystemTime::now() - behind).expect("signs")
     }
 
     async fn answer(&self, request: Request<Incoming>, peer: &Peer, addr: SocketAddr) -> Response<Body> {

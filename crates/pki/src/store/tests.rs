@@ -32,7 +32,7 @@ impl World {
 
     fn credentials_as(&self, node_id: &str, role: Role) -> Credentials {
         let key = NodeKey::generate().unwrap();
-        let subject = NodeSubject { node_id, role, cluster_id: "c" };
+        let subject = NodeSubject { node_id, role, cluster_id: "c", issued_from: None };
         let csr = key.csr_pem().unwrap();
         let chain = self.ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
         Credentials::new(&chain, key).unwrap()

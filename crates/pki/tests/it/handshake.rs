@@ -10,8 +10,9 @@ use std::time::{Duration, SystemTime};
 use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, HandshakeKind, ServerConfig, ServerConnection};
 use rustls_pki_types::ServerName;
 use swarm_pki::{
-    Allow, ChainError, Credentials, Denied, LiveIdentity, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Peer, Role, RootBundle, RootCa,
-    ca_server_name, client_config, client_config_ca, client_config_unverified, manager_server_name, permits, server_config,
+    Allow, ChainError, ClockFault, Credentials, Denied, LiveIdentity, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Peer, Role, RoleInState,
+    RootBundle, RootCa, ca_server_name, client_config, client_config_ca, client_config_unverified, manager_server_name, permits,
+    server_config,
 };
 
 const CLUSTER: &str = "c1";
@@ -38,7 +39,7 @@ impl Cluster {
 
     fn credentials_signed(&self, node_id: &str, role: Role, at: SystemTime) -> Credentials {
         let key = NodeKey::generate().unwrap();
-        let subject = NodeSubject { node_id, role, cluster_id: self.id };
+        let subject = NodeSubject { node_id, role, cluster_id: self.id, issued_from: None };
         let csr = key.csr_pem().unwrap();
         let chain = self.ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, at).unwrap();
         Credentials::new(&chain, key).unwrap()
@@ -166,6 +167,35 @@ fn expired_certificates_are_refused_by_either_side() {
     assert!(matches!(error, CertificateError::ExpiredContext { .. }), "{error:?}");
 }
 
+/// Only a wrong clock sees a certificate before its begin: that of this host or that of the manager which signed.
+#[test]
+fn certificates_that_begin_in_the_future_are_accepted_by_either_side() {
+    let cluster = Cluster::new(CLUSTER);
+    let next_year = |node_id, role| cluster.credentials_signed(node_id, role, SystemTime::now() + 365 * DAY);
+    for role in [Role::Worker, Role::Manager] {
+        let client = cluster.client(next_year("n7", role));
+        let connected = shake(&client, manager_server_name(), &cluster.server(next_year("m1", Role::Manager))).unwrap();
+        assert_eq!(connected.peer().identity().unwrap().node_id, "n7");
+    }
+    let foreign = Cluster::new(CLUSTER);
+    let client =
+        Arc::new(client_config(live(foreign.credentials_signed("n7", Role::Manager, SystemTime::now() + DAY)), cluster.ca.roots()));
+    assert_eq!(certificate_error(shake(&client, manager_server_name(), &cluster.manager()).unwrap_err()).0, "server");
+}
+
+#[test]
+fn a_certificate_that_seems_to_have_ended_tells_of_a_wrong_clock() {
+    let cluster = Cluster::new(CLUSTER);
+    let client = cluster.client(cluster.credentials("n7", Role::Worker));
+    let server = cluster.server(cluster.expired("m1", Role::Manager));
+    let Refused::ByClient(error) = shake(&client, manager_server_name(), &server).unwrap_err() else { panic!("the client judges") };
+    let wrapped = io::Error::other(error);
+    let fault = ClockFault::from_connection_error(&wrapped).unwrap().to_string();
+    assert!(fault.starts_with("this host's clock says 20") && fault.ends_with(": set the clock"), "{fault}");
+    assert!(fault.contains(", the swarm's certificates ended 20"), "{fault}");
+    assert_eq!(ClockFault::from_connection_error(&io::Error::from(io::ErrorKind::ConnectionRefused)), None);
+}
+
 #[test]
 fn certificates_of_another_root_are_refused_by_either_side() {
     let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(CLUSTER));
@@ -200,7 +230,7 @@ fn another_cluster_under_the_same_root_is_denied_by_the_table() {
     let sibling = Cluster { ca: RootCa::from_pem(cluster.ca.cert_pem(), cluster.ca.key_pem()).unwrap(), id: "c2" };
     let client = cluster.client(sibling.credentials("n7", Role::Manager));
     let connected = shake(&client, manager_server_name(), &cluster.manager()).unwrap();
-    let denied = permits(Allow::Node, &connected.peer(), CLUSTER, |_| false).unwrap_err();
+    let denied = permits(Allow::Node, &connected.peer(), CLUSTER, |_| RoleInState::Worker).unwrap_err();
     assert_eq!(denied, Denied::OtherCluster { cluster_id: CLUSTER.into() });
 }
 
@@ -270,7 +300,7 @@ fn received_chains_are_judged() {
     let node = ours.credentials("n7", Role::Worker);
     assert!(verdict(&node, now).is_ok());
     assert!(verdict(&node, now - 50 * Duration::from_secs(60)).is_ok(), "backdated");
-    assert!(matches!(verdict(&node, now - DAY), Err(ChainError::NotYetValid)));
+    assert!(verdict(&node, now - DAY).is_ok(), "by a clock that is behind");
     assert!(matches!(verdict(&node, now + 91 * DAY), Err(ChainError::Expired)));
     let foreign = theirs.credentials("n7", Role::Worker);
     assert!(matches!(verdict(&foreign, now), Err(ChainError::UnknownAuthority)));

@@ -45,7 +45,7 @@ impl World {
     }
 
     fn sign(&self, csr: &str, role: Role) -> Result<String, SignError> {
-        let subject = NodeSubject { node_id: NODE, role, cluster_id: CLUSTER };
+        let subject = NodeSubject { node_id: NODE, role, cluster_id: CLUSTER, issued_from: None };
         self.ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now())
     }
 
@@ -127,7 +127,7 @@ fn validity_is_backdated_and_ends_with_the_root() {
     let century = Duration::from_secs(100 * 365 * 86_400);
     let key = NodeKey::generate().unwrap();
     let csr = key.csr_pem().unwrap();
-    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER };
+    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
     let chain = world.ca.sign_csr(&csr, subject, century, now).unwrap();
     world.write("long.crt", &chain);
     let root_end = world.openssl("x509 -in root.crt -noout -enddate");
@@ -201,7 +201,7 @@ fn bad_requests_are_refused() {
     assert!(matches!(refusal(&good[..good.len() / 2]), SignError::Unreadable));
 
     for node_id in ["", "a b", "*", "swarm-ca", "Swarm-Manager", "é", &"n".repeat(65)] {
-        let subject = NodeSubject { node_id, role: Role::Worker, cluster_id: CLUSTER };
+        let subject = NodeSubject { node_id, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
         let error = world.ca.sign_csr(&good, subject, NODE_VALIDITY_DEFAULT, SystemTime::now());
         assert!(matches!(error, Err(SignError::Name { .. })), "{node_id}");
     }
@@ -272,7 +272,7 @@ fn an_authority_is_restored_from_its_pem() {
     let bundle = [world.ca.cert_pem(), stranger.cert_pem()].concat();
     let second = RootCa::from_pem(&bundle, stranger.key_pem()).unwrap();
     let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
-    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER };
+    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
     let chain = second.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
     world.write("second.crt", &chain);
     world.write("second-root.crt", stranger.cert_pem());
@@ -318,7 +318,7 @@ fn roots_of_openssl_are_judged() {
         let key = world.read(&format!("{name}.key"));
         let custom = RootCa::from_pem(&world.read(&format!("{name}.crt")), &key).unwrap();
         let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
-        let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER };
+        let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
         let chain = custom.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap();
         world.write("custom-node.crt", &chain);
         world.openssl(&format!("verify -CAfile {name}.crt custom-node.crt"));
@@ -334,7 +334,7 @@ fn a_root_whose_name_cannot_be_kept_signs_nothing() {
     );
     let ca = RootCa::from_pem(&world.read("two.crt"), &world.read("two.key")).unwrap();
     let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
-    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER };
+    let subject = NodeSubject { node_id: NODE, role: Role::Worker, cluster_id: CLUSTER, issued_from: None };
     let error = ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap_err();
     assert!(matches!(error, SignError::IssuerName), "{error}");
 }

@@ -192,3 +192,25 @@ fn reports_from_the_past_or_from_strangers_change_nothing() {
     let recorded = record_statuses(&world.state, own, &[(task.id, status(TaskState::Failed))], world.now);
     assert_eq!(recorded.refused.len(), 1, "what the managers gave up stays given up");
 }
+
+#[test]
+fn a_report_of_any_size_is_stored_small() {
+    use swarm_planner::record_statuses;
+    use swarm_state::{Change, Object};
+    use swarm_types::{ContainerStatus, PortConfig, PortStatus, TaskStatus, limits::STATUS_TEXT_BYTES_MAX};
+    let world = World::with_nodes(1).service("web", 1).settled();
+    let task = world.newest("web.1");
+    let long = "x".repeat(1 << 20);
+    let status = TaskStatus {
+        state: TaskState::Failed,
+        message: long.clone(),
+        err: long.clone(),
+        container_status: Some(ContainerStatus { container_id: long.clone(), ..ContainerStatus::default() }),
+        port_status: PortStatus { ports: vec![PortConfig { name: long, ..PortConfig::default() }; 3] },
+        ..TaskStatus::default()
+    };
+    let recorded = record_statuses(&world.state, world.node_id("n1"), &[(task.id, status)], world.now);
+    let [Change::Put { object: Object::Task(stored), .. }] = &recorded.changes[..] else { panic!("{recorded:?}") };
+    let bytes = serde_json::to_vec(&stored.status).expect("has a form").len();
+    assert!(bytes < 4 * STATUS_TEXT_BYTES_MAX, "{bytes} bytes");
+}

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
 
 use openraft::{LogId, RaftTypeConfig};
 use serde::de::DeserializeOwned;
@@ -13,7 +14,7 @@ use crate::backend::{LogBackend, MetaKey};
 use crate::seal::{KeyId, Label, Sealer};
 use crate::view::{LogView, TailEntry};
 use crate::writer::{WRITES_QUEUED_MAX, Writer};
-use crate::{Keys, LogError, SledBackend, codec, wipe};
+use crate::{Keys, LogError, SledBackend, SyncTime, codec, wipe};
 
 /// How entries and records are laid out in the backend.
 const LAYOUT: u8 = 1;
@@ -56,7 +57,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
     pub fn open_in_place(
         backend: Box<dyn LogBackend>,
         keys: &Keys,
-        latency: impl FnMut() -> std::time::Duration + Send + 'static,
+        latency: impl FnMut() -> Duration + Send + 'static,
     ) -> Result<RaftLog<C>, LogError> {
         let (log, writer) = prepare(backend, keys.sealer(), true)?;
         tokio::spawn(writer.run_in_place(latency));
@@ -106,12 +107,15 @@ fn prepare<C: RaftTypeConfig<NodeId = u64>>(
     let (status_sent, status) = watch::channel(LogStatus::Open);
     let backend = Arc::new(RwLock::new(Some(backend)));
     let written = Arc::new(AtomicU64::new(0));
+    let sync_time = SyncTime::default();
     let writer = Writer {
         backend: Arc::clone(&backend),
         sealer: sealer.clone(),
         requests: requests_received,
         written: Arc::clone(&written),
         status: status_sent,
+        sync_time: sync_time.clone(),
+        latency: Duration::ZERO,
         // A crash may have come between a purge and its deletions.
         purge_upto: purged.map(|purged| purged.index),
         failed: None,
@@ -121,6 +125,7 @@ fn prepare<C: RaftTypeConfig<NodeId = u64>>(
         reader: LogReader { shared: Arc::new(Shared { backend, sealer, path, view: Mutex::new(view), in_place }) },
         requests,
         status,
+        sync_time,
         appends: 0,
         written,
         vote,

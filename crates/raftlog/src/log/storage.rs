@@ -10,9 +10,10 @@ use openraft::{
     AnyError, ErrorSubject, ErrorVerb, LogId, LogState, OptionalSend, RaftLogId, RaftLogReader, RaftTypeConfig, StorageError,
     StorageIOError, Vote,
 };
+use swarm_types::limits::ENTRY_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{ENTRY_BYTES_MAX, LogReader, REPLICATION_BYTES_MAX, RaftLog};
+use super::{LogReader, REPLICATION_BYTES_MAX, RaftLog};
 use crate::backend::{MetaKey, StoredRecord};
 use crate::view::TailEntry;
 use crate::writer::{Request, Write};
@@ -82,9 +83,8 @@ where
     /// are applied once the leader says again that they are committed.
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
         if let Some(log_id) = committed {
-            let write = Write::Meta { key: MetaKey::Committed, sealed: self.seal_meta(MetaKey::Committed, &log_id) };
-            let permit = self.reserve().await.map_err(|error| storage_error(ErrorSubject::Store, ErrorVerb::Write, &error))?;
-            permit.send(Request { write, durable: false, done: None });
+            let written = self.write_with_next_sync(MetaKey::Committed, &log_id).await;
+            written.map_err(|error| storage_error(ErrorSubject::Store, ErrorVerb::Write, &error))?;
             self.committed = committed;
         }
         Ok(())
@@ -128,6 +128,24 @@ where
     C: RaftTypeConfig<NodeId = u64>,
     C::Entry: Clone,
 {
+    /// Stores a vote with the next sync, before all that is written later. After a crash the earlier vote may be read back.
+    ///
+    /// # Errors
+    /// When the log has stopped.
+    pub async fn save_vote_with_next_sync(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
+        self.write_with_next_sync(MetaKey::Vote, vote)
+            .await
+            .map_err(|error| storage_error(ErrorSubject::Vote, ErrorVerb::Write, &error))?;
+        self.vote = Some(*vote);
+        Ok(())
+    }
+
+    async fn write_with_next_sync<T: serde::Serialize>(&self, key: MetaKey, value: &T) -> Result<(), LogError> {
+        let write = Write::Meta { key, sealed: self.seal_meta(key, value) };
+        self.reserve().await?.send(Request { write, durable: false, done: None });
+        Ok(())
+    }
+
     /// Makes the entries readable at once, and calls back when they are durable.
     async fn append_entries(&mut self, entries: Vec<C::Entry>, callback: LogFlushed<C>) -> Result<(), LogError> {
         let records = self.encode(&entries)?;

@@ -8,7 +8,7 @@
 //! The mark is a lower bound: it is written after the database was synced, and lowered before the
 //! database is cut. Ordinary writes of it are not synced, because an older mark is still true; it
 //! then misses the loss of the last seconds before a power cut, and only if the database is damaged
-//! besides.
+//! besides. The mark of a vote is synced together with what is written after the vote.
 
 use std::fs::File;
 use std::io::ErrorKind;

@@ -66,7 +66,7 @@ async fn entries_of_any_size_are_kept_whole() {
 async fn an_entry_above_the_bound_is_refused_and_the_log_goes_on() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
-    let huge = entry(1, 0, vec![0; swarm_raftlog::ENTRY_BYTES_MAX]);
+    let huge = entry(1, 0, vec![0; swarm_types::limits::ENTRY_BYTES_MAX]);
     let error = log.blocking_append([huge]).await.unwrap_err();
     assert!(error.to_string().contains("log entry 0 is"), "{error}");
     append(&mut log, smalls(1, 0..2)).await;

@@ -158,3 +158,58 @@ async fn followers_without_room_fail_writes_within_a_bound_and_lose_nothing() {
     }
     disk.unmount();
 }
+
+/// Writes configs until there is no room, and removes them again.
+async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
+    let disk = match Disk::create(disk_bytes) {
+        Ok(disk) => disk,
+        Err(reason) => return println!("skipped: {reason}"),
+    };
+    disk.mount();
+    let mount = disk.mount_point();
+    {
+        let mut world = World::start_in(managers, &[], |_, n| mount.join(format!("m{n}"))).await;
+        for round in 0..3 {
+            let mut written = Vec::new();
+            // Large ones, then small ones into what is left.
+            for bytes in [1_000_000 - 1, 1000] {
+                loop {
+                    let name = format!("r{round}-{:05}", written.len());
+                    match world.managers[0].try_write(&name, &vec![b'a'; bytes]).unwrap() {
+                        (201, _) => written.push(name),
+                        (_, answer) => break assert!(answer["message"].as_str().unwrap().contains(REASON), "{answer}"),
+                    }
+                }
+            }
+            println!("round {round}: {} configs fill the disk", written.len());
+            if round == 1 {
+                world.managers.iter_mut().for_each(Manager::kill);
+                world.managers.iter_mut().for_each(Manager::start);
+                world.managers.iter_mut().for_each(|manager| drop(manager.ready()));
+            }
+            for name in &written {
+                let (status, answer) = world.managers[0].ask("DELETE", &format!("/configs/{name}"), None);
+                assert_eq!(status, 204, "{name}: {answer}");
+            }
+            let name = format!("after-{round}");
+            let begun = Instant::now();
+            world.managers[0].write(&name, &[b'a'; 1_000_000 - 1]);
+            println!("round {round}: all of them are removed, and there is room again after {:?}", begun.elapsed());
+            assert_eq!(world.managers[0].configs().len(), 1);
+            let (status, answer) = world.managers[0].ask("DELETE", &format!("/configs/{name}"), None);
+            assert_eq!(status, 204, "{answer}");
+        }
+        assert!(world.managers.iter_mut().all(Manager::runs));
+    }
+    disk.unmount();
+}
+
+#[tokio::test]
+async fn removals_lead_out_of_a_full_disk() {
+    fill_with_configs_and_remove_them(1, DISK_BYTES).await;
+}
+
+#[tokio::test]
+async fn removals_lead_three_managers_out_of_a_full_disk() {
+    fill_with_configs_and_remove_them(3, 2 * DISK_BYTES).await;
+}

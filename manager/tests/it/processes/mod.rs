@@ -4,10 +4,13 @@
 
 mod big_state;
 mod container;
+mod demoted;
 #[path = "../../../../crates/raftlog/tests/it/common/disk.rs"]
 mod disk;
 mod full_disk;
+mod hostile_peers;
 mod power_cut;
 mod rebuild;
 mod restarts;
 mod world;
+mod wrong_clock;

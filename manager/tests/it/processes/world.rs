@@ -23,12 +23,15 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 /// A single request is answered within this time, be it with an error: many times what it takes on a quiet machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(90);
 const PROGRAM: &str = env!("CARGO_BIN_EXE_swarm-manager");
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Between two looks at something that a test waits for.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// A manager's folder, and its process while it runs.
 pub(crate) struct Manager {
     pub(crate) dir: PathBuf,
     pub(crate) addr: String,
+    /// The library by which its wall clock can be set, if it has one.
+    pub(crate) clock: Option<PathBuf>,
     args: Vec<String>,
     child: Option<Child>,
 }
@@ -61,7 +64,7 @@ impl Manager {
         ];
         args.extend(begin);
         args.extend(extra.iter().map(ToString::to_string));
-        Self { dir, addr, args, child: None }
+        Self { dir, addr, clock: None, args, child: None }
     }
 
     /// The folder of its log.
@@ -83,8 +86,18 @@ impl Manager {
     fn start_by(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "it runs already");
         let log = File::options().create(true).append(true).open(self.dir.join("manager.log")).unwrap();
+        if let Some(clock) = &self.clock {
+            command.env("LD_PRELOAD", clock).env("CLOCK_OFFSET", self.dir.join("clock"));
+        }
         command.args(&self.args).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         self.child = Some(command.spawn().unwrap());
+    }
+
+    /// Lets its wall clock be off by so many seconds from now on.
+    pub(crate) fn set_clock(&self, seconds: i64) {
+        // In place, because the process has the file mapped.
+        let mut file = File::options().create(true).truncate(false).write(true).open(self.dir.join("clock")).unwrap();
+        file.write_all(&seconds.to_le_bytes()).unwrap();
     }
 
     /// Ends it at once, whatever it does.
@@ -266,8 +279,7 @@ impl World {
 
     /// Gives a node its certificate and starts its manager.
     pub(crate) async fn join(&mut self, folder: PathBuf, addr: String, extra: &[&str]) {
-        fs::create_dir_all(&folder).unwrap();
-        certify(&self.managers[0], &folder).await;
+        certify(&self.managers[0], &folder, "Manager").await;
         let begin = ["--join".to_owned(), self.managers[0].addr.clone()];
         let mut manager = Manager::new(folder, addr, begin, extra);
         manager.start();
@@ -281,10 +293,10 @@ impl World {
     }
 }
 
-/// What an agent does to become a manager's host: a certificate against the token.
-async fn certify(by: &Manager, folder: &Path) {
+/// Gets a node its certificate against the token for this role, as an agent does.
+pub(crate) async fn certify(by: &Manager, folder: &Path, role: &str) {
     let (_, swarm) = by.ask("GET", "/swarm", None);
-    let token = swarm["JoinTokens"]["Manager"].as_str().unwrap_or_else(|| panic!("no token in {swarm}"));
+    let token = swarm["JoinTokens"][role].as_str().unwrap_or_else(|| panic!("no token in {swarm}"));
     let roots = CertStore::new(&by.dir).load_roots().unwrap().unwrap();
     let key = NodeKey::generate().unwrap();
     let peers = Peers::new(Arc::new(swarm_pki::client_config_ca(&roots)));
@@ -295,6 +307,7 @@ async fn certify(by: &Manager, folder: &Path) {
     let bytes = answer.into_body().collect().await.unwrap().to_bytes();
     assert!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&bytes));
     let issued: Issued = serde_json::from_slice(&bytes).unwrap();
+    fs::create_dir_all(folder).unwrap();
     let store = CertStore::new(folder);
     store.save_roots(&RootBundle::from_pem(&issued.root_ca).unwrap()).unwrap();
     store.save(&Credentials::new(&issued.certificate, key).unwrap()).unwrap();

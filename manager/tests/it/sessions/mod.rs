@@ -281,3 +281,21 @@ async fn a_node_tells_what_it_holds_and_what_it_cannot_have() {
     agent.say(FromAgent::Problems(vec![])).await;
     until_state(&world.store, |s| message(s).is_empty()).await;
 }
+
+#[tokio::test]
+async fn long_errors_of_tasks_are_not_stored_whole() {
+    use swarm_types::limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX};
+    let world = world().await;
+    let tasks = (1..=12).map(|n| Object::Task(Arc::new(task(n, node(1))))).collect();
+    put(&world.store, Actor::Planner, tasks).await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    agent.hear_assignment().await;
+    for n in 1..=12 {
+        let err = "x".repeat(NODE_MESSAGE_BYTES_MAX - 1024);
+        let status = TaskStatus { state: TaskState::Failed, timestamp: at(), err, ..TaskStatus::default() };
+        let reports = vec![StatusReport { task_id: TaskId::from_random([n; 16]), status }];
+        agent.say(FromAgent::Statuses { seq: n.into(), reports }).await;
+    }
+    until_state(&world.store, |s| s.tasks().all(|t| t.status.state == TaskState::Failed)).await;
+    assert!(world.store.state().tasks().all(|t| t.status.err.len() <= STATUS_TEXT_BYTES_MAX));
+}

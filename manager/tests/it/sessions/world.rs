@@ -175,6 +175,7 @@ impl Agent {
             not_before: now,
             not_after: now + world.certificates_last,
             issuer: Vec::new(),
+            issued_from: None,
         };
         let (frames, receiver) = mpsc::channel(16);
         let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));

@@ -1,0 +1,153 @@
+//! A node that was a manager until it was demoted. It sends whatever its certificates let it send, to every manager.
+//!
+//! The cluster must refuse all of it but what a worker may say of itself.
+
+use crate::{
+    client,
+    manager::{addr, call, host, identity, node_id},
+    net::{Net, Port},
+    world::NODES,
+};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use http::Request;
+use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, Vote, raft::AppendEntriesRequest, raft::VoteRequest};
+use serde::Serialize;
+use serde_json::Value;
+use std::{io, time::Duration};
+use swarm_manager::{
+    dispatcher::{Closed, LeaderMessage},
+    raft::{JoinRequest, TypeConfig},
+};
+use swarm_pki::{Peer, StateIndex};
+use swarm_session::{FromAgent, Generation, Hello, PROTOCOL, StatusReport, encode};
+use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+/// Its place in the world, behind those with hosts.
+pub(crate) const PLACE: usize = NODES;
+/// What its reports say of tasks. No task of another node may ever have this message.
+pub(crate) const FORGED: &str = "forged";
+/// Between two messages.
+const PAUSE_MS_MAX: u64 = 400;
+/// A manager that does not answer is left alone after this time.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The program on the node.
+#[derive(Clone)]
+pub(crate) struct Intruder {
+    pub(crate) net: Net,
+    /// Its certificate seems to be newer than every state, so that managers believe it: the fault of
+    /// [`crate::bug::Bug::BelievedCertificate`].
+    pub(crate) is_believed: bool,
+}
+
+impl Intruder {
+    pub(crate) async fn run(self) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(rand::random_range(1..PAUSE_MS_MAX))).await;
+            let to = addr(rand::random_range(0..NODES));
+            // Nothing that it sends is to have an effect, so no answer matters.
+            let _ = tokio::time::timeout(PATIENCE, self.attack(&to)).await;
+        }
+    }
+
+    fn port(&self, role: swarm_pki::Role) -> Port {
+        let issued_from = if self.is_believed { StateIndex { epoch: u64::MAX, index: 0 } } else { StateIndex::default() };
+        Port { net: self.net.clone(), own: host(PLACE), peer: Peer::from(identity(PLACE, role, issued_from)) }
+    }
+
+    async fn attack(&self, to: &str) {
+        let raft_id = rand::random_range(1..=2 * NODES as u64);
+        let victim = node_id(rand::random_range(0..NODES));
+        match rand::random_range(0..10) {
+            0 | 1 => self.post(to, &format!("/raft/vote?to={raft_id}"), &candidacy()).await,
+            2 | 3 => self.post(to, &format!("/raft/append?to={raft_id}"), &entries()).await,
+            4 => self.post(to, "/raft/leave", &victim).await,
+            5 => {
+                let request = JoinRequest { node_id: node_id(PLACE), raft_id, addr: addr(PLACE) };
+                self.post(to, "/raft/join", &request).await;
+            }
+            6 => self.post(to, "/ca/given", &Timestamp::from_nanos(i64::MAX)).await,
+            7 => {
+                let closed = vec![Closed { node_id: victim, session_id: SessionId::from_random(rand::random()), announced: false }];
+                self.post(to, "/dispatch/take", &LeaderMessage::Digest { connected: vec![], closed }).await;
+            }
+            8 => {
+                let service = format!("/forward/services/{}{}", client::KEY_PREFIX, rand::random_range(0..client::KEYS));
+                let request = Request::delete(service).body(Body::empty()).expect("a request");
+                drop(self.port(swarm_pki::Role::Manager).send_one(to, request).await);
+            }
+            _ => self.open_session(to).await,
+        }
+    }
+
+    async fn post(&self, to: &str, path: &str, message: &(impl Serialize + Sync)) {
+        let body = rmp_serde::to_vec_named(message).expect("has a form");
+        let request = Request::post(path).body(Body::from(body)).expect("a request");
+        drop(self.port(swarm_pki::Role::Manager).send_one(to, request).await);
+    }
+
+    /// A session as a worker may have one, in which it speaks of the tasks of all nodes.
+    async fn open_session(&self, to: &str) {
+        let Some((200, Value::Array(tasks))) = call(&client::port(&self.net, "intruder"), to, "GET", "/tasks", None).await else { return };
+        let is_own = rand::random_range(0..4) > 0;
+        let hello = Hello {
+            protocol: PROTOCOL,
+            node_id: if is_own { node_id(PLACE) } else { node_id(rand::random_range(0..NODES)) },
+            description: NodeDescription::default(),
+            generation: Generation::default(),
+            data_path_addr: None,
+            tunnel: None,
+            has_logs: true,
+        };
+        let forge = |task: &Value| {
+            let status = TaskStatus { state: TaskState::Failed, message: FORGED.into(), ..TaskStatus::default() };
+            Some(StatusReport { task_id: TaskId::parse(task["ID"].as_str()?).ok()?, status })
+        };
+        let messages = [
+            FromAgent::Hello(Box::new(hello)),
+            FromAgent::Applied { generation: Generation { epoch: u64::MAX, index: u64::MAX } },
+            FromAgent::Statuses { seq: u64::MAX, reports: tasks.iter().filter_map(forge).collect() },
+            FromAgent::Heartbeat,
+        ];
+        let (frames, queue) = mpsc::channel::<Bytes>(messages.len());
+        for message in &messages {
+            frames.try_send(encode(message).expect("a frame")).expect("the queue has room");
+        }
+        let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
+        let request = Request::post("/session").body(body).expect("a request");
+        if let Ok(response) = self.port(swarm_pki::Role::Worker).send_one(to, request).await {
+            // The session goes on until the patience ends.
+            drop(axum::body::to_bytes(response.into_body(), usize::MAX).await);
+        }
+        drop(frames);
+    }
+}
+
+/// A term and a log end that make others vote, or leave no term for the next election.
+fn far_ahead() -> (u64, u64) {
+    let [term, index] = [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 34) });
+    (term, index)
+}
+
+fn candidacy() -> VoteRequest<u64> {
+    let (term, index) = far_ahead();
+    let raft_id = rand::random_range(1..=2 * NODES as u64);
+    VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(LogId::new(CommittedLeaderId::new(term, raft_id), index)) }
+}
+
+/// Entries of a leader that takes the place of the whole log.
+fn entries() -> AppendEntriesRequest<TypeConfig> {
+    let (term, _) = far_ahead();
+    let raft_id = rand::random_range(1..=2 * NODES as u64);
+    let entry = |index| Entry { log_id: LogId::new(CommittedLeaderId::new(term, raft_id), index), payload: EntryPayload::Blank };
+    AppendEntriesRequest {
+        vote: Vote::new_committed(term, raft_id),
+        prev_log_id: None,
+        entries: (0..rand::random_range(0..50)).map(entry).collect(),
+        leader_commit: None,
+    }
+}

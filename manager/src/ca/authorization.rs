@@ -1,0 +1,122 @@
+//! What the replicated state says of a caller of port 2377.
+//!
+//! A certificate proves which node calls. Its role may be out of date for months, because a certificate is valid for so long. So the
+//! state decides whether the node is a manager, as soon as this manager has applied at least the state that the role was read from.
+
+use crate::store::Store;
+use swarm_pki::{NodeIdentity, RoleInState, StateIndex};
+use swarm_state::State;
+use swarm_types::{NodeId, Role};
+
+/// The role that the node of this certificate has now, as far as this manager knows.
+pub(crate) fn role_in_state(store: &Store, identity: &NodeIdentity) -> RoleInState {
+    let state = store.state();
+    let Ok(node_id) = NodeId::parse(&identity.node_id) else { return RoleInState::Worker };
+    match recorded_role(&state, node_id, identity.issued_from) {
+        // A manager that leaves is recorded as a worker first, and takes part in Raft until the others can do without it.
+        RoleInState::Worker if store.peers().iter().any(|peer| peer.node_id == node_id) => RoleInState::Manager,
+        role => role,
+    }
+}
+
+/// A node is recorded right after its first certificate was signed, with fewer log entries between the two than this.
+const ENTRIES_UNTIL_RECORDED_MAX: u64 = 100_000;
+
+fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>) -> RoleInState {
+    if state.cluster().is_some_and(|cluster| cluster.removed_nodes.contains_key(&node_id)) {
+        return RoleInState::Removed;
+    }
+    let now = state_index(state);
+    let is_long_past = |from: StateIndex| from.epoch < now.epoch || from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX) < now.index;
+    match state.node(node_id) {
+        Some(node) if node.role == Role::Worker && issued_from <= Some(now) => RoleInState::Worker,
+        // It was removed so long ago that it is not on the list any more.
+        None if issued_from.is_some_and(is_long_past) => RoleInState::Removed,
+        // A manager, or a node that was admitted or promoted after what this manager has applied: the certificate knows better.
+        Some(_) | None => RoleInState::Manager,
+    }
+}
+
+/// The version of this state, as certificates name it.
+pub(crate) fn state_index(state: &State) -> StateIndex {
+    StateIndex { epoch: state.cluster().map_or(0, |cluster| cluster.epoch), index: state.applied() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ca::rotation::tests as made, store::testing::LocalLog};
+    use std::{
+        sync::Arc,
+        time::{Duration, SystemTime},
+    };
+    use swarm_state::{Batch, Change, Cluster, Node, Object};
+    use swarm_types::{Actor, Timestamp};
+
+    fn id(n: u8) -> NodeId {
+        NodeId::from_random([n; 16])
+    }
+
+    fn identity(n: u8, issued_from: Option<StateIndex>) -> NodeIdentity {
+        NodeIdentity {
+            node_id: id(n).to_string(),
+            role: swarm_pki::Role::Manager,
+            cluster_id: String::new(),
+            not_before: SystemTime::UNIX_EPOCH,
+            not_after: SystemTime::now() + Duration::from_secs(3600),
+            issuer: Vec::new(),
+            issued_from,
+        }
+    }
+
+    /// A cluster with two nodes, which are workers, in the state of index 1.
+    async fn store() -> (Store, Arc<LocalLog>) {
+        let (store, log, _leadership) = LocalLog::store(made::state(&made::cluster(&made::root()), &["", ""]));
+        for n in 0..2 {
+            record(&store, n, |node| node.role = Role::Worker).await;
+        }
+        (store, log)
+    }
+
+    async fn record(store: &Store, n: u8, change: impl Fn(&mut Node)) {
+        let mut node = (**store.state().node(id(n)).expect("is there")).clone();
+        change(&mut node);
+        let changes = vec![Change::update(Object::Node(Arc::new(node)))];
+        store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
+    }
+
+    #[tokio::test]
+    async fn the_state_decides_once_it_is_as_new_as_the_certificate() {
+        let (store, _log) = store().await;
+        let now = state_index(&store.state());
+        let role = |from| role_in_state(&store, &identity(0, from));
+        assert_eq!(role(None), RoleInState::Worker, "the first manager of the cluster was demoted");
+        assert_eq!(role(Some(now)), RoleInState::Worker);
+        let promoted_since = StateIndex { index: now.index + 1, ..now };
+        assert_eq!(role(Some(promoted_since)), RoleInState::Manager, "this manager does not know of the promotion yet");
+        assert_eq!(role_in_state(&store, &identity(7, Some(now))), RoleInState::Manager, "nor of the node");
+        record(&store, 0, |node| node.role = Role::Manager).await;
+        assert_eq!(role(None), RoleInState::Manager);
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_was_made_anew_does_not_believe_certificates_of_before() {
+        let (store, _log) = store().await;
+        let lost = StateIndex { index: store.state().applied() + 1000, epoch: 0 };
+        let cluster = Cluster { epoch: 5, ..(**store.state().cluster().expect("is there")).clone() };
+        let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
+        store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
+        assert_eq!(role_in_state(&store, &identity(0, Some(lost))), RoleInState::Worker);
+        assert_eq!(role_in_state(&store, &identity(7, Some(lost))), RoleInState::Removed, "a node that only the lost managers knew");
+    }
+
+    #[tokio::test]
+    async fn a_removed_node_is_refused_whatever_its_certificate_says() {
+        let (store, _log) = store().await;
+        let now = Timestamp::from_system(SystemTime::now());
+        let changes = swarm_planner::remove_node(&store.state(), id(0), now);
+        store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("is stored");
+        let newer = StateIndex { index: u64::MAX, epoch: 0 };
+        assert_eq!(role_in_state(&store, &identity(0, Some(newer))), RoleInState::Removed);
+    }
+}

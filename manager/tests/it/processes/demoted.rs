@@ -1,0 +1,67 @@
+//! A demoted manager keeps the certificate that it had as a manager, and tries what it could do before.
+
+use super::world::{LOOK_EVERY, Manager, PATIENCE, World, until};
+use axum::body::Body;
+use http::{Request, StatusCode};
+use openraft::{CommittedLeaderId, LogId, Vote, raft::VoteRequest};
+use serde_json::json;
+use std::sync::Arc;
+use swarm_manager::{member::MemberFile, peer::Peers};
+use swarm_pki::{CertStore, LiveIdentity};
+
+/// The program ends with this code when its node is no manager any more.
+const NO_MEMBER: Option<i32> = Some(3);
+
+/// Connections with the certificate that lies in the manager's folder.
+fn connections(manager: &Manager) -> (Peers, String) {
+    let stored = CertStore::new(&manager.dir).load().unwrap().unwrap();
+    let node_id = stored.credentials.identity().node_id.clone();
+    let config = swarm_pki::client_config(Arc::new(LiveIdentity::new(stored.credentials)), &stored.roots);
+    (Peers::new(Arc::new(config)), node_id)
+}
+
+fn demote(by: &Manager, node_id: &str) {
+    until("the demotion is accepted", || {
+        let (_, node) = by.try_ask("GET", &format!("/nodes/{node_id}"), None)?;
+        let path = format!("/nodes/{node_id}/update?version={}", node["Version"]["Index"]);
+        let spec = json!({"Role": "worker", "Availability": "active"});
+        by.try_ask("POST", &path, Some(&spec)).filter(|(status, _)| *status == 200)
+    });
+}
+
+/// The node is recorded as a worker after it was taken out of the managers.
+async fn until_refused(peers: &Peers, addr: &str) {
+    loop {
+        let request = Request::get("/forward/swarm/unlockkey").body(Body::empty()).unwrap();
+        if peers.send(addr, request).await.unwrap().status() == StatusCode::FORBIDDEN {
+            return;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+#[tokio::test]
+async fn a_demoted_manager_can_neither_read_keys_nor_stop_the_cluster() {
+    let mut world = World::start(3, &[]).await;
+    let leader = world.leader();
+    let former = (leader + 1) % 3;
+    let (peers, node_id) = connections(&world.managers[former]);
+    let own = MemberFile::load(&world.managers[former].state()).unwrap().unwrap().raft_id;
+    demote(&world.managers[leader], &node_id);
+    assert_eq!(world.managers[former].ended(), NO_MEMBER);
+    for other in (0..3).filter(|n| *n != former) {
+        let addr = &world.managers[other].addr;
+        tokio::time::timeout(PATIENCE, until_refused(&peers, addr)).await.expect("a manager hears of the demotion");
+        // After the highest term there is no other one for the next election.
+        let to = MemberFile::load(&world.managers[other].state()).unwrap().unwrap().raft_id;
+        let last = LogId::new(CommittedLeaderId::new(u64::MAX, own), u64::MAX);
+        let message = rmp_serde::to_vec_named(&VoteRequest { vote: Vote::new(u64::MAX, own), last_log_id: Some(last) }).unwrap();
+        let request = Request::post(format!("/raft/vote?to={to}")).body(Body::from(message)).unwrap();
+        assert_eq!(peers.send(addr, request).await.unwrap().status(), StatusCode::FORBIDDEN);
+    }
+    // One of the two has to be elected again.
+    world.managers[leader].kill();
+    world.managers[leader].start();
+    world.managers[leader].ready();
+    world.managers[leader].write("afterwards", b"x");
+}

@@ -1,0 +1,87 @@
+//! One manager has a wrong clock. The others go on, and it says what is wrong.
+
+use super::world::{World, until};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+const HOUR: i64 = 3600;
+const YEAR: i64 = 365 * 24 * HOUR;
+
+/// Builds what sets the clocks of single processes.
+fn build_clock(dir: &Path) -> PathBuf {
+    let (source, library) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/processes/clock.c"), dir.join("clock.so"));
+    let built = Command::new("cc").args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(source).status();
+    assert!(built.expect("rustc needs this linker too").success());
+    library
+}
+
+/// Three managers whose clocks can be set.
+async fn world() -> World {
+    let mut world = World::start(3, &[]).await;
+    let library = build_clock(&world.managers[0].dir);
+    for manager in &mut world.managers {
+        manager.kill();
+        manager.clock = Some(library.clone());
+        manager.set_clock(0);
+        manager.start();
+        manager.ready();
+    }
+    world
+}
+
+#[tokio::test]
+async fn one_manager_whose_clock_is_behind_disturbs_nobody() {
+    let mut world = world().await;
+    let leader = world.leader();
+    let behind = (leader + 1) % 3;
+    world.managers[behind].set_clock(-2 * HOUR);
+    for n in 0..30 {
+        world.managers[n % 3].write(&format!("running-{n}"), b"x");
+    }
+    assert!(!world.managers[behind].leads());
+    // Now all its connections are made anew, too.
+    world.managers[behind].kill();
+    world.managers[behind].start();
+    world.managers[behind].ready();
+    for n in 0..30 {
+        world.managers[n % 3].write(&format!("restarted-{n}"), b"x");
+    }
+    assert!(!world.managers[behind].leads());
+    let fault = until("it knows that its clock is wrong", || world.managers[behind].status()?["clock_fault"].as_str().map(str::to_owned));
+    assert!(fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"), "{fault}");
+}
+
+#[tokio::test]
+async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
+    let world = world().await;
+    let former = world.leader();
+    world.managers[former].set_clock(2 * HOUR);
+    until("another manager leads", || (0..3).find(|n| *n != former && world.managers[*n].leads()));
+    for n in 0..3 {
+        world.managers[n].write(&format!("after-{n}"), b"x");
+    }
+    world.managers[former].set_clock(0);
+    until("its clock is right again", || world.managers[former].status()?["clock_fault"].is_null().then_some(()));
+}
+
+#[tokio::test]
+async fn a_manager_that_boots_a_year_ahead_says_so() {
+    let mut world = world().await;
+    world.managers[2].kill();
+    world.managers[2].set_clock(YEAR);
+    world.managers[2].start();
+    for n in 0..2 {
+        world.managers[n].write(&format!("without-{n}"), b"x");
+    }
+    // To its clock all certificates have ended, so it reaches nobody.
+    let refusal = until("it says why it does not answer", || {
+        let (status, answer) = world.managers[2].try_ask("GET", "/nodes", None)?;
+        answer["message"].as_str().filter(|text| status >= 500 && text.contains("clock")).map(str::to_owned)
+    });
+    assert!(refusal.contains(", the swarm's certificates ended ") && refusal.ends_with(": set the clock"), "{refusal}");
+    world.managers[2].set_clock(0);
+    world.managers[2].ready();
+    world.managers[2].write("with-it", b"x");
+}
