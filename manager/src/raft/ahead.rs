@@ -16,15 +16,14 @@
 //!   gets the answer to what is under way: sent anew each time, they would never arrive on a busy machine.
 //! - Entries are purged only up to the end of the newest snapshot file, whatever openraft asks for: it believes that the state in
 //!   memory is a snapshot, and a restart has only the disk.
-//! - A vote on the disk reaches some terms ahead, so that an election costs one sync however many tries it takes. What matters is that
-//!   no vote is forgotten: a manager that restarts in the middle of an election takes part in a later term.
+//! - A vote costs one sync. The note that a majority confirmed it is synced with the next write.
 //! - A leader that was restarted does not go on in its term. Others may hold entries that it lost, and it would give their ids
 //!   to other ones. So its vote is read back as one that nobody confirmed, and it has to be elected in a higher term.
 
 use super::{Member, TypeConfig, network::PeerClient, node::QUORUM_TIMEOUT};
 use bytes::Bytes;
 use openraft::{
-    Entry, LeaderId, LogId, LogState, OptionalSend, RaftLogReader, StorageError, Vote,
+    Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, Vote,
     error::{NetworkError, RPCError, RaftError},
     raft::{AppendEntriesRequest, AppendEntriesResponse},
     storage::{LogFlushed, RaftLogStorage},
@@ -54,8 +53,6 @@ const LARGE_BYTES: usize = 64 << 10;
 /// The commit index is noted on disk once per so many entries. An older one only means that a restarted manager applies the last
 /// entries when it hears of a leader, not at once.
 const COMMITTED_NOTED_EVERY: u64 = 64;
-/// Terms that a vote on the disk reaches ahead.
-const VOTE_TERMS_AHEAD: u64 = 8;
 
 type Id = LogId<u64>;
 /// How a message ended.
@@ -374,9 +371,8 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
         if vote.is_committed() {
             // This manager knows a leader. What it acknowledges to it is written after this, and by the same sync.
             self.log.save_vote_with_next_sync(vote).await?;
-        } else if self.log.read_vote().await?.is_none_or(|saved| saved < *vote) {
-            let LeaderId { term, node_id } = *vote.leader_id();
-            self.log.save_vote(&Vote::new(term + VOTE_TERMS_AHEAD, node_id)).await?;
+        } else {
+            self.log.save_vote(vote).await?;
         }
         self.vote = Some(*vote);
         Ok(())

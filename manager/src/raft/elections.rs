@@ -1,117 +1,165 @@
-//! When this manager stands for election.
+//! Decides when this manager stands for election.
 //!
-//! openraft 0.9 has one range of election timeouts. Where a vote takes longer to be written, each manager would stand again before the
-//! others have answered. So openraft's own timer is off, and this one allows for the time that the disk takes and doubles after each
-//! election without a winner.
+//! openraft 0.9 has one fixed range of election timeouts. Where a vote takes longer to sync, each manager would stand again before the
+//! others have responded. So openraft's timer is off. This timer adds the sync time of the local disk, and doubles after each election
+//! that ended before all responses had arrived.
 //!
 //! What always holds:
-//! - A heartbeat that waits behind a slow write counts: consensus handles it before it says when it last heard of a leader.
-//! - Where disks are fast, timeouts are those of [`Tuning`].
+//! - A heartbeat that waits behind a slow write counts: openraft handles it before it reports when it last heard from a leader.
+//! - On fast disks the timeouts are those of [`super::Tuning`], also after a long time in which the other managers were down.
+//! - A candidate that has seen a longer log waits. Otherwise it would keep raising the term above that of the manager that can win.
 
-use super::{RaftNode, Tuning};
-use openraft::ServerState;
-use std::time::Duration;
-use tokio::time::Instant;
+use super::RaftNode;
+use openraft::{
+    ServerState,
+    raft::{VoteRequest, VoteResponse},
+};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::{sync::watch, time::Instant};
 
 /// The timeout does not double more often than this.
 const DOUBLINGS_MAX: u32 = 4;
-/// A candidate writes its vote, then the other managers write theirs.
-const SYNCS_PER_ELECTION: u32 = 2;
+/// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its first entry.
+const SYNCS_PER_ELECTION: u32 = 3;
+/// Timeouts that a candidate waits after it has seen a longer log. The manager with that log needs one election to learn the term and
+/// another one to win.
+const TIMEOUTS_AFTER_LONGER_LOG: u32 = 4;
+
+/// Observes the vote requests of this manager. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(super) struct VoteRequests {
+    /// Has one receiver for each request that waits for its response.
+    pending: watch::Sender<()>,
+    saw_longer_log: Arc<AtomicBool>,
+}
+
+impl VoteRequests {
+    /// Waits for the response to `request` and passes it on.
+    pub(super) async fn observe<E>(
+        &self,
+        request: &VoteRequest<u64>,
+        response: impl Future<Output = Result<VoteResponse<u64>, E>>,
+    ) -> Result<VoteResponse<u64>, E> {
+        let _pending = self.pending.subscribe();
+        let response = response.await?;
+        self.saw_longer_log.fetch_or(response.last_log_id > request.last_log_id, Ordering::Relaxed);
+        Ok(response)
+    }
+}
 
 /// How long this manager waits for a leader, or for votes.
 #[derive(Debug)]
 struct ElectionTimeout {
     range_ms: (u64, u64),
-    /// Chosen anew for each election, so that two managers do not stand at the same time again and again.
-    chosen: Duration,
-    /// Elections since a leader was known.
-    elections: u32,
+    /// Chosen anew for each election, so that two managers do not keep standing at the same time.
+    base: Duration,
+    doublings: u32,
+    requests: VoteRequests,
 }
 
 impl ElectionTimeout {
-    fn new(range_ms: (u64, u64)) -> Self {
-        let mut timeout = Self { range_ms, chosen: Duration::ZERO, elections: 0 };
-        timeout.choose();
-        timeout
+    fn new(range_ms: (u64, u64), requests: VoteRequests) -> Self {
+        Self { range_ms, base: Duration::from_millis(rand::random_range(range_ms.0..range_ms.1)), doublings: 0, requests }
     }
 
-    fn choose(&mut self) {
-        self.chosen = Duration::from_millis(rand::random_range(self.range_ms.0..self.range_ms.1));
+    fn begin_election(&mut self) {
+        let saw_longer_log = self.requests.saw_longer_log.swap(false, Ordering::Relaxed);
+        let was_too_short = saw_longer_log || self.requests.pending.receiver_count() > 0;
+        let doublings = (self.doublings + u32::from(was_too_short)).min(DOUBLINGS_MAX);
+        *self = Self { doublings, ..Self::new(self.range_ms, self.requests.clone()) };
     }
 
-    fn stood(&mut self) {
-        self.elections += 1;
-        self.choose();
-    }
-
-    fn leader_is_known(&mut self) {
-        self.elections = 0;
+    fn reset(&mut self) {
+        self.doublings = 0;
+        self.requests.saw_longer_log.store(false, Ordering::Relaxed);
     }
 
     /// The timeout on a disk that takes `sync_time` for a sync.
     fn get(&self, sync_time: Duration) -> Duration {
-        (self.chosen + SYNCS_PER_ELECTION * sync_time) * 2_u32.pow(self.elections.min(DOUBLINGS_MAX))
+        let timeouts = if self.requests.saw_longer_log.load(Ordering::Relaxed) { TIMEOUTS_AFTER_LONGER_LOG } else { 1 };
+        (self.base * 2_u32.pow(self.doublings) + SYNCS_PER_ELECTION * sync_time) * timeouts
     }
 }
 
 /// Runs until consensus stops.
-pub(super) async fn stand_without_leader(node: RaftNode, tuning: Tuning) {
-    // The other managers refuse to vote for so long after they heard of a leader.
-    let lease = Duration::from_millis(tuning.election_ms.1);
-    let mut timeout = ElectionTimeout::new(tuning.election_ms);
+pub(super) async fn stand_without_leader(node: RaftNode, election_ms: (u64, u64), requests: VoteRequests) {
+    // The other managers refuse to vote for this long after they heard from a leader.
+    let lease = Duration::from_millis(election_ms.1);
+    let mut timeout = ElectionTimeout::new(election_ms, requests);
     let mut roles = node.raft.server_metrics();
     let mut stands = node.stands.subscribe();
-    loop {
-        let is_alone = match roles.wait_for(|m| matches!(m.state, ServerState::Follower | ServerState::Candidate)).await {
-            Ok(roles) => roles.membership_config.membership().voter_ids().take(2).count() == 1,
-            Err(_) => return,
-        };
-        if stands.wait_for(|stands| *stands).await.is_err() {
-            return;
-        }
-        let heard = node.raft.with_raft_state(|state| (state.vote_ref().is_committed(), state.vote_last_modified()));
-        let Ok((has_leader, heard_at)) = heard.await else { return };
+    while stands.wait_for(|stands| *stands).await.is_ok() {
+        roles.mark_unchanged();
+        let observed = node.raft.with_raft_state(|state| {
+            let is_alone = state.membership_state.effective().voter_ids().take(2).count() == 1;
+            (state.server_state, is_alone, state.vote_ref().is_committed(), state.vote_last_modified())
+        });
+        let Ok((role, is_alone, has_leader, heard_at)) = observed.await else { return };
         if has_leader {
-            timeout.leader_is_known();
+            timeout.reset();
         }
-        let patience = match (is_alone, timeout.elections) {
-            (true, 0) => Duration::ZERO,
+        let may_stand = matches!(role, ServerState::Follower | ServerState::Candidate);
+        let wait = match role {
+            ServerState::Follower if is_alone => Duration::ZERO,
             _ => timeout.get(node.sync_time.average()) + if has_leader { lease } else { Duration::ZERO },
         };
-        let due = heard_at.map_or_else(Instant::now, |heard_at| heard_at + patience);
-        if due > Instant::now() {
-            tokio::time::sleep_until(due).await;
+        let due = heard_at.map_or_else(Instant::now, |heard_at| heard_at + wait);
+        if may_stand && due <= Instant::now() {
+            timeout.begin_election();
+            if node.raft.trigger().elect().await.is_err() {
+                return;
+            }
             continue;
         }
-        if node.raft.trigger().elect().await.is_err() {
-            return;
+        // Both are cancel-safe. The next turn notices that consensus has stopped.
+        tokio::select! {
+            () = tokio::time::sleep_until(due), if may_stand => {}
+            _ = roles.changed() => {}
         }
-        timeout.stood();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use openraft::{CommittedLeaderId, LogId, Vote};
+    use std::ops::Range;
 
-    const fn ms(ms: u64) -> Duration {
-        Duration::from_millis(ms)
+    #[track_caller]
+    fn assert_within(timeout: &ElectionTimeout, sync_ms: u64, expected_ms: Range<u128>) {
+        let timeout = timeout.get(Duration::from_millis(sync_ms));
+        assert!(expected_ms.contains(&timeout.as_millis()), "{timeout:?}");
     }
 
     #[test]
-    fn timeouts_grow_with_elections_that_nobody_wins_and_with_the_time_of_a_sync() {
-        let mut timeout = ElectionTimeout::new((300, 500));
-        let is_within = |timeout: &ElectionTimeout, sync_time, from, to| {
-            let timeout = timeout.get(sync_time);
-            assert!((from..to).contains(&timeout), "{timeout:?}");
-        };
-        is_within(&timeout, Duration::ZERO, ms(300), ms(500));
-        is_within(&timeout, ms(130), ms(560), ms(760));
-        timeout.stood();
-        is_within(&timeout, Duration::ZERO, ms(600), ms(1000));
-        (0..20).for_each(|_| timeout.stood());
-        is_within(&timeout, Duration::ZERO, ms(4800), ms(8000));
-        timeout.leader_is_known();
-        is_within(&timeout, Duration::ZERO, ms(300), ms(500));
+    fn timeouts_grow_with_the_sync_time_and_while_responses_are_late() {
+        let requests = VoteRequests::default();
+        let mut timeout = ElectionTimeout::new((300, 500), requests.clone());
+        (0..20).for_each(|_| timeout.begin_election());
+        assert_within(&timeout, 0, 300..500);
+        assert_within(&timeout, 130, 690..890);
+        let _pending = requests.pending.subscribe();
+        timeout.begin_election();
+        assert_within(&timeout, 0, 600..1000);
+        (0..20).for_each(|_| timeout.begin_election());
+        assert_within(&timeout, 0, 4800..8000);
+        timeout.reset();
+        assert_within(&timeout, 0, 300..500);
+    }
+
+    #[tokio::test]
+    async fn a_candidate_waits_for_a_manager_with_a_longer_log() {
+        let requests = VoteRequests::default();
+        let timeout = ElectionTimeout::new((300, 500), requests.clone());
+        let (vote, log_end) = (Vote::new(2, 1), |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index)));
+        let refusal = async { Ok::<_, ()>(VoteResponse::new(vote, log_end(8), false)) };
+        requests.observe(&VoteRequest::new(vote, log_end(7)), refusal).await.expect("is passed on");
+        assert_within(&timeout, 0, 1200..2000);
     }
 }

@@ -23,6 +23,7 @@ pub mod proposal;
 pub mod proposer;
 mod roles;
 pub mod routes;
+mod runtime;
 pub mod state_machine;
 mod step_aside;
 mod together;
@@ -66,6 +67,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = Member,
         SnapshotData = StateSnapshot,
+        AsyncRuntime = runtime::RaftRuntime,
 );
 
 /// The consensus handle.

@@ -3,7 +3,9 @@
 use super::{
     Member, StateSnapshot, TypeConfig,
     ahead::{Ahead, Appended, Taken},
+    elections::VoteRequests,
     message_check::NamesVote,
+    runtime::RPC_TIMEOUT_MAX,
 };
 use crate::{
     blocking,
@@ -29,6 +31,8 @@ use tokio::sync::mpsc;
 
 /// An unreachable peer is tried again this often: a restarted manager is back in the group within two beats.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// A follower confirms a read within this time. It responds only after the sync that is under way.
+const READ_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// A snapshot's bytes on the wire come in pieces of this size.
 const PIECE_BYTES: usize = 256 << 10;
 /// Pieces that may wait between the encoder and the wire.
@@ -43,6 +47,7 @@ pub struct Network {
     pub peers: Arc<Peers>,
     /// What is sent before openraft asks for it.
     pub ahead: Arc<Ahead>,
+    pub(super) vote_requests: VoteRequests,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -56,6 +61,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             addr: node.addr.clone(),
             peers,
             ahead: Arc::downgrade(&self.ahead),
+            vote_requests: self.vote_requests.clone(),
             replicates: false,
         };
         self.ahead.enter(target, client.clone());
@@ -71,6 +77,7 @@ pub struct PeerClient {
     addr: String,
     peers: Arc<Peers>,
     ahead: Weak<Ahead>,
+    vote_requests: VoteRequests,
     /// It has sent entries, so it is not one of those that openraft makes to confirm a single read.
     replicates: bool,
 }
@@ -137,8 +144,12 @@ impl PeerClient {
             Ok(Ok(Ok(answer))) => Ok(answer),
             Ok(Ok(Err(refused))) => Err(RPCError::RemoteError(RemoteError::new(self.target, refused))),
             Ok(Err(error)) => Err(rpc_error(&error)),
-            Err(_) => Err(RPCError::Timeout(Timeout { action: kind, id: self.raft_id, target: self.target, timeout: ttl })),
+            Err(_) => Err(self.timed_out(kind, ttl).into()),
         }
+    }
+
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<u64> {
+        Timeout { action, id: self.raft_id, target: self.target, timeout }
     }
 
     /// Waits for the answer to entries that are under way. When large ones take their time the member gets a heartbeat beside them,
@@ -199,8 +210,8 @@ fn must_back_off(error: &PeerError) -> bool {
 }
 
 impl PeerClient {
-    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> Appended {
-        let (vote, before, ttl) = (rpc.vote, rpc.prev_log_id, option.hard_ttl());
+    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> Appended {
+        let (vote, before) = (rpc.vote, rpc.prev_log_id);
         let (Some(ahead), last) = (self.ahead.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
             return self.call(RPCTypes::AppendEntries, APPEND, &rpc, ttl).await;
         };
@@ -229,11 +240,15 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Rpc<RaftError<u64>>> {
         let vote = rpc.vote;
-        require_possible(&vote, self.append(rpc, option).await?).map_err(RPCError::Unreachable)
+        // Replication gives up after one heartbeat and sends again: its messages are the heartbeats of the follower.
+        let ttl = if self.replicates || !rpc.entries.is_empty() { option.hard_ttl() } else { READ_CONFIRMATION_TIMEOUT };
+        let answer = tokio::time::timeout(ttl, self.append(rpc, ttl)).await.map_err(|_| self.timed_out(RPCTypes::AppendEntries, ttl))??;
+        require_possible(&vote, answer).map_err(RPCError::Unreachable)
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, Rpc<RaftError<u64>>> {
-        let answer = self.call(RPCTypes::Vote, "/raft/vote", &rpc, option.hard_ttl()).await?;
+    async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, Rpc<RaftError<u64>>> {
+        let request = self.call(RPCTypes::Vote, "/raft/vote", &rpc, RPC_TIMEOUT_MAX);
+        let answer = self.vote_requests.observe(&rpc, request).await?;
         require_possible(&rpc.vote, answer).map_err(RPCError::Unreachable)
     }
 

@@ -193,7 +193,8 @@ impl RaftNode {
         };
         let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
         let ahead = Ahead::new(Duration::from_millis(tuning.heartbeat_ms));
-        let network = Network { raft_id, peers: Arc::clone(&peers), ahead: Arc::clone(&ahead) };
+        let vote_requests = elections::VoteRequests::default();
+        let network = Network { raft_id, peers: Arc::clone(&peers), ahead: Arc::clone(&ahead), vote_requests: vote_requests.clone() };
         let log = AheadLog::new(log, Arc::clone(&snapshots), Arc::clone(&ahead), raft_id);
         let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
         let told_out = Arc::new(Notify::new());
@@ -222,7 +223,7 @@ impl RaftNode {
             snapshot_bytes,
         };
         node.loops.spawn("log compaction", compaction::keep_small(node.clone(), tuning.clone()));
-        node.loops.spawn("elections", elections::stand_without_leader(node.clone(), tuning.clone()));
+        node.loops.spawn("elections", elections::stand_without_leader(node.clone(), tuning.election_ms, vote_requests));
         node.loops.spawn("disk space", step_aside::keep_out_of_the_way(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)

@@ -55,7 +55,7 @@ fn large_entry(index: u64) -> Entry<TypeConfig> {
 async fn large_entries_are_sent_once_however_long_they_take_and_heartbeats_beside_them() {
     let follower = Arc::new(Busy::default());
     let peers = Arc::new(Peers::over(Arc::clone(&follower) as Arc<_>));
-    let mut network = Network { raft_id: 1, peers, ahead: Ahead::new(HEARTBEAT) };
+    let mut network = Network { raft_id: 1, peers, ahead: Ahead::new(HEARTBEAT), vote_requests: VoteRequests::default() };
     let mut client = network.new_client(2, &Member::default()).await;
     let entry = large_entry(5);
     // As openraft does: it gives up after a heartbeat, and asks again for what is not taken.
