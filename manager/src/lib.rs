@@ -23,6 +23,7 @@ pub mod member;
 pub mod peer;
 pub mod planner_loop;
 pub mod process_lock;
+mod quota;
 pub mod raft;
 pub mod rebuild;
 pub mod room;

@@ -1,5 +1,6 @@
 //! `swarm-manager`: see the library.
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs,
     io::{self, IsTerminal},
@@ -36,6 +37,9 @@ fn main() -> ExitCode {
     if let Err(error) = go_first() {
         tracing::info!(%error, "others on this host may keep the manager waiting");
     }
+    if let Err(error) = raise_file_limit() {
+        tracing::info!(%error, "the limit on open files stays as it is, and with it the number of connections");
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -57,6 +61,13 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Lets this process open as many files as the system allows. Each connection is one, and the usual limit of 1,024 suits programs that
+/// have few.
+fn raise_file_limit() -> io::Result<()> {
+    let limit = getrlimit(Resource::Nofile);
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
 }
 
 /// Lets this process go before others that want a processor.

@@ -31,6 +31,7 @@ pub use leader::Timing;
 
 use crate::{
     loops::Loops,
+    quota::Quota,
     store::{Committed, Leadership, Store},
 };
 use axum::{body::Body, response::Response};
@@ -221,6 +222,8 @@ pub(crate) struct Inner {
     pub(crate) link: Arc<dyn LeaderLink>,
     pub(crate) timing: Timing,
     sessions: Mutex<HashMap<NodeId, Entry>>,
+    /// Sessions that are being opened, by the node of the certificate.
+    opening: Quota<String>,
     /// What changed on networks lately.
     journal: Mutex<journal::Journal>,
     /// Changes when the journal grew, and when a session told or heard something of networks, or ended.
@@ -278,6 +281,7 @@ impl Dispatcher {
             link,
             timing,
             sessions: Mutex::default(),
+            opening: Quota::new(session::OPENING_MAX),
             journal: Mutex::new(journal),
             progress: watch::Sender::new(()),
             moved: Notify::new(),

@@ -20,6 +20,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// An agent that has not said hello by then is turned away.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// Sessions of one node that are being opened at a time. An agent opens one, and more only when managers were slow to answer it.
+pub(super) const OPENING_MAX: usize = 8;
 /// A manager that does not catch up with what the agent knows by then sends it elsewhere.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Frames that may wait for a slow agent; when it does not read for [`SEND_TIMEOUT`], the session ends.
@@ -75,6 +77,9 @@ type Frames = futures_util::stream::BoxStream<'static, Result<Bytes, axum::Error
 
 impl Session {
     async fn run(&mut self, peer: &NodeIdentity, from: SocketAddr, body: Body) -> End {
+        let Some(opening) = self.inner.opening.reserve(peer.node_id.clone(), 1) else {
+            return End::Close(CloseReason::Elsewhere("too many sessions of this node are being opened".into()));
+        };
         let mut frames = body.into_data_stream().boxed();
         let mut hello = match tokio::time::timeout(HELLO_TIMEOUT, self.next(&mut frames)).await {
             Ok(Ok(FromAgent::Hello(hello))) => hello,
@@ -91,6 +96,7 @@ impl Session {
             return end;
         }
         let reached = self.inner.enter(node_id, session_id);
+        drop(opening);
         // A stop that came between the check and the entry would otherwise be missed.
         if *self.inner.stopping.borrow() {
             self.inner.exit(Closed { node_id, session_id, announced: true });

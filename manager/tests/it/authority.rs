@@ -316,5 +316,5 @@ async fn managers_take_the_largest_entry_of_a_log_and_no_such_message_of_a_worke
     let name = "x".repeat(NODE_MESSAGE_BYTES_MAX);
     let attach = AttachRequest { container: "c".into(), name, network: "n".into(), addresses: vec![], aliases: vec![] };
     let refused = Caller::Worker.peers(&world).call::<_, AttachAnswer>(&addr, "/networks/attach", &attach).await;
-    assert!(matches!(refused, Err(PeerError::Status { status: StatusCode::BAD_REQUEST, .. })), "{refused:?}");
+    assert!(matches!(refused, Err(PeerError::Status { status: StatusCode::PAYLOAD_TOO_LARGE, .. })), "{refused:?}");
 }

@@ -1,0 +1,162 @@
+//! Accepts connections on port 2377 and limits them.
+//!
+//! What always holds:
+//! - File descriptors stay free for the log, however many peers connect. A log that cannot open a file stops the manager.
+//! - Peers without a certificate share a small number of short connections.
+//! - One node has at most a quarter of all connections.
+
+use super::{
+    PeerAddr,
+    host_pool::{HostPool, Lease},
+};
+use crate::quota::Quota;
+use axum::{Router, body::Body};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto,
+};
+use rustix::process::{Resource, getrlimit};
+use rustls::ServerConfig;
+use std::{
+    net::SocketAddr,
+    sync::{Arc, RwLock},
+    time::{Duration, SystemTime},
+};
+use swarm_pki::Peer;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    time::timeout,
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tower::ServiceExt;
+
+/// File descriptors that connections leave for the log, snapshots and the private socket.
+const FILES_RESERVED: usize = 256;
+/// Handshakes under way at a time, and connections without a certificate. Joining takes two short calls.
+const ANONYMOUS_CONNECTIONS_MAX: usize = 256;
+/// Connections of one node; more are closed. An agent has one for its session, and one for each of up to 1,024 clients that read logs.
+const NODE_CONNECTIONS_MAX: usize = 1100;
+/// A client that does not finish the TLS handshake by then is dropped.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection without a certificate ends after this time.
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
+/// A connection ends this long after the certificate that it began with. Sessions on it end by themselves before.
+const EXPIRED_GRACE: Duration = Duration::from_secs(10);
+/// No connection lasts longer, whatever a wrong clock makes of its certificate. The client connects again.
+const LIFETIME_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
+/// Calls that another manager cancelled before they were accepted; more end the connection. Raft cancels calls after one heartbeat, so
+/// hyper's default of 20 would break the connection to a busy manager.
+const CANCELLED_CALLS_MAX: usize = 1024;
+/// A silent connection is probed this often.
+const PING_EVERY: Duration = Duration::from_secs(5);
+/// A probe without an answer for this long ends the connection.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of one stream, and of all of a connection, that a manager may send before they are read. Fixed, because hyper's adaptive
+/// windows ask for an answer to a probe with every message.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Bytes of the head of an HTTP/1 request.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// The TLS settings of new connections; replaced when roots or certificate change.
+pub type LiveTls = Arc<RwLock<Arc<ServerConfig>>>;
+
+/// Accepts connections until the future is dropped.
+pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
+    let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
+    let connections_max = files.saturating_sub(FILES_RESERVED).max(files / 2).min(Semaphore::MAX_PERMITS);
+    let quarter_or = |count_max: usize| (connections_max / 4).clamp(1, count_max);
+    let connections = Arc::new(Semaphore::new(connections_max));
+    let [handshakes, anonymous] = [(); 2].map(|()| HostPool::new(quarter_or(ANONYMOUS_CONNECTIONS_MAX)));
+    let server = Arc::new(Server { tls, router, anonymous, node_connections: Quota::new(quarter_or(NODE_CONNECTIONS_MAX)) });
+    loop {
+        if connections.available_permits() == 0 {
+            tracing::warn!(connections_max, "new connections wait: raise the manager's limit on open files");
+        }
+        let Ok(permit) = Arc::clone(&connections).acquire_owned().await else { return };
+        let (tcp, from) = match listener.accept().await {
+            // A dual-stack socket reports IPv4 peers by mapped addresses.
+            Ok((tcp, from)) => (tcp, SocketAddr::new(from.ip().to_canonical(), from.port())),
+            Err(error) => {
+                // Out of descriptors or memory: accepting at once again would spin.
+                tracing::warn!(%error, "could not accept a connection");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            }
+        };
+        let Some(handshake) = handshakes.lease(from.ip()).await else {
+            tracing::debug!(%from, "closed a connection: too many handshakes of this host are under way");
+            continue;
+        };
+        let server = Arc::clone(&server);
+        tokio::spawn(async move {
+            if let Err(reason) = server.serve_connection(tcp, from, handshake).await {
+                tracing::debug!(%from, %reason, "closed a connection");
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// Why a connection was closed; only for the log.
+type CloseReason = Box<dyn std::error::Error + Send + Sync>;
+
+/// What all connections share.
+struct Server {
+    tls: LiveTls,
+    router: Router,
+    anonymous: HostPool,
+    /// By node id.
+    node_connections: Quota<String>,
+}
+
+impl Server {
+    async fn serve_connection(&self, tcp: TcpStream, from: SocketAddr, mut handshake: Lease) -> Result<(), CloseReason> {
+        const TOO_MANY: &str = "the peer has too many connections";
+        tcp.set_nodelay(true)?;
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.tls.read().expect("nothing panics while holding it")));
+        let stream = timeout(HANDSHAKE_TIMEOUT, handshake.run(acceptor.accept(tcp))).await?.ok_or(TOO_MANY)??;
+        let peer = Peer::from_chain(stream.get_ref().1.peer_certificates())
+            .inspect_err(|error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"))?;
+        let Some(identity) = peer.identity() else {
+            // The connection counts as a handshake while it waits here.
+            let lease = timeout(HANDSHAKE_TIMEOUT, handshake.run(self.anonymous.lease(from.ip()))).await?;
+            let mut lease = lease.flatten().ok_or(TOO_MANY)?;
+            drop(handshake);
+            return lease.run(self.serve_http(stream, peer, from, ANONYMOUS_LIFETIME)).await.ok_or(TOO_MANY)?;
+        };
+        drop(handshake);
+        let _reservation = self.node_connections.reserve(identity.node_id.clone(), 1).ok_or(TOO_MANY)?;
+        // Measured from here on, so that a clock that is set meanwhile ends no connection.
+        let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
+        self.serve_http(stream, peer, from, (valid_for + EXPIRED_GRACE).min(LIFETIME_MAX)).await
+    }
+
+    async fn serve_http(&self, stream: TlsStream<TcpStream>, peer: Peer, from: SocketAddr, lifetime: Duration) -> Result<(), CloseReason> {
+        let (streams_max, stream_window_bytes, connection_window_bytes) = match peer {
+            Peer::Anonymous => (4, 64 << 10, 64 << 10),
+            Peer::Worker(_) => (64, 256 << 10, 512 << 10),
+            Peer::Manager(_) => (1024, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
+        };
+        let mut server = auto::Builder::new(TokioExecutor::new());
+        server.http1().timer(TokioTimer::new()).max_buf_size(HEAD_BYTES_MAX);
+        let mut http2 = server.http2();
+        http2
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING_EVERY)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .initial_stream_window_size(stream_window_bytes)
+            .initial_connection_window_size(connection_window_bytes)
+            .max_pending_accept_reset_streams(matches!(peer, Peer::Manager(_)).then_some(CANCELLED_CALLS_MAX))
+            .max_concurrent_streams(streams_max);
+        // Not `Router::layer`, which copies every route for each connection.
+        let router = self.router.clone();
+        let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+            request.extensions_mut().insert(peer.clone());
+            request.extensions_mut().insert(PeerAddr(from));
+            router.clone().oneshot(request.map(Body::new))
+        });
+        timeout(lifetime, server.serve_connection(TokioIo::new(stream), service)).await?
+    }
+}

@@ -1,0 +1,91 @@
+//! Shares a fixed number of connections among hosts that have not shown a certificate.
+//!
+//! A limit per host is not enough: a few hosts together would fill the pool and keep nodes from connecting. So a new connection in a
+//! full pool evicts the oldest connection of the host that has the most.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    net::IpAddr,
+    sync::{Arc, Mutex},
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// One host has at most one in so many connections of the pool.
+const HOST_SHARE: usize = 4;
+
+pub(super) struct HostPool {
+    free: Arc<Semaphore>,
+    per_host_max: usize,
+    /// The connections of each host, oldest first. Dropping a sender evicts its connection.
+    evictions_tx: Mutex<HashMap<IpAddr, VecDeque<oneshot::Sender<()>>>>,
+}
+
+/// The right to keep one connection open.
+pub(super) struct Lease {
+    eviction_rx: oneshot::Receiver<()>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl HostPool {
+    pub(super) fn new(size: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(size)), per_host_max: size.div_ceil(HOST_SHARE), evictions_tx: Mutex::default() }
+    }
+
+    /// Returns `None` if the host has its share already. Waits if the pool is full and no host has more than one connection.
+    pub(super) async fn lease(&self, host: IpAddr) -> Option<Lease> {
+        let eviction_rx = self.register(host)?;
+        Some(Lease { eviction_rx, _permit: Arc::clone(&self.free).acquire_owned().await.ok()? })
+    }
+
+    fn register(&self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
+        let mut hosts = self.evictions_tx.lock().expect("nothing panics while holding it");
+        hosts.retain(|_, connections| {
+            connections.retain(|eviction_tx| !eviction_tx.is_closed());
+            !connections.is_empty()
+        });
+        let own = hosts.get(&host).map_or(0, VecDeque::len);
+        if own >= self.per_host_max {
+            return None;
+        }
+        if self.free.available_permits() == 0 {
+            match hosts.values_mut().max_by_key(|connections| connections.len()) {
+                Some(most) if most.len() > own + 1 => drop(most.pop_front()),
+                _ if own > 0 => return None,
+                _ => {}
+            }
+        }
+        let (eviction_tx, eviction_rx) = oneshot::channel();
+        hosts.entry(host).or_default().push_back(eviction_tx);
+        Some(eviction_rx)
+    }
+}
+
+impl Lease {
+    /// Runs `work` to its end, or returns `None` when the connection is evicted.
+    pub(super) async fn run<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            output = work => Some(output),
+            _ = &mut self.eviction_rx => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_few_hosts_cannot_keep_others_out() {
+        let (pool, host) = (HostPool::new(8), |n| IpAddr::from([192, 0, 2, n]));
+        let mut idle = tokio::task::JoinSet::new();
+        for n in [1, 1, 2, 2, 3, 3, 4, 4] {
+            let mut lease = pool.lease(host(n)).await.expect("the pool has space");
+            idle.spawn(async move { lease.run(std::future::pending::<()>()).await });
+        }
+        assert!(pool.lease(host(1)).await.is_none(), "it has its share");
+        let newcomer = pool.lease(host(5)).await;
+        assert!(newcomer.is_some());
+        assert!(matches!(idle.join_next().await, Some(Ok(None))), "one connection was evicted");
+        assert!(pool.lease(host(5)).await.is_none(), "hosts with equal shares do not evict each other");
+    }
+}

@@ -1,0 +1,70 @@
+//! Limits the memory and the time that requests take before they are answered. Managers are trusted with more.
+
+use super::CallError;
+use crate::quota::{Quota, Reservation};
+use axum::body::Body;
+use futures_util::StreamExt;
+use http::StatusCode;
+use std::time::Duration;
+use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
+
+/// Bytes of all unanswered requests of one node; further requests are refused.
+const NODE_BYTES_MAX: usize = 8 * NODE_MESSAGE_BYTES_MAX;
+/// What a request counts for without its body. This limits a node to 1,024 unanswered requests.
+const OVERHEAD_BYTES: usize = 16 << 10;
+/// Bytes of a request without a certificate. A certificate request with its token has less than a tenth of this. The limits on
+/// connections and streams bound the number of such requests.
+const ANONYMOUS_BODY_BYTES_MAX: usize = 32 << 10;
+/// A request whose body has not arrived by then is refused.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The bytes of unanswered requests, by node id.
+pub(super) struct RequestLimits(Quota<String>);
+
+impl RequestLimits {
+    pub(super) fn new() -> Self {
+        Self(Quota::new(NODE_BYTES_MAX))
+    }
+
+    /// Reads the body into memory. It counts against the node's quota until the reservation is dropped.
+    pub(super) async fn buffer(&self, node_id: Option<&str>, body: &mut Body) -> Result<Option<Reservation<String>>, CallError> {
+        let too_many = || CallError::new(StatusCode::TOO_MANY_REQUESTS, "this node has too many unanswered requests");
+        let mut reservation = node_id.map(|id| self.0.reserve(id.to_owned(), OVERHEAD_BYTES).ok_or_else(too_many)).transpose()?;
+        let bytes_max = if node_id.is_some() { NODE_MESSAGE_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
+        let deadline = tokio::time::Instant::now() + BODY_TIMEOUT;
+        let too_slow = |_| CallError::new(StatusCode::REQUEST_TIMEOUT, format!("the request did not end within {BODY_TIMEOUT:?}"));
+        let (mut chunks, mut bytes) = (std::mem::take(body).into_data_stream(), Vec::new());
+        while let Some(chunk) = tokio::time::timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
+            let chunk = chunk.map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+            if bytes.len() + chunk.len() > bytes_max {
+                return Err(CallError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the request has more than {bytes_max} bytes")));
+            }
+            if reservation.as_mut().is_some_and(|reservation| !reservation.grow(chunk.len())) {
+                return Err(too_many());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        *body = bytes.into();
+        Ok(reservation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::{future::join_all, stream};
+
+    #[tokio::test(start_paused = true)]
+    async fn unfinished_requests_of_one_node_are_limited_in_bytes_and_time() {
+        let limits = RequestLimits::new();
+        let unfinished = async |node_id, bytes| {
+            let mut body = Body::from_stream(stream::iter([std::io::Result::Ok(vec![0; bytes])]).chain(stream::pending()));
+            limits.buffer(node_id, &mut body).await.expect_err("it never ends").status.as_u16()
+        };
+        let nodes = ["a"; 9].into_iter().chain(["b"]);
+        let statuses = join_all(nodes.map(|node_id| unfinished(Some(node_id), NODE_MESSAGE_BYTES_MAX))).await;
+        assert_eq!(statuses, [408, 408, 408, 408, 408, 408, 408, 429, 429, 408]);
+        assert_eq!(unfinished(Some("a"), NODE_MESSAGE_BYTES_MAX + 1).await, 413);
+        assert_eq!(unfinished(None, ANONYMOUS_BODY_BYTES_MAX + 1).await, 413);
+    }
+}
