@@ -2,6 +2,7 @@
 
 mod agents;
 mod bad_input;
+mod clocks;
 mod conformance;
 mod docker_cli;
 mod docker_py;
@@ -49,6 +50,7 @@ fn main() -> ExitCode {
         healing_tasks::scenarios,
         nodes::scenarios,
         docker_cli::scenarios,
+        clocks::scenarios,
         encrypted::scenarios,
         ipv6::scenarios,
         external_ca::scenarios,

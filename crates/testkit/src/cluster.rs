@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::agent::{AgentOptions, AgentProc};
 use crate::bed::Bed;
+use crate::faults::FaultInjector;
 use crate::host::{Host, tail};
 use crate::http::{Request, Response};
 use crate::output::Output;
@@ -39,6 +40,7 @@ pub enum Role {
 pub struct Cluster {
     // Dropped before the bed: the order of these fields matters.
     agents: Vec<AgentProc>,
+    injectors: Vec<FaultInjector>,
     bed: Bed,
 }
 
@@ -57,7 +59,28 @@ impl Cluster {
     /// When one does not start.
     pub fn on(bed: Bed) -> Result<Self> {
         let agents = bed.hosts().iter().map(|host| AgentProc::start(host, AgentOptions::default())).collect::<Result<_>>()?;
-        Ok(Self { agents, bed })
+        Ok(Self { agents, injectors: Vec::new(), bed })
+    }
+
+    /// As [`Cluster::on`], with agents and managers that take [faults](Cluster::faults).
+    ///
+    /// # Errors
+    /// As [`Cluster::on`] and [`FaultInjector::new`].
+    pub fn with_faults(bed: Bed) -> Result<Self> {
+        let injectors: Vec<_> = bed.hosts().iter().map(|host| FaultInjector::new(host.dir())).collect::<Result<_>>()?;
+        let start =
+            |(host, injector): (_, &FaultInjector)| AgentProc::start(host, AgentOptions { env: injector.env(), ..AgentOptions::default() });
+        let agents = bed.hosts().iter().zip(&injectors).map(start).collect::<Result<_>>()?;
+        Ok(Self { agents, injectors, bed })
+    }
+
+    /// The clock and the disk of a host's agent and manager.
+    ///
+    /// # Panics
+    /// When the cluster was not made by [`Cluster::with_faults`].
+    #[must_use]
+    pub fn faults(&self, number: u8) -> &FaultInjector {
+        &self.injectors[usize::from(number) - 1]
     }
 
     /// Makes a cluster: the first `managers` hosts are managers, `workers` more are workers. All nodes
@@ -66,15 +89,22 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::up`], and when a node does not join.
     pub fn formed(managers: u8, workers: u8) -> Result<Self> {
+        Self::up(managers + workers)?.form(managers, workers)
+    }
+
+    /// As [`Cluster::formed`], of hosts that are up.
+    ///
+    /// # Errors
+    /// When a node does not join.
+    pub fn form(self, managers: u8, workers: u8) -> Result<Self> {
         ensure!(managers > 0, "a cluster needs a manager");
-        let cluster = Self::up(managers + workers)?;
-        cluster.init(1)?;
+        self.init(1)?;
         for number in 2..=managers + workers {
             let role = if number <= managers { Role::Manager } else { Role::Worker };
-            cluster.join(number, role)?;
+            self.join(number, role)?;
         }
-        cluster.wait_ready(managers, workers)?;
-        Ok(cluster)
+        self.wait_ready(managers, workers)?;
+        Ok(self)
     }
 
     /// The bed.

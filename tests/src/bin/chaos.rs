@@ -1,4 +1,4 @@
-//! Random kills and cuts under writers: `make chaos MINUTES=15 SEED=1`. The exit code tells whether everything that was
+//! Random faults under writers: `make chaos MINUTES=15 SEED=1`. The exit code tells whether everything that was
 //! acknowledged is there and the containers are as desired.
 
 use anyhow::{Context, Result};
@@ -6,7 +6,7 @@ use clap::Parser;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use swarm_tests::chaos;
 
-/// Kills, stops and cuts off managers and agents of five hosts at random, heals them and checks that nothing was lost.
+/// Breaks processes, links, disks and clocks of five hosts at random, heals them and checks that nothing was lost.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// How long to break things.

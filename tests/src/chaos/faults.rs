@@ -25,6 +25,11 @@ impl Dice {
         (z ^ (z >> 31)) % bound.max(1)
     }
 
+    /// One of the items.
+    pub fn choose<T: Copy>(&mut self, items: &[T]) -> T {
+        items[usize::try_from(self.below(items.len() as u64)).expect("is below a length")]
+    }
+
     /// A time between two bounds in milliseconds.
     pub fn span(&mut self, (least, most): (u64, u64)) -> Duration {
         Duration::from_millis(least + self.below(most - least + 1))
@@ -44,7 +49,24 @@ pub(super) enum Kind {
     ManagerStopped,
     /// No packet comes or goes until the end.
     Cut,
+    /// SIGTERM to the agent, as in an upgrade. It is started again at the end.
+    AgentTerminated,
+    /// SIGTERM to the manager, which its agent starts again.
+    ManagerTerminated,
+    /// No byte is free on the disk of the state folder.
+    DiskFull,
+    /// Each sync of the agent and the manager takes this much longer.
+    DiskSlow(Duration),
+    /// The wall clock is off by so many seconds.
+    ClockWrong(i64),
 }
+
+/// The faults that only hosts with a manager can have.
+const OF_MANAGERS: [Kind; 4] = [Kind::ManagerKilled, Kind::ManagerTerminated, Kind::BothKilled, Kind::ManagerStopped];
+const HOUR: i64 = 3600;
+const DAY: i64 = 24 * HOUR;
+/// A wrong time zone, close to the end of the certificates, after it, and decades before their begin.
+const CLOCK_OFFSETS: [i64; 5] = [-2 * HOUR, 2 * HOUR, 80 * DAY, 365 * DAY, -50 * 365 * DAY];
 
 /// One fault of one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +83,11 @@ impl fmt::Display for Fault {
             Kind::BothKilled => "agent and manager killed",
             Kind::ManagerStopped => "manager stopped",
             Kind::Cut => "cut off",
+            Kind::AgentTerminated => "agent terminated",
+            Kind::ManagerTerminated => "manager terminated",
+            Kind::DiskFull => "disk full",
+            Kind::DiskSlow(delay) => &format!("syncs take {delay:?}"),
+            Kind::ClockWrong(seconds) => &format!("clock off by {seconds} s"),
         };
         write!(f, "h{}: {what}", self.host)
     }
@@ -69,11 +96,12 @@ impl fmt::Display for Fault {
 impl Fault {
     /// A fault that this host can have.
     pub(super) fn draw(dice: &mut Dice, host: u8, managers: u8) -> Self {
-        let of_a_manager = [Kind::ManagerKilled, Kind::AgentKilled, Kind::BothKilled, Kind::ManagerStopped, Kind::Cut];
-        let of_a_worker = [Kind::AgentKilled, Kind::Cut];
-        let kinds: &[Kind] = if host <= managers { &of_a_manager } else { &of_a_worker };
-        let place = usize::try_from(dice.below(kinds.len() as u64)).expect("few kinds");
-        Self { host, kind: kinds[place] }
+        let (slow, wrong) = (Kind::DiskSlow(dice.span((130, 2_000))), Kind::ClockWrong(dice.choose(&CLOCK_OFFSETS)));
+        let mut kinds = vec![Kind::AgentKilled, Kind::AgentTerminated, Kind::Cut, Kind::DiskFull, slow, wrong];
+        if host <= managers {
+            kinds.extend(OF_MANAGERS);
+        }
+        Self { host, kind: dice.choose(&kinds) }
     }
 
     /// Begins it. Gives the process that stands still, if one does.
@@ -96,6 +124,12 @@ impl Fault {
                 }
             }
             Kind::Cut => cluster.host(self.host).cut()?,
+            Kind::AgentTerminated => agent.stop()?,
+            Kind::ManagerTerminated => manager.map_or(Ok(()), |manager| manager.signal(Signal::SIGTERM))?,
+            // `cat` fails when the disk is full.
+            Kind::DiskFull => self.in_state_dir(cluster, "! cat /dev/zero >filler")?,
+            Kind::DiskSlow(delay) => cluster.faults(self.host).set_sync_delay(delay)?,
+            Kind::ClockWrong(seconds) => cluster.faults(self.host).set_clock_offset(seconds)?,
         }
         Ok(None)
     }
@@ -103,12 +137,20 @@ impl Fault {
     /// Undoes it; `stopped` is what [`Fault::begin`] gave.
     pub(super) fn end(self, cluster: &Cluster, stopped: Option<Process>) -> Result<()> {
         match self.kind {
-            Kind::ManagerKilled => Ok(()),
-            Kind::AgentKilled | Kind::BothKilled => cluster.agent(self.host).start_again(),
+            Kind::ManagerKilled | Kind::ManagerTerminated => Ok(()),
+            Kind::AgentKilled | Kind::BothKilled | Kind::AgentTerminated => cluster.agent(self.host).start_again(),
             // Its agent may have lost patience with it.
             Kind::ManagerStopped => stopped.filter(Process::alive).map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
             Kind::Cut => cluster.host(self.host).heal(),
+            Kind::DiskFull => self.in_state_dir(cluster, "rm filler"),
+            Kind::DiskSlow(_) => cluster.faults(self.host).set_sync_delay(Duration::ZERO),
+            Kind::ClockWrong(_) => cluster.faults(self.host).set_clock_offset(0),
         }
+    }
+
+    fn in_state_dir(self, cluster: &Cluster, script: &str) -> Result<()> {
+        let dir = cluster.agent(self.host).state_dir();
+        cluster.host(self.host).sh(&format!("cd '{}' && {script}", dir.display()))?.ok().map(drop)
     }
 }
 
@@ -125,6 +167,6 @@ mod tests {
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
         let of_workers = draw(7).into_iter().filter(|fault| fault.host > 3).map(|fault| fault.kind);
-        assert!(of_workers.into_iter().all(|kind| matches!(kind, Kind::AgentKilled | Kind::Cut)));
+        assert!(of_workers.into_iter().all(|kind| !OF_MANAGERS.contains(&kind)));
     }
 }

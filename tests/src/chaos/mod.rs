@@ -1,18 +1,18 @@
-//! Five hosts, writers, a service, and somebody who kills, stops and cuts at random. In the end everything is healed and must be
-//! as if nothing had happened: every acknowledged write is there on every manager, and the containers are what was asked for.
+//! Five hosts, writers, a service, and random faults of processes, links, disks and clocks. In the end all faults are undone. Then
+//! every acknowledged write is there on every manager, and the containers are what was asked for.
 
 mod faults;
 mod writer;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, Request, SLEEP};
+use swarm_testkit::{AgentOptions, Bed, Cluster, Request, SLEEP};
 
 use crate::task_containers;
 pub use faults::Dice;
@@ -37,7 +37,7 @@ const PAUSE_MS: (u64, u64) = (500, 4_000);
 /// # Errors
 /// When something was lost, or does not come back.
 pub fn run(span: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
-    let cluster = Cluster::formed(MANAGERS, WORKERS)?;
+    let cluster = form_cluster(span)?;
     let spec = json!({
         "Name": SERVICE,
         "TaskTemplate": {"ContainerSpec": {"Image": SLEEP, "StopGracePeriod": 0}},
@@ -64,6 +64,18 @@ pub fn run(span: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
         check(&cluster, &acknowledged, &progress)
     });
     checked.map_err(|error| anyhow::anyhow!("{error:#}\n{}", cluster.logs()))
+}
+
+/// Makes hosts whose state folders are on disks of their own, which can be filled.
+fn form_cluster(span: Duration) -> Result<Cluster> {
+    let bed = Bed::up(HOSTS)?;
+    // Several times what the writers add.
+    let disk_mb = 512 + span.as_secs() / 2;
+    for host in bed.hosts() {
+        let dir = host.dir().join(AgentOptions::default().name);
+        host.sh(&format!("mkdir -p '{0}' && mount -t tmpfs -o size={disk_mb}m state '{0}'", dir.display()))?.ok()?;
+    }
+    Cluster::with_faults(bed)?.form(MANAGERS, WORKERS)
 }
 
 /// Faults until the time is over; how many. All are undone when it returns without an error.
@@ -100,9 +112,11 @@ fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -
             ensure!(answer.status == 200, "{answer}");
             answer.json()
         })?;
-        let names: BTreeSet<&str> = listed.as_array().into_iter().flatten().filter_map(|o: &Value| o["Spec"]["Name"].as_str()).collect();
+        let configs = listed.as_array().into_iter().flatten().filter_map(|o| o["Spec"]["Name"].as_str().zip(o["Spec"]["Data"].as_str()));
+        let names: BTreeSet<&str> = configs.filter(|(name, data)| writer::is_intact(name, data)).map(|(name, _)| name).collect();
         let lost: Vec<&String> = acknowledged.iter().filter(|name| !names.contains(name.as_str())).collect();
         ensure!(lost.is_empty(), "manager {number} lacks {} acknowledged writes: {lost:?}", lost.len());
+        progress(&format!("manager {number} has all {} acknowledged writes", acknowledged.len()));
     }
     let tasks = cluster.wait_running(SERVICE, REPLICAS, HEALED_WITHIN)?;
     progress(&format!("whole again {:.1?} after the last fault", begun.elapsed()));

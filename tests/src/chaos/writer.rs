@@ -13,6 +13,18 @@ use swarm_testkit::{Cluster, Request};
 
 /// Between two writes of one writer: what is tested is not speed.
 const PAUSE: Duration = Duration::from_millis(50);
+/// One config in so many is large, so that snapshots are made and the log is purged during the faults.
+const LARGE_EVERY: u64 = 400;
+
+/// The content of a writer's config of this number, in base64: 6 bytes, or 960 KB.
+fn content(number: u64) -> String {
+    format!("{number:08}").repeat(if number.is_multiple_of(LARGE_EVERY) { 160_000 } else { 1 })
+}
+
+/// Whether a config has the content that its writer gave it.
+pub(super) fn is_intact(name: &str, data: &str) -> bool {
+    name.split_once('-').and_then(|(_, number)| number.parse().ok()).is_some_and(|number| content(number) == data)
+}
 
 /// What came of it, for all writers.
 #[derive(Debug, Default)]
@@ -29,7 +41,7 @@ impl Written {
                 return;
             }
             let name = format!("w{through}-{number}");
-            let body = json!({"Name": name, "Data": "Y2hhb3M="});
+            let body = json!({"Name": name, "Data": content(number)});
             let answer = cluster.api(through, &Request::post("/configs/create", &body));
             if answer.is_ok_and(|answer| answer.status == 201) {
                 self.acknowledged.lock().expect("no writer panics").push((Instant::now(), name));

@@ -8,9 +8,11 @@ mod demoted;
 #[path = "../../../../crates/raftlog/tests/it/common/disk.rs"]
 mod disk;
 mod full_disk;
+mod held_connections;
 mod hostile_peers;
 mod power_cut;
 mod rebuild;
 mod restarts;
+mod slow_disk;
 mod world;
 mod wrong_clock;

@@ -16,6 +16,7 @@ use std::{
 };
 use swarm_manager::{ca::Issued, peer::Peers};
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
+use swarm_testkit::FaultInjector;
 use swarm_types::NodeId;
 
 /// Anything a test waits for comes within this time, on however busy a machine.
@@ -30,8 +31,8 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub(crate) struct Manager {
     pub(crate) dir: PathBuf,
     pub(crate) addr: String,
-    /// The library by which its wall clock can be set, if it has one.
-    pub(crate) clock: Option<PathBuf>,
+    /// Takes effect at the next start.
+    pub(crate) faults: Option<FaultInjector>,
     args: Vec<String>,
     child: Option<Child>,
 }
@@ -64,7 +65,7 @@ impl Manager {
         ];
         args.extend(begin);
         args.extend(extra.iter().map(ToString::to_string));
-        Self { dir, addr, clock: None, args, child: None }
+        Self { dir, addr, faults: None, args, child: None }
     }
 
     /// The folder of its log.
@@ -83,21 +84,24 @@ impl Manager {
         self.start_by(container);
     }
 
+    /// Starts it with a limit on open files that it cannot raise.
+    pub(crate) fn start_with_files(&mut self, files: u32) {
+        let mut limited = Command::new("prlimit");
+        limited.args([&format!("--nofile={files}:{files}"), PROGRAM]);
+        self.start_by(limited);
+    }
+
     fn start_by(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "it runs already");
         let log = File::options().create(true).append(true).open(self.dir.join("manager.log")).unwrap();
-        if let Some(clock) = &self.clock {
-            command.env("LD_PRELOAD", clock).env("CLOCK_OFFSET", self.dir.join("clock"));
-        }
+        command.envs(self.faults.iter().flat_map(FaultInjector::env));
         command.args(&self.args).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         self.child = Some(command.spawn().unwrap());
     }
 
     /// Lets its wall clock be off by so many seconds from now on.
     pub(crate) fn set_clock(&self, seconds: i64) {
-        // In place, because the process has the file mapped.
-        let mut file = File::options().create(true).truncate(false).write(true).open(self.dir.join("clock")).unwrap();
-        file.write_all(&seconds.to_le_bytes()).unwrap();
+        self.faults.as_ref().unwrap().set_clock_offset(seconds).unwrap();
     }
 
     /// Ends it at once, whatever it does.

@@ -1,30 +1,17 @@
 //! One manager has a wrong clock. The others go on, and it says what is wrong.
 
 use super::world::{World, until};
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use swarm_testkit::FaultInjector;
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 365 * 24 * HOUR;
 
-/// Builds what sets the clocks of single processes.
-fn build_clock(dir: &Path) -> PathBuf {
-    let (source, library) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/processes/clock.c"), dir.join("clock.so"));
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(source).status();
-    assert!(built.expect("rustc needs this linker too").success());
-    library
-}
-
 /// Three managers whose clocks can be set.
 async fn world() -> World {
     let mut world = World::start(3, &[]).await;
-    let library = build_clock(&world.managers[0].dir);
     for manager in &mut world.managers {
         manager.kill();
-        manager.clock = Some(library.clone());
-        manager.set_clock(0);
+        manager.faults = Some(FaultInjector::new(&manager.dir).unwrap());
         manager.start();
         manager.ready();
     }

@@ -1,0 +1,61 @@
+//! Gives running programs a wrong clock or a slow disk.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::output::run;
+
+const LIBRARY: &str = "faults.so";
+const SETTINGS: &str = "faults.settings";
+
+/// Injects faults into all programs that were started with [`FaultInjector::env`], and into their children.
+#[derive(Debug)]
+pub struct FaultInjector {
+    dir: PathBuf,
+    /// The programs have this file mapped, so it is written in place.
+    settings: File,
+}
+
+impl FaultInjector {
+    /// Builds the library that the programs load, in `dir`. No fault is set.
+    ///
+    /// # Errors
+    /// When there is no C compiler, or `dir` cannot be written.
+    pub fn new(dir: &Path) -> Result<Self> {
+        fs::write(dir.join("faults.c"), include_str!("faults.c"))?;
+        let mut compile = Command::new("cc");
+        compile.current_dir(dir).args(["-shared", "-fPIC", "-O2", "-o", LIBRARY, "faults.c"]);
+        run(compile)?.ok()?;
+        let settings = File::create(dir.join(SETTINGS))?;
+        settings.set_len(16)?;
+        Ok(Self { dir: dir.to_owned(), settings })
+    }
+
+    /// The environment variables to start a program with.
+    #[must_use]
+    pub fn env(&self) -> Vec<(String, String)> {
+        let variable = |name: &str, file| (name.to_owned(), self.dir.join(file).display().to_string());
+        vec![variable("LD_PRELOAD", LIBRARY), variable("SWARM_FAULTS", SETTINGS)]
+    }
+
+    /// Sets the wall clock ahead of the real one, or behind it if `seconds` is negative.
+    ///
+    /// # Errors
+    /// When the settings cannot be written.
+    pub fn set_clock_offset(&self, seconds: i64) -> Result<()> {
+        Ok(self.settings.write_all_at(&seconds.to_ne_bytes(), 0)?)
+    }
+
+    /// Makes each `fsync` and `fdatasync` take this much longer.
+    ///
+    /// # Errors
+    /// When the settings cannot be written.
+    pub fn set_sync_delay(&self, delay: Duration) -> Result<()> {
+        Ok(self.settings.write_all_at(&i64::try_from(delay.as_millis())?.to_ne_bytes(), 8)?)
+    }
+}

@@ -1,0 +1,117 @@
+//! Peers that keep connections and unfinished requests open, against a manager that may open few files.
+
+use super::world::{Manager, World, certify, until};
+use bytes::Bytes;
+use futures_util::{StreamExt, future::join_all, stream};
+use http::Request;
+use http_body_util::StreamBody;
+use hyper::{body::Frame, client::conn::http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::{
+    convert::Infallible,
+    net::Ipv4Addr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use swarm_pki::{CertStore, LiveIdentity};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio_rustls::{TlsConnector, client::TlsStream, rustls::ClientConfig};
+
+/// Files that the manager may open: the usual limit of a shell.
+const FILES: u32 = 1024;
+/// Hosts, and the connections that each keeps open: together more than the manager may have files.
+const HOSTS: u8 = 5;
+const CONNECTIONS: usize = 250;
+const CHUNK_BYTES: usize = 16 << 10;
+/// Looks in a row without another byte taken, after which a manager takes no more.
+const QUIET_LOOKS: usize = 20;
+/// What unfinished requests may add to the manager's memory.
+const MEMORY_BYTES_MAX: u64 = 100 << 20;
+
+/// A connection from one of several hosts; `None` if the manager closes it.
+async fn connect(addr: &str, tls: &Arc<ClientConfig>, host: u8) -> Option<TlsStream<TcpStream>> {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::new(127, 254, 0, host), 0).into()).unwrap();
+    let tcp = socket.connect(addr.parse().unwrap()).await.ok()?;
+    TlsConnector::from(Arc::clone(tls)).connect(swarm_pki::manager_server_name(), tcp).await.ok()
+}
+
+/// Sends the first `bytes` of so many requests over one connection, and never ends them. Counts what the manager takes.
+async fn begin_requests(stream: TlsStream<TcpStream>, path: &str, requests: usize, bytes: usize, taken: &Arc<AtomicU64>) {
+    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    for _ in 0..requests {
+        let taken = Arc::clone(taken);
+        let chunk = move |_| {
+            taken.fetch_add(CHUNK_BYTES as u64, Ordering::Relaxed);
+            Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; CHUNK_BYTES])))
+        };
+        let body = StreamBody::new(stream::iter(0..bytes / CHUNK_BYTES).map(chunk).chain(stream::pending()).boxed());
+        let request = Request::post(format!("https://manager{path}")).body(body).unwrap();
+        let mut sender = sender.clone();
+        // Whether it is refused or never answered does not matter.
+        tokio::spawn(async move { drop(sender.send_request(request).await) });
+    }
+}
+
+/// What the manager's memory grew by when it takes no more of the requests.
+fn growth(manager: &Manager, before: u64, taken: &AtomicU64) -> u64 {
+    let (mut last, mut quiet) = (0, 0);
+    until("the manager takes no more bytes", || {
+        let now = taken.load(Ordering::Relaxed);
+        quiet = if now == last && now > 0 { quiet + 1 } else { 0 };
+        last = now;
+        (quiet >= QUIET_LOOKS).then_some(())
+    });
+    let grown = manager.memory().0.saturating_sub(before);
+    println!("{last} bytes of unfinished requests were taken, and the memory grew by {grown} bytes");
+    grown
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manager_outlives_peers_that_hold_what_they_can() {
+    let mut world = World::start(1, &[]).await;
+    let manager = &mut world.managers[0];
+    manager.kill();
+    manager.start_with_files(FILES);
+    manager.ready();
+    let roots = CertStore::new(&manager.dir).load_roots().unwrap().unwrap();
+    let anonymous = Arc::new(swarm_pki::client_config_ca(&roots));
+
+    let (before, taken) = (manager.memory().0, Arc::default());
+    for host in 1..=6 {
+        let stream = connect(&manager.addr, &anonymous, host).await.expect("a few connections are taken");
+        begin_requests(stream, "/ca/issue", 1000, 64 << 10, &taken).await;
+    }
+    assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
+
+    let folder = manager.dir.with_file_name("worker");
+    certify(manager, &folder, "Worker").await;
+    let worker = CertStore::new(&folder).load().unwrap().unwrap().credentials;
+    let worker = Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(worker)), &roots));
+    let (before, taken) = (manager.memory().0, Arc::default());
+    let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
+    begin_requests(stream, "/networks/attach", 20, 60 << 20, &taken).await;
+    assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
+
+    let keep = |host| {
+        let (addr, anonymous) = (manager.addr.clone(), Arc::clone(&anonymous));
+        async move {
+            let mut open = Vec::new();
+            for _ in 0..CONNECTIONS {
+                open.extend(connect(&addr, &anonymous, host).await);
+            }
+            open
+        }
+    };
+    let open: Vec<_> = join_all((10..10 + HOSTS).map(keep)).await.into_iter().flatten().collect();
+    println!("{} idle connections were taken", open.len());
+    for n in 0..20 {
+        manager.write(&format!("config{n}"), b"content");
+    }
+    assert!(manager.runs());
+    assert!(connect(&manager.addr, &worker, 7).await.is_some(), "nodes are served beside them");
+    drop(open);
+}

@@ -1,0 +1,23 @@
+//! All managers boot on slow disks, as after a power cut.
+
+use super::world::{Manager, World, until};
+use std::time::Duration;
+use swarm_testkit::FaultInjector;
+
+/// Longer than the 300 ms for which openraft waits for a vote.
+const SYNC_DELAY: Duration = Duration::from_millis(400);
+
+#[tokio::test]
+async fn managers_with_slow_disks_elect_a_leader_and_warn() {
+    let mut world = World::start(3, &[]).await;
+    world.managers.iter_mut().for_each(Manager::kill);
+    for manager in &mut world.managers {
+        manager.faults.insert(FaultInjector::new(&manager.dir).unwrap()).set_sync_delay(SYNC_DELAY).unwrap();
+        manager.start();
+    }
+    for (n, manager) in world.managers.iter().enumerate() {
+        manager.write(&format!("through-{n}"), b"x");
+        until("it warns of its disk", || manager.status()?["warnings"][0].as_str()?.contains("disk of this manager is slow").then_some(()));
+        assert!(manager.printed().contains("the disk of the log is slow"));
+    }
+}
