@@ -15,8 +15,7 @@ const HOUR: i64 = 3600;
 const BACK_MS_MAX: usize = 5000;
 /// Bytes that an engine says about the end of a container at most: more than a message of a node may have.
 const ERROR_BYTES_MAX: usize = 9 << 20;
-/// Bytes of an oversized message: from what a node may send to what a log entry cannot hold.
-const MESSAGE_BYTES_MIN: usize = 1 << 20;
+/// Bytes of an oversized message at most: more than a log entry holds. It is halved up to seven times, to what a node may send.
 const MESSAGE_BYTES_MAX: usize = 66 << 20;
 
 impl World {
@@ -133,7 +132,7 @@ impl World {
 
     /// A worker sends a change that is larger than what managers store and send to each other.
     fn send_oversized(&mut self, place: usize) {
-        let bytes = MESSAGE_BYTES_MIN + self.dice.below(MESSAGE_BYTES_MAX - MESSAGE_BYTES_MIN);
+        let bytes = MESSAGE_BYTES_MAX >> self.dice.below(8);
         let manager = self.dice.below(NODES);
         self.tell(format!("host {place} sends manager {manager} a container with a name of {bytes} bytes"));
         let port = self.places[place].agent_start.port.clone();

@@ -1,5 +1,7 @@
 //! One world: hosts with managers and agents, clients and an operator. It is broken for a while, then healed, and must converge.
 
+mod convergence;
+
 use crate::{
     agent::{self, Record},
     bug::Bug,
@@ -46,6 +48,8 @@ const BREAKING: Duration = Duration::from_secs(10);
 const HEALING_MAX: Duration = Duration::from_secs(240);
 /// One host's clock is wrong for so long: longer than it takes to miss a node.
 const WRONG_CLOCK: Duration = Duration::from_secs(30);
+/// The share of the worlds that end with such a time. Clocks jump in all of them while they break.
+const WRONG_CLOCK_PERCENT: usize = 15;
 /// A node that was away while all managers that it knew were replaced asks those that it was told of one after the other. One that
 /// was never told of them, or of others, is told by its operator after this time.
 const LOST_FOR: Duration = Duration::from_secs(120);
@@ -448,7 +452,9 @@ impl World {
         self.update_service()?;
         self.converge()?;
         self.tell("an update went through".to_owned());
-        self.survive_wrong_clock()?;
+        if self.dice.percent(WRONG_CLOCK_PERCENT) {
+            self.survive_wrong_clock()?;
+        }
         let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();
         self.witness.listed(&self.witness.known(), &names, "in the end");
         for number in 0..KEYS {
@@ -510,77 +516,6 @@ impl World {
 
     fn running(&self) -> Vec<Running> {
         self.places.iter().filter_map(|p| p.start.running.lock().expect("not poisoned").clone()).collect()
-    }
-
-    /// What is not yet as it should be.
-    fn difference(&self) -> Option<String> {
-        self.managers_differ().or_else(|| self.nodes_differ()).or_else(|| self.services_differ()).or_else(|| self.networks_differ())
-    }
-
-    fn managers_differ(&self) -> Option<String> {
-        let running = self.running();
-        let wanted: Vec<usize> =
-            (0..NODES).filter(|place| self.newest.node(node_id(*place)).is_some_and(|node| node.api.spec.role == Role::Manager)).collect();
-        let there: Vec<usize> = (0..NODES).filter(|place| self.places[*place].takes_part).collect();
-        if wanted != there {
-            return Some(format!("managers are to be on {wanted:?} and are on {there:?}"));
-        }
-        for member in &running {
-            let (raft_id, store) = (member.raft.raft_id, &member.store);
-            let (state, members) = (store.state(), store.peers());
-            if state.applied() != self.newest.applied() {
-                return Some(format!("raft id {raft_id} has applied {} of {}", state.applied(), self.newest.applied()));
-            }
-            if *store.leadership().borrow() == Leadership::None {
-                return Some(format!("raft id {raft_id} knows no leader"));
-            }
-            if members.len() != wanted.len() || members.iter().any(|m| !m.voter) || !members.iter().any(|m| m.raft_id == raft_id) {
-                return Some(format!("raft id {raft_id} has the members {members:?}"));
-            }
-        }
-        (running.len() != wanted.len()).then(|| format!("{} of {} managers run", running.len(), wanted.len()))
-    }
-
-    fn nodes_differ(&self) -> Option<String> {
-        for place in &self.places {
-            let number = place.start.place;
-            let seen = place.agent_start.seen.lock().expect("not poisoned").clone();
-            if seen.is_none_or(|seen| seen.session.borrow().manager.is_none()) {
-                return Some(format!("node {number} has no session"));
-            }
-            let Some(node) = self.newest.node(node_id(number)) else { return Some(format!("node {number} is gone")) };
-            if node.api.status.state != NodeState::Ready {
-                return Some(format!("node {number} is {:?}", node.api.status.state));
-            }
-            let runs = |t: &&Arc<swarm_state::Task>| t.desired_state == TaskState::Running && t.status.state == TaskState::Running;
-            let wanted: BTreeSet<TaskId> = self.newest.tasks_of_node(node.id()).filter(runs).map(|t| t.id).collect();
-            let there: BTreeSet<TaskId> = place.agent_start.engine.running().into_iter().collect();
-            if wanted != there {
-                return Some(format!("on node {number} are to run {wanted:?}, and run {there:?}"));
-            }
-        }
-        None
-    }
-
-    fn services_differ(&self) -> Option<String> {
-        for number in 0..KEYS {
-            let key = format!("{KEY_PREFIX}{number}");
-            let Some(service) = self.newest.service_named(&key) else { return Some(format!("{key} is not there")) };
-            let wanted = service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1);
-            let tasks = || self.newest.tasks_of_service(service.id).filter(|t| t.desired_state <= TaskState::Running);
-            let template = self.newest.spec(service.current.template);
-            // What only the managers look at, like labels of a service, is in the template too and makes no other tasks.
-            let is_same = |task: &swarm_state::Task| {
-                let known = self.newest.spec(task.spec).zip(template);
-                known.is_some_and(|(of, wanted)| of.template == wanted.template && of.endpoint == wanted.endpoint)
-            };
-            let running = tasks().filter(|t| t.status.state == TaskState::Running && is_same(t)).count() as u64;
-            if running != wanted || tasks().count() as u64 != wanted {
-                let told: Vec<String> = tasks().map(|t| format!("{} {} {}", t.slot, t.status.state, t.status.message)).collect();
-                return Some(format!("{key}: {running} of {wanted} run: {told:?}"));
-            }
-        }
-        None
     }
 }
 

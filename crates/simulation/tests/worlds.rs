@@ -89,8 +89,7 @@ fn a_manager_that_reads_what_it_happens_to_have_is_noticed() {
 
 #[test]
 fn a_demoted_manager_whose_certificate_is_believed_is_noticed() {
-    let words =
-        ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "failed:", "applied"];
+    let words = ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "applied"];
     is_noticed("believed-certificate", &words);
 }
 

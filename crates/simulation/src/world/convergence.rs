@@ -1,0 +1,83 @@
+//! Compares a healed world with what its operator and clients asked for.
+
+use super::{NODES, World};
+use crate::{
+    client::{KEY_PREFIX, KEYS},
+    manager::node_id,
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_manager::store::Leadership;
+use swarm_types::{NodeState, Role, TaskId, TaskState};
+
+impl World {
+    /// What is not yet as it should be.
+    pub(super) fn difference(&self) -> Option<String> {
+        self.managers_differ().or_else(|| self.nodes_differ()).or_else(|| self.services_differ()).or_else(|| self.networks_differ())
+    }
+
+    fn managers_differ(&self) -> Option<String> {
+        let running = self.running();
+        let wanted: Vec<usize> =
+            (0..NODES).filter(|place| self.newest.node(node_id(*place)).is_some_and(|node| node.api.spec.role == Role::Manager)).collect();
+        let there: Vec<usize> = (0..NODES).filter(|place| self.places[*place].takes_part).collect();
+        if wanted != there {
+            return Some(format!("managers are to be on {wanted:?} and are on {there:?}"));
+        }
+        for member in &running {
+            let (raft_id, store) = (member.raft.raft_id, &member.store);
+            let (state, members) = (store.state(), store.peers());
+            if state.applied() != self.newest.applied() {
+                return Some(format!("raft id {raft_id} has applied {} of {}", state.applied(), self.newest.applied()));
+            }
+            if *store.leadership().borrow() == Leadership::None {
+                return Some(format!("raft id {raft_id} knows no leader"));
+            }
+            if members.len() != wanted.len() || members.iter().any(|m| !m.voter) || !members.iter().any(|m| m.raft_id == raft_id) {
+                return Some(format!("raft id {raft_id} has the members {members:?}"));
+            }
+        }
+        (running.len() != wanted.len()).then(|| format!("{} of {} managers run", running.len(), wanted.len()))
+    }
+
+    fn nodes_differ(&self) -> Option<String> {
+        for place in &self.places {
+            let number = place.start.place;
+            let seen = place.agent_start.seen.lock().expect("not poisoned").clone();
+            if seen.is_none_or(|seen| seen.session.borrow().manager.is_none()) {
+                return Some(format!("node {number} has no session"));
+            }
+            let Some(node) = self.newest.node(node_id(number)) else { return Some(format!("node {number} is gone")) };
+            if node.api.status.state != NodeState::Ready {
+                return Some(format!("node {number} is {:?}", node.api.status.state));
+            }
+            let runs = |t: &&Arc<swarm_state::Task>| t.desired_state == TaskState::Running && t.status.state == TaskState::Running;
+            let wanted: BTreeSet<TaskId> = self.newest.tasks_of_node(node.id()).filter(runs).map(|t| t.id).collect();
+            let there: BTreeSet<TaskId> = place.agent_start.engine.running().into_iter().collect();
+            if wanted != there {
+                return Some(format!("on node {number} are to run {wanted:?}, and run {there:?}"));
+            }
+        }
+        None
+    }
+
+    fn services_differ(&self) -> Option<String> {
+        for number in 0..KEYS {
+            let key = format!("{KEY_PREFIX}{number}");
+            let Some(service) = self.newest.service_named(&key) else { return Some(format!("{key} is not there")) };
+            let wanted = service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1);
+            let tasks = || self.newest.tasks_of_service(service.id).filter(|t| t.desired_state <= TaskState::Running);
+            let template = self.newest.spec(service.current.template);
+            // What only the managers look at, like labels of a service, is in the template too and makes no other tasks.
+            let is_same = |task: &swarm_state::Task| {
+                let known = self.newest.spec(task.spec).zip(template);
+                known.is_some_and(|(of, wanted)| of.template == wanted.template && of.endpoint == wanted.endpoint)
+            };
+            let running = tasks().filter(|t| t.status.state == TaskState::Running && is_same(t)).count() as u64;
+            if running != wanted || tasks().count() as u64 != wanted {
+                let told: Vec<String> = tasks().map(|t| format!("{} {} {}", t.slot, t.status.state, t.status.message)).collect();
+                return Some(format!("{key}: {running} of {wanted} run: {told:?}"));
+            }
+        }
+        None
+    }
+}
