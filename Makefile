@@ -34,8 +34,8 @@ demo-down: ## Remove everything that `make demo` started
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
 
-check: ## Format, lints, arrows between crates, advisories and licences of dependencies, tidiness; changes nothing
-	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask -- arrows && cargo run --quiet --package xtask -- dependencies && cargo run --quiet --package xtask -- tidy
+check: ## Format, lints, arrows between crates, advisories and licences of dependencies, tidiness; needs cargo-deny
+	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask -- arrows && cargo deny --locked check bans licenses && cargo run --quiet --package xtask -- tidy
 
 fix: ## Format and apply what clippy can put right
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

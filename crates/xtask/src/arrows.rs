@@ -70,7 +70,7 @@ fn read_graph() -> Result<Graph> {
 }
 
 /// Runs `cargo metadata` for the workspace and all its dependencies.
-pub(crate) fn metadata() -> Result<Value> {
+fn metadata() -> Result<Value> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version", "1", "--locked"])
         .current_dir(root()?)

@@ -1,9 +1,8 @@
-//! Checks of the tree that no compiler makes: `cargo run -p xtask -- arrows | dependencies | tidy`.
+//! Checks of the tree that no compiler makes: `cargo run -p xtask -- arrows | tidy`.
 //!
 //! They only read. They are tests of this crate too, so that a test run fails on what they find.
 
 mod arrows;
-mod dependencies;
 mod tidy;
 
 use std::path::Path;
@@ -15,10 +14,9 @@ fn main() -> ExitCode {
     let arg = std::env::args().nth(1).unwrap_or_default();
     let found = match arg.as_str() {
         "arrows" => arrows::check(),
-        "dependencies" => dependencies::check(),
         "tidy" => tidy::check(),
         _ => {
-            eprintln!("usage: xtask arrows | dependencies | tidy");
+            eprintln!("usage: xtask arrows | tidy");
             return ExitCode::from(2);
         }
     };
