@@ -9,6 +9,8 @@ use tokio::sync::broadcast;
 
 /// Wait after a commit that failed for want of a majority; leadership usually ends before it is over.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
+/// Wait after a plan that the disk had no space for.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// Plans that may be overtaken in a row before the planner waits a little: one that can never be stored must not fill the log.
 const OVERTAKEN_MAX: u32 = 5;
 /// With nothing due and nothing changed, the state is looked at again after this time all the same: a self-check.
@@ -39,8 +41,15 @@ async fn lead(store: &Store) {
     let mut planner = Planner::new(&state).leading_since(led_since);
     let mut ids = || rand::random::<[u8; 16]>();
     let mut overtaken = 0;
+    let mut is_disk_full = false;
     loop {
-        let plan = planner.plan(&state, Timestamp::from_system(SystemTime::now()), &mut ids);
+        let now = Timestamp::from_system(SystemTime::now());
+        // A full disk takes removals alone. The pass after that tries the whole plan again.
+        let plan = if std::mem::take(&mut is_disk_full) {
+            planner.plan_removals(&state, now, &mut ids)
+        } else {
+            planner.plan(&state, now, &mut ids)
+        };
         let mut pause = plan.look_again_in.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         if !plan.changes.is_empty() {
             match store.propose_in_parts(Actor::Planner, plan.changes).await {
@@ -55,6 +64,12 @@ async fn lead(store: &Store) {
                         tracing::warn!(%conflict, overtaken, "plans are overtaken again and again");
                         tokio::time::sleep(RETRY_EVERY).await;
                     }
+                }
+                Err(ProposeError::NoRoom(error)) => {
+                    tracing::warn!(%error, "could not commit a plan");
+                    planner.invalidate();
+                    (is_disk_full, pause) = (true, Duration::ZERO);
+                    tokio::time::sleep(DISK_FULL_RETRY).await;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "could not commit a plan");

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::{Batch, Change, Object};
-use swarm_types::{Actor, Version};
+use swarm_types::{Actor, TaskState, Version};
 
 /// Bytes kept free at most: a few entries of the largest size, and the segments that the database takes for them.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
@@ -30,12 +30,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub enum Purpose {
     /// What an operator adds or changes.
     Addition,
-    /// What follows from earlier decisions: tasks, their states, nodes, members; and snapshots.
+    /// What follows from earlier decisions: tasks, their states, nodes, members, and a leader's snapshot.
     Upkeep,
     /// Removals, and entries from the leader, which may be removals.
     Removal,
-    /// Opening the log: recovery writes a little.
-    Start,
+    /// Opening the log, and writing the snapshot that frees what was removed.
+    Recovery,
 }
 
 impl Purpose {
@@ -45,6 +45,7 @@ impl Purpose {
         let is_removal = |change: &Change| match change {
             Change::Delete { .. } => true,
             Change::Put { object: Object::Network(network), .. } => network.is_removed(),
+            Change::Put { object: Object::Task(task), .. } => task.desired_state == TaskState::Remove,
             Change::Put { .. } => false,
         };
         let is_addition = |change: &Change| match change {
@@ -68,7 +69,7 @@ impl Purpose {
             Self::Addition => 4,
             Self::Upkeep => 3,
             Self::Removal => 2,
-            Self::Start => 1,
+            Self::Recovery => 1,
         }
     }
 }
@@ -132,7 +133,7 @@ impl Room {
     /// Waits until a log can be opened. Starting on a disk without room would end at once, again and again.
     pub async fn until_open(&self) {
         let mut is_told = false;
-        while let Err(error) = self.check(Purpose::Start, 0) {
+        while let Err(error) = self.check(Purpose::Recovery, 0) {
             if !is_told {
                 tracing::error!(%error, "this manager starts when there is room");
                 is_told = true;
@@ -184,7 +185,7 @@ impl<W: std::io::Write> std::io::Write for WithinRoom<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         if self.unchecked >= UNCHECKED_BYTES_MAX {
             self.room
-                .check(Purpose::Upkeep, UNCHECKED_BYTES_MAX as u64)
+                .check(Purpose::Recovery, UNCHECKED_BYTES_MAX as u64)
                 .map_err(|error| std::io::Error::new(std::io::ErrorKind::StorageFull, error))?;
             self.unchecked = 0;
         }

@@ -203,6 +203,28 @@ impl Planner {
         Plan { changes, look_again_in, refusals }
     }
 
+    /// A pass that only ends and deletes what removed services left behind, for a store that has no space for anything else. The next
+    /// pass looks at everything.
+    pub fn plan_removals(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
+        let is_removed = |id: &ServiceId| state.service(*id).is_none();
+        // A pass is bounded, so other services must not come first.
+        self.marks = Marks::default();
+        self.views.keys().copied().filter(is_removed).for_each(|id| self.marks.whole(id));
+        self.marks.specs.extend(state.unused_specs());
+        let mut changes = self.plan(state, now, ids).changes;
+        changes.retain(|change| {
+            let service = match change {
+                Change::Put { object: Object::Task(task), .. } => task.service_id,
+                Change::Delete { key: Key::Task(id), .. } => state.task(*id).and_then(|task| task.service_id),
+                Change::Delete { key: Key::Spec(id), .. } => state.spec(*id).and_then(|spec| spec.service_id),
+                Change::Put { .. } | Change::Delete { .. } => None,
+            };
+            service.as_ref().is_some_and(is_removed)
+        });
+        self.invalidate();
+        Plan { changes, look_again_in: Some(Duration::ZERO), refusals: Vec::new() }
+    }
+
     fn observe_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         self.replace_task(old, new);
         if let Some(new) = new {

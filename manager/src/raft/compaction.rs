@@ -94,6 +94,6 @@ impl Compaction {
         // One that cannot be encoded fails when it is written.
         let Ok(Ok(bytes)) = blocking::run(move || state.snapshot_bytes()).await else { return false };
         let replaced = newest + self.node.log_usage.bytes(0..u64::MAX);
-        replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_PART_MIN && self.node.room.check(Purpose::Upkeep, bytes).is_ok()
+        replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_PART_MIN && self.node.room.check(Purpose::Recovery, bytes).is_ok()
     }
 }

@@ -5,6 +5,7 @@ use super::{
     disk::Disk,
     world::{Manager, World, until},
 };
+use serde_json::json;
 use std::{
     fs::{self, File},
     io::Write,
@@ -212,4 +213,33 @@ async fn removals_lead_out_of_a_full_disk() {
 #[tokio::test]
 async fn removals_lead_three_managers_out_of_a_full_disk() {
     fill_with_configs_and_remove_them(3, 2 * DISK_BYTES).await;
+}
+
+#[tokio::test]
+async fn the_tasks_of_a_removed_service_go_while_the_disk_takes_no_new_ones() {
+    let disk = match Disk::create(DISK_BYTES) {
+        Ok(disk) => disk,
+        Err(reason) => return println!("skipped: {reason}"),
+    };
+    disk.mount();
+    let mount = disk.mount_point();
+    {
+        let world = World::start_in(1, &[], |_, _| mount.join("m0")).await;
+        let manager = &world.managers[0];
+        let create = |name: &str, replicas: u32| {
+            let mode = json!({"Replicated": {"Replicas": replicas}});
+            let spec = json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "web"}}, "Mode": mode});
+            let (status, answer) = manager.ask("POST", "/services/create", Some(&spec));
+            assert_eq!(status, 201, "{answer}");
+        };
+        create("removed", 1);
+        let task = until("its task is there", || manager.ask("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned));
+        // The tasks of this service take the disk down to the part of the reserve that is for removals.
+        fill(&mount, 32 << 20);
+        create("large", 100_000);
+        until("the planner has no space", || manager.printed().contains("could not commit a plan").then_some(()));
+        assert_eq!(manager.ask("DELETE", "/services/removed", None).0, 200);
+        until("its task is gone", || (manager.ask("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(()));
+    }
+    disk.unmount();
 }
