@@ -37,6 +37,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("the agent is killed while its service grows", daemons::agent_killed_while_scaling_up),
                 ("the agent is restarted", daemons::agent_is_restarted),
                 ("the only manager is killed", daemons::only_manager_is_killed),
+                ("dockerd hangs with live-restore", daemons::dockerd_hangs_with_live_restore),
             ],
         ),
         Scenario::new(

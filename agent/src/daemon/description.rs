@@ -73,9 +73,14 @@ impl DescriptionLoop {
         }
     }
 
-    /// Ends the node's session, unless the containers run without the engine (`live-restore`).
+    /// Ends the node's session. If the containers run without the engine (`live-restore`), it only keeps new tasks away.
     fn forget(&self) {
-        if !self.executor.containers_run_on() && self.description.send_if_modified(|known| known.take().is_some()) {
+        if self.executor.containers_run_on() {
+            let mark = |known: &mut NodeDescription| !std::mem::replace(&mut known.engine.unresponsive, true);
+            if self.description.send_if_modified(|known| known.as_mut().is_some_and(mark)) {
+                tracing::error!("the engine does not respond; this host gets no new tasks until it does");
+            }
+        } else if self.description.send_if_modified(|known| known.take().is_some()) {
             tracing::error!("the engine stays away; this host takes no part in its swarm until it is back");
         }
     }

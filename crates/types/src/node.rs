@@ -118,7 +118,7 @@ pub struct NodeDescription {
 }
 
 impl NodeDescription {
-    /// Returns every text that describes the host, each with the name of its field. Certificates are left out.
+    /// Returns every text that describes the host, each with the name of its field. Certificates come line by line.
     pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let platform = [&self.platform.os, &self.platform.architecture].map(|text| ("platform", text.as_str()));
         let labels = self.engine.labels.iter().flat_map(|(key, value)| [("label", key.as_str()), ("label", value.as_str())]);
@@ -128,7 +128,9 @@ impl NodeDescription {
             GenericResource::Discrete { kind, .. } => vec![("generic resource", kind.as_str())],
         });
         let names = [("host name", self.hostname.as_str()), ("engine version", self.engine.engine_version.as_str())];
-        names.into_iter().chain(platform).chain(labels).chain(plugins).chain(resources)
+        let tls = [&self.tls_info.trust_root, &self.tls_info.cert_issuer_subject, &self.tls_info.cert_issuer_public_key];
+        let certificates = tls.into_iter().flat_map(|text| text.split(['\n', '\r', '\t'])).map(|line| ("certificate", line));
+        names.into_iter().chain(platform).chain(labels).chain(plugins).chain(resources).chain(certificates)
     }
 }
 
@@ -197,6 +199,9 @@ pub struct EngineDescription {
     /// Volume, network, log and authorization drivers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub plugins: Vec<PluginDescription>,
+    /// The engine does not respond, and its containers run on (`live-restore`). The node gets no new tasks. Docker has no such field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unresponsive: bool,
 }
 
 /// A driver that the engine has.

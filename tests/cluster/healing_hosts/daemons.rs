@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
 use swarm_testkit::{Cluster, SLEEP};
 use swarm_tests::services::{all_containers, create, inspect, live, remove, said, service, task_lines};
 use swarm_tests::{LATER, SOON, create_service, service_spec, task_containers};
@@ -52,6 +53,38 @@ pub(crate) fn dockerd_stays_away(cluster: &Cluster) -> Result<()> {
     cluster.host(3).start_dockerd()?;
     cluster.wait_ready(1, 2)?;
     remove(cluster, &["moves"])
+}
+
+/// Its containers stay, and new tasks go to other hosts.
+pub(crate) fn dockerd_hangs_with_live_restore(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(3);
+    let wait_for_engine = |field: &str, expected: serde_json::Value| {
+        cluster.until("the description of the engine", LATER, || {
+            let node = cluster.node(3)?;
+            ensure!(node["Description"]["Engine"][field] == expected, "{field} is not {expected}: {node}");
+            Ok(())
+        })
+    };
+    host.stop_dockerd()?;
+    host.start_dockerd_with(&["--live-restore", "--label", "restore=live"])?;
+    wait_for_engine("Labels", serde_json::json!({"restore": "live"}))?;
+    create(cluster, &format!("--name stays --constraint node.hostname==h3 {SLEEP}"))?;
+    cluster.wait_running("stays", 1, SOON)?;
+    let before = lives(cluster, &[3])?;
+    let dockerd = host.dockerd().context("no dockerd")?;
+    dockerd.signal(Signal::SIGSTOP)?;
+    let avoided = wait_for_engine("Unresponsive", true.into()).and_then(|()| {
+        create_service(cluster, 1, &service_spec("avoids", SLEEP, 3))?;
+        cluster.until("three tasks on the other hosts", SOON, || {
+            ensure!(cluster.running_tasks("avoids")?.len() == 3, "{}", task_lines(cluster, "avoids")?);
+            Ok(())
+        })
+    });
+    dockerd.signal(Signal::SIGCONT)?;
+    avoided?;
+    wait_for_engine("Unresponsive", serde_json::Value::Null)?;
+    untouched(cluster, &[3], &before)?;
+    remove(cluster, &["stays", "avoids"])
 }
 
 /// Killed early, in the middle and late: no task gets two containers, and none is restarted.

@@ -79,6 +79,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
             generic_resources: info.generic_resources.unwrap_or_default().into_iter().filter_map(generic_resource).collect(),
         },
         engine: EngineDescription {
+            unresponsive: false,
             engine_version: info.server_version.unwrap_or_default(),
             labels: info
                 .labels

@@ -91,7 +91,9 @@ impl<'a> Request<'a> {
 
 /// Whether new tasks may go there.
 pub(crate) fn is_ready(node: &Node) -> bool {
-    node.api.status.state == NodeState::Ready && node.api.spec.availability == Availability::Active
+    node.api.status.state == NodeState::Ready
+        && node.api.spec.availability == Availability::Active
+        && !node.api.description.engine.unresponsive
 }
 
 fn runs_on(wanted: &[Platform], node: &Platform) -> bool {
