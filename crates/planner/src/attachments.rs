@@ -14,6 +14,11 @@ const RUNTIME: &str = "attachment";
 
 /// Bytes of all that names a container. Every manager stores it, and a name that DNS can carry has 253 at most.
 const NAMES_BYTES_MAX: usize = 16 << 10;
+/// Bytes of all attachments of one node: some thousand containers. All nodes of a network get its names in one message, so without a
+/// limit one node could end their sessions.
+const NODE_BYTES_MAX: usize = 2 << 20;
+/// What an attachment counts for without its names.
+const OVERHEAD_BYTES: usize = 256;
 
 /// A container that a node wants on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +58,9 @@ pub enum AttachRefused {
     /// Its names are too long to be stored.
     #[error("the names of the container take {0} bytes, and at most {NAMES_BYTES_MAX} can be stored")]
     LongNames(usize),
+    /// The node has used up its share of the state.
+    #[error("this node has too many containers on cluster networks, or their names are too long: remove some")]
+    NodeLimit,
     /// No address is free, or the one asked for is not.
     #[error("{0}")]
     Address(String),
@@ -95,6 +103,9 @@ pub fn attach_container(
     let names_bytes = asked.aliases.iter().chain([&asked.container, &asked.name]).map(String::len).sum();
     if names_bytes > NAMES_BYTES_MAX {
         return Err(AttachRefused::LongNames(names_bytes));
+    }
+    if attachments_of(state, node).map(|task| stored_bytes(state, task)).sum::<usize>() + names_bytes > NODE_BYTES_MAX {
+        return Err(AttachRefused::NodeLimit);
     }
     let addresses = addresses::choose(state, &network, &asked.addresses, now).map_err(AttachRefused::Address)?;
     let spec = spec_of(asked, network.id, ids);
@@ -140,6 +151,12 @@ pub fn detach_containers(state: &State, node: NodeId, goes: impl Fn(TaskId) -> b
 fn attachments_of(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
     let is_attachment = |t: &Task| state.spec(t.spec).is_some_and(|spec| spec.template.network_attachment_spec.is_some());
     state.tasks_of_node(node).filter(move |t| is_attachment(t) && !t.attachments.is_empty() && !t.status.state.is_terminal())
+}
+
+fn stored_bytes(state: &State, task: &Task) -> usize {
+    let aliases = state.spec(task.spec).into_iter().flat_map(|spec| &spec.template.networks).flat_map(|network| &network.aliases);
+    let container = task.status.container_status.iter().map(|container| &container.container_id);
+    OVERHEAD_BYTES + aliases.chain(container).map(String::len).sum::<usize>()
 }
 
 fn is_for(task: &Task, container: &str, network: NetworkId) -> bool {

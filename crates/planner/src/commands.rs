@@ -123,6 +123,9 @@ pub fn remove_service(service: &Service) -> Vec<Change> {
     vec![Change::Delete { replaces: service.version, key: swarm_state::Key::Service(service.id) }]
 }
 
+/// So many tasks with the longest statuses fit into one batch. The planner orphans the others in its next passes.
+const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
+
 /// The node is gone: its tasks are orphaned, and its certificate is refused from now on. Nothing if there is no such node.
 /// Propose as `Actor::Planner`: only that may end tasks.
 #[must_use]
@@ -132,7 +135,7 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
         let status = TaskStatus { message: NODE_DELETED.to_owned(), ..orphaned(task, now) };
         Change::update(Object::Task(Arc::new(Task { status, updated_at: now, ..(**task).clone() })))
     });
-    let mut changes: Vec<Change> = orphans.collect();
+    let mut changes: Vec<Change> = orphans.take(ORPHANS_PER_REMOVAL_MAX).collect();
     changes.push(Change::delete(&Object::Node(Arc::clone(node))));
     if let Some(cluster) = state.cluster() {
         let mut cluster = (**cluster).clone();

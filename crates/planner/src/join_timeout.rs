@@ -33,7 +33,8 @@ pub(crate) fn remove_overdue(
     let down = unregistered.iter().filter_map(|id| state.node(*id)).filter(|node| node.api.status.state == NodeState::Down);
     let (due, id) = down.map(|node| (node.state_since.after(timeout), node.id())).min()?;
     if due <= now {
-        changes.extend(remove_node(state, id, now));
+        // Not `now`: by a clock that is far ahead, the certificates of all removed nodes have ended, and their list would be emptied.
+        changes.extend(remove_node(state, id, due));
     }
     Some(due.max(now))
 }

@@ -59,7 +59,7 @@ pub use networks::{NetworkInUse, NetworkRefused, new_network, remove_network};
 pub use plan::{CHANGES_PER_PASS_MAX, Plan, Refusal};
 pub use planner::Planner;
 pub use service_status::{replicas, service_status};
-pub use statuses::{Recorded, ReportError, record_statuses};
+pub use statuses::{Recorded, ReportError, bounded_status, record_statuses};
 pub use up_to_date::is_up_to_date;
 
 use swarm_state::State;

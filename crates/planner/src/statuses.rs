@@ -53,7 +53,7 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     if stored.node_id != Some(node) {
         return Err(ReportError::ForeignTask);
     }
-    let status = bounded(status, state, stored);
+    let status = bounded_status(status, state, stored);
     let (from, to) = (stored.status.state, status.state);
     if from == to && stored.status == status {
         return Ok(None);
@@ -73,7 +73,8 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
 }
 
 /// The status as it may be stored, whatever the node says: with short texts, and with no more ports than the task publishes.
-fn bounded(status: &TaskStatus, state: &State, task: &Task) -> TaskStatus {
+#[must_use]
+pub fn bounded_status(status: &TaskStatus, state: &State, task: &Task) -> TaskStatus {
     let mut status = status.clone();
     status.cut_texts();
     let published = state.spec(task.spec).and_then(|spec| spec.endpoint.as_ref()).map_or(0, |endpoint| endpoint.ports.len());

@@ -30,7 +30,13 @@ impl Outbox {
     /// Batches that wait are joined: the agent resends nothing older than the last acknowledged number.
     pub(super) fn report(&mut self, seq: u64, reports: Vec<StatusReport>) {
         self.seq = Some(seq);
-        self.statuses.extend(reports.into_iter().map(|r| (r.task_id, r.status)));
+        // The leader checks this again. Here it bounds the memory that a node can take with invented tasks and long texts.
+        let state = self.inner.store.state();
+        for StatusReport { task_id, status } in reports {
+            if let Some(task) = state.task(task_id).filter(|task| task.node_id == Some(self.node_id)) {
+                self.statuses.insert(task_id, swarm_planner::bounded_status(&status, &state, task));
+            }
+        }
     }
 
     /// The host changed.

@@ -25,6 +25,21 @@ async fn a_worker_stores_nothing_that_no_log_entry_holds() {
     let attach = AttachRequest { container: "c".into(), name, network: "open".into(), addresses: vec![], aliases: vec![] };
     let answer = peers.call::<_, AttachAnswer>(&manager.addr, "/networks/attach", &attach).await;
     assert!(!matches!(answer, Ok(AttachAnswer::Attached { .. })), "a name of {NAME_BYTES} bytes was stored");
+    // Names that are short enough one by one. The subnet has addresses for all of them.
+    let mut answers = Vec::new();
+    for n in 0..200 {
+        let attach = AttachRequest {
+            container: n.to_string(),
+            name: "x".repeat(16_000),
+            network: "open".into(),
+            addresses: vec![],
+            aliases: vec![],
+        };
+        answers.push(peers.call::<_, AttachAnswer>(&manager.addr, "/networks/attach", &attach).await.unwrap());
+    }
+    assert!(
+        matches!(&answers[..], [AttachAnswer::Attached { .. }, .., AttachAnswer::Refused(text)] if text.contains("too many containers"))
+    );
     let (status, answer) = manager.try_write("after", b"content").expect("the manager still answers");
     assert_eq!(status, 201, "{answer}");
 }
