@@ -203,7 +203,7 @@ async fn start(
     let clock = raft.clone();
     let context = context.with_external(ca::External::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
     let docker_api = api::router(context);
-    let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers) };
+    let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: raft.raft_id };
     let rooms = Rooms {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: identity.node_id },
         ca: authority.clone(),
@@ -247,33 +247,32 @@ async fn start(
     loops.spawn("root certificate rotation", ca::rotation::run(store.clone()));
     loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
 
-    let become_member = become_member(&config, &identity, init.as_ref(), &mut member, &raft, &phase);
-    let code = tokio::select! {
-        // The loops also end when consensus stops. Its reason comes first then.
-        biased;
-        reason = raft.failed() => bail!("consensus cannot go on: {reason}"),
-        name = loops.ended() => bail!("the loop \"{name}\" ended unexpectedly"),
-        joined = become_member => match joined {
+    let take_part = async {
+        match become_member(&config, &identity, init.as_ref(), &mut member, &raft, &phase).await {
             Ok(true) => {
                 phase.send_replace(Phase::Ready(String::new()));
                 loops.spawn("manager list", known_managers::keep(config.state_dir.clone(), identity.node_id, raft.clone()));
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
-                serve_until_stopped(&stop, &raft).await?
+                until_removed(&raft).await
             }
-            Ok(false) => taken_out(),
+            Ok(false) => Ok(taken_out()),
             Err(error) => {
                 phase.send_replace(Phase::Error(format!("{error:#}")));
                 tracing::error!(error = format!("{error:#}"), "could not become a member");
                 // The agent reads the reason and ends this process, or starts it again once it has ended by itself.
-                match tokio::time::timeout(ERROR_SHOWN, wait_for_stop(&stop)).await {
-                    Ok(stopped) => stopped?,
-                    Err(_) => bail!("could not become a member: {error:#}"),
-                }
-                1
+                tokio::time::sleep(ERROR_SHOWN).await;
+                bail!("could not become a member: {error:#}")
             }
-        },
-        stopped = wait_for_stop(&stop) => { stopped?; 0 }
+        }
+    };
+    let code = tokio::select! {
+        // The loops also end when consensus stops. Its reason comes first then.
+        biased;
+        reason = raft.failed() => bail!("consensus cannot go on: {reason}"),
+        name = loops.ended() => bail!("the loop \"{name}\" ended unexpectedly"),
+        code = take_part => code?,
+        stopped = wait_for_stop(&stop) => stopped.map(|()| u8::from(matches!(*phase.borrow(), Phase::Error(_))))?,
     };
     dispatcher.stop();
     let orderly = async {
@@ -510,10 +509,9 @@ fn taken_out() -> u8 {
     EXIT_NO_MEMBER
 }
 
-/// Serves until a signal, a request to stop, or the end of this node's membership.
-async fn serve_until_stopped(stop: &Notify, raft: &RaftNode) -> Result<u8> {
+/// Waits for the end of this node's Raft membership, and returns the exit code.
+async fn until_removed(raft: &RaftNode) -> Result<u8> {
     tokio::select! {
-        stopped = wait_for_stop(stop) => stopped.map(|()| 0),
         () = raft.forgotten() => Ok(taken_out()),
         expelled = raft.expelled() => {
             expelled?;

@@ -27,7 +27,7 @@ use http::{HeaderValue, StatusCode, header};
 use request_limits::RequestLimits;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{net::SocketAddr, sync::Arc};
-use swarm_pki::{Allow, NodeIdentity, Peer, permits};
+use swarm_pki::{Allow, Denied, NodeIdentity, Peer, permits};
 use swarm_types::{NodeId, limits::RAFT_MESSAGE_BYTES_MAX};
 use tower::ServiceExt;
 
@@ -224,6 +224,10 @@ impl Admission {
         let check = |allow| permits(allow, &peer, &self.cluster_id, |identity| ca::role_in_state(&self.store, identity));
         // A manager may call every route.
         if check(Allow::ManagerOnly).is_ok() {
+            // Only Raft has to believe a certificate that is newer than the state: its messages bring the state.
+            if allow == Allow::ManagerOnly && !request.uri().path().starts_with("/raft/") {
+                self.require_recorded_manager(node_of(caller(&peer)?)?).await?;
+            }
             return Ok(next.run(request).await);
         }
         check(allow).map_err(|denied| CallError::new(StatusCode::FORBIDDEN, denied.to_string()))?;
@@ -232,5 +236,13 @@ impl Admission {
         }
         let _reservation = self.limits.buffer(peer.identity().map(|identity| &*identity.node_id), request.body_mut()).await?;
         Ok(next.run(request).await)
+    }
+
+    async fn require_recorded_manager(&self, node_id: NodeId) -> Result<(), CallError> {
+        match ca::is_recorded_manager(&self.store, node_id).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(CallError::new(StatusCode::FORBIDDEN, Denied::Demoted { node_id: node_id.to_string() }.to_string())),
+            Err(error) => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
+        }
     }
 }

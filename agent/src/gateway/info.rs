@@ -62,7 +62,14 @@ impl Gateway {
         let body = Limited::new(body, INFO_BYTES_MAX).collect().await.map_err(|error| unreadable(&error.to_string()))?;
         let mut info: serde_json::Map<String, serde_json::Value> =
             serde_json::from_slice(&body.to_bytes()).map_err(|error| unreadable(&error.to_string()))?;
-        let swarm = serde_json::to_value(self.swarm_info().await).map_err(|error| unreadable(&error.to_string()))?;
+        let swarm = self.swarm_info().await;
+        // `docker info` prints only the engine's list, to which dockerd adds the warnings of its swarm, too.
+        if !swarm.warnings.is_empty() {
+            let mut warnings = info.get("Warnings").and_then(|list| list.as_array().cloned()).unwrap_or_default();
+            warnings.extend(swarm.warnings.iter().map(|warning| warning.as_str().into()));
+            info.insert("Warnings".to_owned(), warnings.into());
+        }
+        let swarm = serde_json::to_value(swarm).map_err(|error| unreadable(&error.to_string()))?;
         info.insert("Swarm".to_owned(), swarm);
         let text = serde_json::to_vec(&info).map_err(|error| unreadable(&error.to_string()))?;
         forget_length(&mut head.headers);

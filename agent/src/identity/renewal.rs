@@ -32,6 +32,8 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 const CLOCK_LOOK: Duration = Duration::from_secs(10);
 /// A wall clock that is off by more than this from where it should have got was set. Clocks that drift are corrected in smaller steps.
 const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
+/// A wrong clock makes a node renew no more often than this.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// Why the certificate should be replaced now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -167,9 +169,12 @@ fn due_by_clock(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) 
     clock.at + due.duration_since(clock.wall).unwrap_or_default()
 }
 
-/// The same for a certificate that was issued at this moment, whatever the host's clock says.
-fn due_when_new(certificate: &NodeIdentity, at: Instant, fraction: f64) -> Instant {
-    at + certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default()
+/// The same for a certificate that was issued at this moment. If the two clocks differ, either may be the wrong one: the certificate is
+/// replaced before it ends by both of them, but not at once.
+fn due_when_new(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
+    let by_issuer = certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default();
+    let remaining = certificate.not_after.duration_since(clock.wall).unwrap_or_default();
+    clock.at + by_issuer.min((remaining / 5 * 4).max(RENEWAL_INTERVAL_MIN))
 }
 
 impl Renewal {
@@ -213,7 +218,7 @@ impl Renewal {
                     count += 1;
                     forced_done = wish.forced;
                     let current = self.identity.current();
-                    age_due = due_when_new(current.identity(), Instant::now(), rand::random());
+                    age_due = due_when_new(current.identity(), ClockReading::now(), rand::random());
                     let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now());
                     // The old role or root again: the change has not reached the manager that was asked.
                     failures = if self.is_as_wished(&wish) { 0 } else { failures + 1 };
@@ -389,7 +394,10 @@ mod tests {
         assert_eq!(due(issued + 100 * day), Duration::ZERO, "ahead");
         assert_eq!(due(issued + 10 * day), 35 * day, "right again");
         assert_eq!(due(issued - day), Duration::ZERO, "issued by a clock that was ahead, or this one is behind");
-        assert_eq!(due_when_new(&certificate(issued), at, 0.0) - at, 45 * day);
+        let due = |wall: SystemTime| due_when_new(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
+        assert_eq!(due(issued), 45 * day);
+        assert_eq!(due(issued + 60 * day), 24 * day, "issued by a clock that is behind, or this one is ahead");
+        assert_eq!(due(issued + 90 * day), RENEWAL_INTERVAL_MIN);
     }
 
     #[test]

@@ -181,7 +181,11 @@ impl Reconciler {
                     None => return self.shutdown().await,
                 },
                 Some(report) = self.reports.recv() => self.absorb(report),
-                Some(news) = self.news.recv() => self.hear(news),
+                news = self.news.recv() => match news {
+                    Some(news) => self.hear(news),
+                    // The engine watcher panicked. The agent ends with its worker.
+                    None => return self.shutdown().await,
+                },
                 Some(ended) = self.actors.join_next_with_id() => {
                     let (id, panic) = match ended {
                         Ok((id, ())) => (id, None),

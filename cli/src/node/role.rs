@@ -2,9 +2,9 @@
 
 use super::update::{store, stored};
 use crate::failure::Outcome;
-use crate::output::print_line;
+use crate::output::{print_line, warn};
 use crate::session::Session;
-use swarm_types::Role;
+use swarm_types::{NodeState, Role};
 
 /// Asks for `role` on each node, up to the first one that fails.
 ///
@@ -23,6 +23,11 @@ pub(super) async fn change(nodes: &[String], role: Role, session: &Session) -> O
             Role::Manager => format!("Node {name} promoted to a manager in the swarm."),
             Role::Worker => format!("Manager {name} demoted in the swarm."),
         })?;
+        if role == Role::Manager && node.status.state == NodeState::Down {
+            warn(&format!(
+                "Node {name} is down and becomes a manager when it returns. `docker info` on that host names the cause, such as a wrong clock."
+            ));
+        }
     }
     Ok(())
 }

@@ -38,6 +38,8 @@ pub(super) struct Stored {
     pub(super) version: Version,
     #[serde(rename = "Spec")]
     pub(super) spec: Map<String, Value>,
+    #[serde(rename = "Status", default)]
+    pub(super) status: swarm_types::NodeStatus,
 }
 
 /// Reads a node by what the user calls it.

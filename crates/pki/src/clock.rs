@@ -37,6 +37,8 @@ enum Evidence {
 
 /// No swarm of this program is older: seconds since 1970, the first of January 2026.
 const FIRST_SWARM: u64 = 1_767_225_600;
+/// Ends the sentence of every clock fault.
+const ADVICE: &str = ": set the clock";
 
 impl ClockFault {
     /// At `now`, a certificate has not begun that a node or root of the swarm uses.
@@ -67,6 +69,11 @@ impl ClockFault {
             return Some(Self::before_begin(now, new.not_before));
         }
         (new.renew_at(0.0) <= now).then(|| Self::other_than_managers(now, new.signed_at()))
+    }
+
+    /// Finds the sentence of a clock fault in the status message of a node, which lists the node's problems.
+    pub fn find_in(status_message: &str) -> Option<&str> {
+        status_message.split("; ").find(|problem| problem.ends_with(ADVICE))
     }
 
     /// A day, or to the minute on the day that this host's clock says.
@@ -104,7 +111,7 @@ impl fmt::Display for ClockFault {
             Evidence::Managers(time) => write!(f, "the clocks of the swarm's managers say {}", minute(time))?,
             Evidence::FirstSwarm(time) => write!(f, "no swarm is older than {}", day(time))?,
         }
-        f.write_str(": set the clock")
+        f.write_str(ADVICE)
     }
 }
 

@@ -155,7 +155,7 @@ pub(crate) async fn run(start: Start) {
     ));
     let rooms = Rooms {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(place) },
-        ca: ca::Authority { store: store.clone(), peers: Arc::clone(&peers) },
+        ca: ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: start.raft_id },
         dispatcher: DispatcherRoutes { dispatcher },
         logs,
         api: docker_api.clone(),

@@ -1,5 +1,6 @@
-// A preloaded library that shifts the wall clock of a program and delays its syncs; see faults.rs.
+// A preloaded library that shifts the wall clock of a program and delays or fails its syncs; see faults.rs.
 #define _GNU_SOURCE
+#include <errno.h>
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -10,7 +11,7 @@
 
 // The content of the file $SWARM_FAULTS.
 static volatile struct {
-	int64_t clock_offset_s, sync_delay_ms;
+	int64_t clock_offset_s, sync_delay_ms, syncs_fail;
 } none, *settings = &none;
 
 __attribute__((constructor)) static void map_settings(void) {
@@ -34,6 +35,10 @@ int clock_gettime(clockid_t id, struct timespec *now) {
 static int delayed(long call, int fd) {
 	if (settings->sync_delay_ms > 0)
 		usleep(settings->sync_delay_ms * 1000);
+	if (settings->syncs_fail) {
+		errno = EIO;
+		return -1;
+	}
 	return syscall(call, fd);
 }
 

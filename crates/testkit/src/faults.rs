@@ -1,4 +1,4 @@
-//! Gives running programs a wrong clock or a slow disk.
+//! Gives running programs a wrong clock or a disk that is slow or fails.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -32,7 +32,7 @@ impl FaultInjector {
         compile.current_dir(dir).args(["-shared", "-fPIC", "-O2", "-o", LIBRARY, "faults.c"]);
         run(compile)?.ok()?;
         let settings = File::create(dir.join(SETTINGS))?;
-        settings.set_len(16)?;
+        settings.set_len(24)?;
         Ok(Self { dir: dir.to_owned(), settings })
     }
 
@@ -57,5 +57,13 @@ impl FaultInjector {
     /// When the settings cannot be written.
     pub fn set_sync_delay(&self, delay: Duration) -> Result<()> {
         Ok(self.settings.write_all_at(&i64::try_from(delay.as_millis())?.to_ne_bytes(), 8)?)
+    }
+
+    /// Makes each sync fail with `EIO`, or work again.
+    ///
+    /// # Errors
+    /// When the settings cannot be written.
+    pub fn set_syncs_fail(&self, fail: bool) -> Result<()> {
+        Ok(self.settings.write_all_at(&i64::from(fail).to_ne_bytes(), 16)?)
     }
 }

@@ -133,9 +133,16 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
     Ok(empty(StatusCode::OK))
 }
 
+/// Refuses the promotion of a node whose clock is wrong.
+///
 /// Refuses a demotion that would leave no manager, or too few that answer. The leader follows the role that is recorded, so
 /// managers that are to go already count as gone. One that is no member of Raft (yet) takes nothing with it.
 fn check_role(state: &State, peers: &[Peer], node: &Node, wanted: Role) -> Result<(), ApiError> {
+    if (node.api.spec.role, wanted) == (Role::Worker, Role::Manager)
+        && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message)
+    {
+        return Err(ApiError::PromoteClock(node.id(), fault.to_owned()));
+    }
     if node.api.spec.role == Role::Worker || wanted == Role::Manager {
         return Ok(());
     }

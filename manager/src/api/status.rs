@@ -201,6 +201,9 @@ pub enum ApiError {
     /// A swarm keeps one manager.
     #[error("attempting to demote the last manager of the swarm")]
     DemoteLast,
+    /// The node would not get or keep a manager's certificate.
+    #[error("node {0} cannot be promoted, it reports: {1}")]
+    PromoteClock(NodeId, String),
     /// Too few managers would answer.
     #[error("can't remove member from the raft: this would result in a loss of quorum")]
     DemoteQuorum,
@@ -302,9 +305,12 @@ impl ApiError {
             Self::ExplicitIngress(_) => Told::Rpc(InvalidArgument),
             Self::NetworkInUse(_) | Self::NoIngress => Told::Rpc(FailedPrecondition),
             Self::Rename | Self::ModeChange => Told::Rpc(Unimplemented),
-            Self::NoPreviousSpec(_) | Self::RemoveManager(_) | Self::RemoveReady(_) | Self::DemoteLast | Self::DemoteQuorum => {
-                Told::Rpc(FailedPrecondition)
-            }
+            Self::NoPreviousSpec(_)
+            | Self::RemoveManager(_)
+            | Self::RemoveReady(_)
+            | Self::DemoteLast
+            | Self::DemoteQuorum
+            | Self::PromoteClock(..) => Told::Rpc(FailedPrecondition),
             // The text has its prefix already: other rooms use it too.
             Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => Told::Plain(StatusCode::INTERNAL_SERVER_ERROR),
             Self::OutOfSequence | Self::LeaderLost(_) => Told::Rpc(Unknown),

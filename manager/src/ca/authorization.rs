@@ -3,7 +3,7 @@
 //! A certificate proves which node calls. Its role may be out of date for months, because a certificate is valid for so long. So the
 //! state decides whether the node is a manager, as soon as this manager has applied at least the state that the role was read from.
 
-use crate::store::Store;
+use crate::store::{ReadError, Store};
 use swarm_pki::{NodeIdentity, RoleInState, StateIndex};
 use swarm_state::State;
 use swarm_types::{NodeId, Role};
@@ -17,6 +17,14 @@ pub(crate) fn role_in_state(store: &Store, identity: &NodeIdentity) -> RoleInSta
         RoleInState::Worker if store.peers().iter().any(|peer| peer.node_id == node_id) => RoleInState::Manager,
         role => role,
     }
+}
+
+/// Whether the state or the Raft membership names this node as a manager, whatever its certificate says. In case of doubt this asks the
+/// leader for the newest state.
+pub(crate) async fn is_recorded_manager(store: &Store, node_id: NodeId) -> Result<bool, ReadError> {
+    let is_manager = |state: &State| state.node(node_id).is_some_and(|node| node.role == Role::Manager);
+    let is_member = || store.peers().iter().any(|peer| peer.node_id == node_id);
+    Ok(is_manager(&store.state()) || is_member() || is_manager(&store.linearizable().await?))
 }
 
 /// A node is recorded right after its first certificate was signed, with fewer log entries between the two than this.
@@ -95,6 +103,9 @@ mod tests {
         let promoted_since = StateIndex { index: now.index + 1, ..now };
         assert_eq!(role(Some(promoted_since)), RoleInState::Manager, "this manager does not know of the promotion yet");
         assert_eq!(role_in_state(&store, &identity(7, Some(now))), RoleInState::Manager, "nor of the node");
+        for n in [0, 7] {
+            assert!(!is_recorded_manager(&store, id(n)).await.expect("it leads"), "the newest state does not know it either");
+        }
         record(&store, 0, |node| node.role = Role::Manager).await;
         assert_eq!(role(None), RoleInState::Manager);
     }

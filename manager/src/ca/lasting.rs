@@ -104,9 +104,9 @@ mod tests {
     async fn a_removed_node_is_refused_until_its_renewed_certificate_has_ended() {
         let ca = made::root();
         let (store, _log, leadership) = LocalLog::store(made::state(&made::cluster(&ca), &["", ""]));
-        let leading = Authority { store: store.clone(), peers: Arc::new(Peers::over(Arc::new(Leader(Router::new())))) };
+        let leading = Authority { raft_id: 1, store: store.clone(), peers: Arc::new(Peers::over(Arc::new(Leader(Router::new())))) };
         let leader = Router::new().route("/ca/given", post(given)).with_state(leading);
-        let held = Authority { store: store.clone(), peers: Arc::new(Peers::over(Arc::new(Leader(leader)))) };
+        let held = Authority { raft_id: 2, store: store.clone(), peers: Arc::new(Peers::over(Arc::new(Leader(leader)))) };
         let [first, second] = [0, 1].map(|n| NodeId::from_random([n; 16]));
         leadership.send_replace(Leadership::Other(RemoteManager { node_id: second, addr: "10.0.0.1:2377".into() }));
 

@@ -12,7 +12,7 @@ mod lasting;
 pub mod rotation;
 
 pub use admit::{AdmitError, admit, first_node};
-pub(crate) use authorization::role_in_state;
+pub(crate) use authorization::{is_recorded_manager, role_in_state};
 pub use external::External;
 pub use lasting::given;
 
@@ -20,6 +20,7 @@ use authorization::state_index;
 
 use crate::{
     peer::Peers,
+    raft::check_clock_for_signing,
     server::{CallError, PeerAddr},
     store::{Leadership, ProposeError, Store},
 };
@@ -44,6 +45,8 @@ pub struct Authority {
     pub store: Store,
     /// For asking the leader.
     pub peers: Arc<Peers>,
+    /// This manager's id in Raft.
+    pub raft_id: u64,
 }
 
 /// Body of `POST /ca/issue`.
@@ -144,6 +147,7 @@ impl Authority {
     pub(crate) async fn renew(&self, node_id: &str, csr: &str) -> Result<Renewed, CallError> {
         let state = self.newest().await?;
         let node = known(&state, node_id)?;
+        self.check_clock().await?;
         let now = SystemTime::now();
         let certificate = certify(&self.peers, &state, csr, node.id(), node.role, now).await?;
         let cluster = state.cluster().ok_or_else(no_cluster)?;
@@ -154,6 +158,13 @@ impl Authority {
             known(&self.newest().await?, node_id)?;
         }
         Ok(Renewed { role: node.role, certificate, root_ca: cluster.api.tls_info.trust_root.clone() })
+    }
+
+    async fn check_clock(&self) -> Result<(), CallError> {
+        let checked = check_clock_for_signing(&self.store, &self.peers, self.raft_id, validity(&self.store.state())).await;
+        checked.map_err(|fault| {
+            CallError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the manager signs no certificate, and reports: {fault}"))
+        })
     }
 
     async fn newest(&self) -> Result<State, CallError> {
@@ -168,6 +179,7 @@ impl Authority {
             Leadership::Own { .. } => {
                 let parsed: IssueRequest =
                     serde_json::from_slice(&body).map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
+                self.check_clock().await?;
                 let issued = admit(&self.store, &self.peers, parsed, from, Timestamp::from_system(SystemTime::now())).await?;
                 Ok(Json(issued).into_response())
             }

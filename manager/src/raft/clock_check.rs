@@ -5,8 +5,11 @@
 //! wrong, and things stay as they are.
 
 use super::{RaftNode, membership::Hello, network::hello_path};
-use crate::peer::PeerError;
-use futures_util::future::join_all;
+use crate::{
+    peer::{PeerError, Peers},
+    store::Store,
+};
+use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use std::time::{Duration, SystemTime};
 use swarm_pki::ClockFault;
 use tokio::sync::watch;
@@ -17,6 +20,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clocks that differ by less count as equal. Nothing that the leader plans by its clock needs more than this.
 const DIFFERENCE_MAX: Duration = Duration::from_secs(60);
+/// A certificate may lose this part of its validity to a clock that is behind. Nodes renew before the last fifth.
+const LOST_VALIDITY_PART: u32 = 8;
 
 /// What one of the other managers shows of this manager's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,13 +36,13 @@ enum OtherClock {
 pub(super) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<ClockFault>>) {
     let leadership = node.store().leadership();
     while leadership.has_changed().is_ok() {
-        let voters = node.store().peers().into_iter().filter(|peer| peer.voter).count();
-        let others = ask_others(&node).await;
-        let found = find_fault(SystemTime::now(), &others, voters);
+        let others: Vec<_> = ask_others(&node.store, &node.peers, node.raft_id).collect().await;
+        let now = SystemTime::now();
+        let found = find_fault(now, &others, count_voters(&node.store)).or(ClockFault::before_first_swarm(now));
         fault.send_if_modified(|known| {
             let is_news = known.is_some() != found.is_some();
             match found {
-                Some(fault) if is_news => tracing::error!("{fault}; another manager leads until then"),
+                Some(fault) if is_news => tracing::error!("{fault}"),
                 None if is_news => tracing::info!("the clock of this host is right again"),
                 _ => {}
             }
@@ -48,22 +53,48 @@ pub(super) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<C
     }
 }
 
-async fn ask_others(node: &RaftNode) -> Vec<OtherClock> {
-    let others = node.store().peers().into_iter().filter(|peer| peer.voter && peer.raft_id != node.raft_id);
+/// Compares the clocks now, before the member `raft_id` signs a certificate that is valid for `validity`.
+///
+/// A clock that is behind signs certificates that end early, and their nodes are locked out. So a manager that is far behind all
+/// others that respond does not sign, even if they are no majority.
+pub(crate) async fn check_clock_for_signing(store: &Store, peers: &Peers, raft_id: u64, validity: Duration) -> Result<(), ClockFault> {
+    ClockFault::before_first_swarm(SystemTime::now()).map_or(Ok(()), Err)?;
+    let (mut responses, mut others) = (ask_others(store, peers, raft_id), Vec::new());
+    while let Some(other) = responses.next().await {
+        if matches!(other, OtherClock::Time(time) if difference(time, SystemTime::now()) <= DIFFERENCE_MAX) {
+            return Ok(());
+        }
+        others.push(other);
+    }
+    let now = SystemTime::now();
+    let earliest = others.iter().filter_map(|other| if let OtherClock::Time(time) = other { Some(*time) } else { None }).min();
+    let behind = earliest.filter(|time| now + validity / LOST_VALIDITY_PART < *time).map(|time| ClockFault::other_than_managers(now, time));
+    behind.or_else(|| find_fault(now, &others, count_voters(store))).map_or(Ok(()), Err)
+}
+
+fn count_voters(store: &Store) -> usize {
+    store.peers().iter().filter(|peer| peer.voter).count()
+}
+
+fn ask_others(store: &Store, peers: &Peers, raft_id: u64) -> impl Stream<Item = OtherClock> + Unpin {
+    let others = store.peers().into_iter().filter(|peer| peer.voter && peer.raft_id != raft_id);
     let asked = others.map(|peer| async move {
         let path = hello_path(peer.raft_id);
-        match tokio::time::timeout(ASK_TIMEOUT, node.peers.call::<_, Hello>(&peer.addr, &path, &())).await {
+        match tokio::time::timeout(ASK_TIMEOUT, peers.call::<_, Hello>(&peer.addr, &path, &())).await {
             Ok(Ok(hello)) => hello.clock.map(OtherClock::Time),
             Ok(Err(error @ PeerError::Dial { .. })) => ClockFault::from_connection_error(&error).map(OtherClock::Fault),
             Ok(Err(_)) | Err(_) => None,
         }
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready)
+}
+
+fn difference(a: SystemTime, b: SystemTime) -> Duration {
+    a.duration_since(b).unwrap_or_else(|error| error.duration())
 }
 
 /// Why this manager's clock, which says `now`, is wrong: more than half of the `voters` contradict it and agree with each other.
 fn find_fault(now: SystemTime, others: &[OtherClock], voters: usize) -> Option<ClockFault> {
-    let difference = |a: SystemTime, b: SystemTime| a.duration_since(b).unwrap_or_else(|error| error.duration());
     let contradicts = |other: &OtherClock| match other {
         OtherClock::Time(time) => difference(*time, now) > DIFFERENCE_MAX,
         OtherClock::Fault(_) => true,

@@ -28,6 +28,7 @@ pub mod state_machine;
 mod step_aside;
 mod together;
 
+pub(crate) use clock_check::check_clock_for_signing;
 pub use membership::{JoinRequest, MembershipError};
 pub use node::{OpenError, RaftNode, Tuning};
 pub use proposal::Proposal;

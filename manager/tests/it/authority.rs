@@ -91,7 +91,7 @@ async fn world() -> World {
     let events = swarm_manager::events::EventLog::default();
     let rooms = Rooms {
         raft: RaftRoutes { node, membership, node_id: id(1) },
-        ca: ca::Authority { store: store.clone(), peers },
+        ca: ca::Authority { store: store.clone(), peers, raft_id: 1 },
         dispatcher: DispatcherRoutes { dispatcher },
         api: api::router(api::Context::new(store.clone(), links as Arc<_>, id(1), events, logs.clone())),
         logs,

@@ -73,7 +73,7 @@ fn form_cluster(span: Duration) -> Result<Cluster> {
     let disk_mb = 512 + span.as_secs() / 2;
     for host in bed.hosts() {
         let dir = host.dir().join(AgentOptions::default().name);
-        host.sh(&format!("mkdir -p '{0}' && mount -t tmpfs -o size={disk_mb}m state '{0}'", dir.display()))?.ok()?;
+        host.sh(&format!("mkdir -p '{0}' && mount -t tmpfs -o mode=700,size={disk_mb}m state '{0}'", dir.display()))?.ok()?;
     }
     Cluster::with_faults(bed)?.form(MANAGERS, WORKERS)
 }

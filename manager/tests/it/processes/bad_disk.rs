@@ -1,4 +1,4 @@
-//! All managers boot on slow disks, as after a power cut.
+//! Managers on disks that are slow or fail.
 
 use super::world::{Manager, World, until};
 use std::time::Duration;
@@ -20,4 +20,22 @@ async fn managers_with_slow_disks_elect_a_leader_and_warn() {
         until("it warns of its disk", || manager.status()?["warnings"][0].as_str()?.contains("disk of this manager is slow").then_some(()));
         assert!(manager.printed().contains("the disk of the log is slow"));
     }
+}
+
+#[tokio::test]
+async fn a_ready_manager_ends_with_the_reason_when_its_log_writer_stops() {
+    let mut world = World::start(1, &[]).await;
+    let manager = &mut world.managers[0];
+    manager.kill();
+    manager.faults = Some(FaultInjector::new(&manager.dir).unwrap());
+    manager.start();
+    manager.ready();
+    manager.write("before", b"x");
+    manager.faults.take().unwrap().set_syncs_fail(true).unwrap();
+    assert!(manager.try_write("refused", b"x").is_none_or(|(status, _)| status != 201));
+    assert_eq!(manager.ended(), Some(1));
+    assert!(manager.printed().contains("consensus cannot go on: "));
+    manager.start();
+    manager.ready();
+    assert_eq!(manager.configs()[0].0, "before");
 }

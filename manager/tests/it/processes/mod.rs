@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
+mod bad_disk;
 mod big_state;
 mod container;
 mod demoted;
@@ -13,6 +14,5 @@ mod hostile_peers;
 mod power_cut;
 mod rebuild;
 mod restarts;
-mod slow_disk;
 mod world;
 mod wrong_clock;

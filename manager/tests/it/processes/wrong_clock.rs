@@ -72,3 +72,15 @@ async fn a_manager_that_boots_a_year_ahead_says_so() {
     world.managers[2].ready();
     world.managers[2].write("with-it", b"x");
 }
+
+#[tokio::test]
+async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
+    let mut world = world().await;
+    // One against one: no majority can tell which clock is wrong.
+    world.managers[2].kill();
+    world.managers[1].set_clock(-60 * 24 * HOUR);
+    let request = serde_json::json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
+    let renew = |n: usize| world.managers[n].try_ask("POST", "/internal/renew", Some(&request));
+    until("the other manager signs", || renew(0).filter(|(status, _)| *status == 200));
+    until("it names its clock", || renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(()));
+}
