@@ -39,9 +39,6 @@ unit() {
 everything() {
 	# Checks on hosts mostly wait for daemons, so they run beside everything else.
 	run hosts sh scripts/isolated.sh target/debug/cluster-tests "$only" &
-	if [ ! "$only" ]; then
-		optimize_simulation
-	fi
 	if [ "${nextest:-}" ]; then
 		# One thread more than processors is for the simulation, see .config/nextest.toml.
 		run crates sh scripts/isolated.sh cargo nextest run --workspace --locked --no-tests pass \
@@ -52,12 +49,14 @@ everything() {
 	wait
 }
 
-# A thousand worlds take a quarter of the time in an optimized program. The next build puts the other one back, hence the copy.
-optimize_simulation() {
-	[ "${SWARM_SIMULATION:-}" ] && return
-	nice -n 19 cargo build --workspace --test worlds --locked --config .config/worlds.toml
-	cp target/debug/swarm-simulation target/worlds
-	export SWARM_SIMULATION="$PWD/target/worlds"
+build() {
+	# With tests and the whole workspace each time: with other features, shared crates would be compiled twice.
+	cargo build --profile test --workspace --locked --bins --tests || return
+	[ ! "$only" ] || return 0
+	cargo build --profile test --workspace --locked --bin swarm-manager --test worlds --config .config/optimized.toml || return
+	# The next build puts the unoptimized programs back, hence the copy.
+	export SWARM_BIN_DIR="$PWD/target/optimized"
+	install -D -t "$SWARM_BIN_DIR" target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager target/debug/swarm-simulation
 }
 
 # Lists what failed with the command that repeats it. Succeeds if nothing did.
@@ -82,11 +81,10 @@ if [ "${1:-}" = unit ]; then
 	exit "$status"
 fi
 
-# All targets at once: built apart, the features that only tests need would have shared crates compiled twice.
 # Images of the examples are made of Debian packages, which processors need not wait for.
 sh examples/images.sh --make $(ls examples/images) &
 images=$!
-cargo build --workspace --all-targets --locked || {
+build || {
 	wait "$images" || true
 	exit 1
 }

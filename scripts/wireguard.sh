@@ -13,7 +13,7 @@ for tool in qemu-system-x86_64 busybox ip nft dpkg-deb; do
 done
 
 # The last word of cargo's line about the test program is its path.
-program=$(cargo test --locked --package swarm-dataplane --test encrypted --no-run 2>&1 | sed -n 's/.*(\(.*encrypted-[0-9a-f]*\))$/\1/p')
+program=$(cargo test --locked --package swarm-dataplane --test it --no-run 2>&1 | sed -n 's/.*(\(.*it-[0-9a-f]*\))$/\1/p')
 [ -x "$program" ]
 
 dir=$(mktemp -d)
@@ -72,7 +72,7 @@ ip link set lo up
 busybox modprobe -a tun veth vxlan nf_conntrack_netlink nft_chain_nat nft_numgen nft_masq nft_ct
 echo "kernel \$(uname -r)"
 # This one first, while WireGuard is not loaded.
-encrypted --ignored --nocapture the_kernel_and_a_process 2>&1 && encrypted --test-threads 1 --nocapture 2>&1
+encrypted --ignored --nocapture the_kernel_and_a_process 2>&1 && encrypted --test-threads 1 --nocapture encrypted:: 2>&1
 echo "status \$?"
 poweroff -f
 END

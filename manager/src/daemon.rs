@@ -28,6 +28,7 @@ use crate::{
     store::Leadership,
 };
 use anyhow::{Context, Result, bail};
+use futures_util::future::LocalBoxFuture;
 use serde::Deserialize;
 use std::{
     fs,
@@ -80,7 +81,12 @@ pub struct InitFile {
 ///
 /// # Errors
 /// When it cannot start or go on; the agent starts it again.
-pub async fn run(config: Config) -> Result<u8> {
+pub fn run(config: Config) -> LocalBoxFuture<'static, Result<u8>> {
+    // An optimized build compiles an `async fn` in the crate that awaits it. Without the box it compiles most of this crate twice.
+    Box::pin(prepare_and_start(config))
+}
+
+async fn prepare_and_start(config: Config) -> Result<u8> {
     let _lock = ProcessLock::take(&config.socket)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.state_dir).context("could not create the state folder")?;
     fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700)).context("could not protect the state folder")?;

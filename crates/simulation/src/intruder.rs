@@ -48,9 +48,8 @@ impl Intruder {
     pub(crate) async fn run(self) {
         loop {
             tokio::time::sleep(Duration::from_millis(rand::random_range(1..PAUSE_MS_MAX))).await;
-            let to = addr(rand::random_range(0..NODES));
             // Nothing that it sends is to have an effect, so no answer matters.
-            let _ = tokio::time::timeout(PATIENCE, self.attack(&to)).await;
+            let _ = tokio::time::timeout(PATIENCE, self.attack(rand::random_range(0..NODES))).await;
         }
     }
 
@@ -59,8 +58,9 @@ impl Intruder {
         Port { net: self.net.clone(), own: host(PLACE), peer: Peer::from(identity(PLACE, role, issued_from)) }
     }
 
-    async fn attack(&self, to: &str) {
-        let raft_id = rand::random_range(1..=2 * NODES as u64);
+    async fn attack(&self, place: usize) {
+        // It knows the Raft ids of the founders.
+        let (to, raft_id) = (&addr(place), place as u64 + 1);
         let victim = node_id(rand::random_range(0..NODES));
         match rand::random_range(0..10) {
             0 | 1 => self.post(to, &format!("/raft/vote?to={raft_id}"), &candidacy()).await,
@@ -129,7 +129,7 @@ impl Intruder {
 
 /// A term and a log end that make others vote, or leave no term for the next election.
 fn far_ahead() -> (u64, u64) {
-    let [term, index] = [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 34) });
+    let [term, index] = [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 30) });
     (term, index)
 }
 

@@ -7,12 +7,11 @@ const SEEDS: u64 = 250;
 /// A fault has to be noticed within so many worlds.
 const SEEDS_WITH_FAULT: u64 = 30;
 
-/// Names another program to simulate with: an optimized one, see `scripts/test.sh`.
-const PROGRAM_VARIABLE: &str = "SWARM_SIMULATION";
-
 /// At the lowest priority, because tests beside it wait for daemons and would take time for what worlds take of the processors.
 fn simulate(args: &[&str]) -> Output {
-    let program = std::env::var_os(PROGRAM_VARIABLE).unwrap_or_else(|| env!("CARGO_BIN_EXE_swarm-simulation").into());
+    // `scripts/test.sh` has an optimized one.
+    let optimized = std::env::var_os("SWARM_BIN_DIR").map(|dir| std::path::Path::new(&dir).join("swarm-simulation"));
+    let program = optimized.unwrap_or_else(|| env!("CARGO_BIN_EXE_swarm-simulation").into());
     Command::new("nice").args(["-n", "19"]).arg(program).args(args).output().expect("the simulation starts")
 }
 
@@ -89,7 +88,8 @@ fn a_manager_that_reads_what_it_happens_to_have_is_noticed() {
 
 #[test]
 fn a_demoted_manager_whose_certificate_is_believed_is_noticed() {
-    let words = ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "applied"];
+    let words =
+        ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "openraft", "applied"];
     is_noticed("believed-certificate", &words);
 }
 

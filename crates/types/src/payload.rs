@@ -48,7 +48,7 @@ impl<'de> Deserialize<'de> for Payload {
         }
         let text = std::borrow::Cow::<'de, str>::deserialize(d)?;
         // Go's decoder skips line ends, and some clients write them.
-        let decoded = match text.contains(['\r', '\n']) {
+        let decoded = match text.contains('\r') || text.contains('\n') {
             true => STANDARD.decode(text.replace(['\r', '\n'], "")),
             false => STANDARD.decode(text.as_bytes()),
         };

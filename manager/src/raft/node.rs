@@ -18,6 +18,7 @@ use crate::{
     room::{NoRoom, Purpose, Room},
     store::{Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, Store},
 };
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use openraft::{
     Config, RaftMetrics, ServerState, Snapshot, SnapshotPolicy, StorageError, Vote,
@@ -151,7 +152,19 @@ impl RaftNode {
     ///
     /// # Errors
     /// [`OpenError`]
-    pub async fn open_on(
+    pub fn open_on<'a>(
+        log: RaftLog<TypeConfig>,
+        dir: &'a Path,
+        keys: &'a Keys,
+        raft_id: u64,
+        peers: Arc<Peers>,
+        tuning: &'a Tuning,
+    ) -> BoxFuture<'a, Result<Self, OpenError>> {
+        // Without the box each crate that calls this compiles openraft again.
+        Box::pin(Self::start(log, dir, keys, raft_id, peers, tuning))
+    }
+
+    async fn start(
         mut log: RaftLog<TypeConfig>,
         dir: &Path,
         keys: &Keys,

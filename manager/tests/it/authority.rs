@@ -295,7 +295,7 @@ fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
     // As earlier versions wrote it, without any limit.
     let proposal: Proposal = rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("has a form")).expect("is read");
-    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 3), 9), payload: EntryPayload::Normal(proposal) }
+    Entry { log_id: LogId::new(CommittedLeaderId::new(0, 3), 0), payload: EntryPayload::Normal(proposal) }
 }
 
 /// An entry that a log holds and no message carries would leave the managers without a leader for ever.
@@ -308,7 +308,7 @@ async fn managers_take_the_largest_entry_of_a_log_and_no_such_message_of_a_worke
     let entry = entry_with(nearly + ENTRY_BYTES_MAX - encode(&entry_with(nearly)));
     assert_eq!(encode(&entry), ENTRY_BYTES_MAX);
     let request: AppendEntriesRequest<TypeConfig> =
-        AppendEntriesRequest { vote: Vote::new(0, 3), prev_log_id: None, entries: vec![entry], leader_commit: None };
+        AppendEntriesRequest { vote: Vote::new_committed(0, 3), prev_log_id: None, entries: vec![entry], leader_commit: None };
     type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64, Infallible>>;
     let answer = Caller::Manager.peers(&world).call::<_, Answer>(&addr, "/raft/append?to=1", &request).await;
     let answer = answer.expect("is read").expect("consensus runs");

@@ -37,6 +37,8 @@ pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
         if unit == "swarm-manager" {
             expected.insert("swarm-ca");
         }
+        // The version of the state from which the role was read.
+        expected.extend(names.iter().find(|name| name.starts_with("swarm-state-")));
         ensure!(names == expected, "{names:?}");
 
         for purpose in ["sslserver", "sslclient"] {

@@ -81,8 +81,7 @@ async fn a_state_of_200_mb_reaches_new_and_slow_managers_while_writes_go_on() {
     world.managers[slow].kill();
     for n in 0..CHANGED {
         world.managers[writer].write(&format!("big{n}b"), big.of(n));
-        let (status, answer) = world.managers[writer].ask("DELETE", &format!("/configs/big{n}"), None);
-        assert_eq!(status, 204, "{answer}");
+        world.managers[writer].delete(&format!("big{n}"));
     }
     report("leader after as many changes", &world.managers[world.leader()]);
     let mut longest = Duration::ZERO;
@@ -96,8 +95,7 @@ async fn a_state_of_200_mb_reaches_new_and_slow_managers_while_writes_go_on() {
             let (mut longest, mut count) = (Duration::ZERO, 0);
             while !stop.load(Ordering::SeqCst) {
                 let begun = Instant::now();
-                let (status, answer) = through.try_write(&format!("small{count}"), b"content").unwrap();
-                assert_eq!(status, 201, "{answer}");
+                through.write(&format!("small{count}"), b"content");
                 longest = longest.max(begun.elapsed());
                 count += 1;
             }

@@ -176,9 +176,15 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
             for bytes in [1_000_000 - 1, 1000] {
                 loop {
                     let name = format!("r{round}-{:05}", written.len());
-                    match world.managers[0].try_write(&name, &vec![b'a'; bytes]).unwrap() {
-                        (201, _) => written.push(name),
-                        (_, answer) => break assert!(answer["message"].as_str().unwrap().contains(REASON), "{answer}"),
+                    // The leader hands over when its disk gets full, and the outcome of a write is unknown then.
+                    let is_stored =
+                        until("a write is stored or refused", || match world.managers[0].try_write(&name, &vec![b'a'; bytes])? {
+                            (201 | 409, _) => Some(true),
+                            (_, answer) => answer["message"].as_str()?.contains(REASON).then_some(false),
+                        });
+                    written.push(name);
+                    if !is_stored {
+                        break;
                     }
                 }
             }
@@ -188,17 +194,15 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
                 world.managers.iter_mut().for_each(Manager::start);
                 world.managers.iter_mut().for_each(|manager| drop(manager.ready()));
             }
-            for name in &written {
-                let (status, answer) = world.managers[0].ask("DELETE", &format!("/configs/{name}"), None);
-                assert_eq!(status, 204, "{name}: {answer}");
+            for name in written {
+                world.managers[0].delete(&name);
             }
             let name = format!("after-{round}");
             let begun = Instant::now();
             world.managers[0].write(&name, &[b'a'; 1_000_000 - 1]);
             println!("round {round}: all of them are removed, and there is room again after {:?}", begun.elapsed());
             assert_eq!(world.managers[0].configs().len(), 1);
-            let (status, answer) = world.managers[0].ask("DELETE", &format!("/configs/{name}"), None);
-            assert_eq!(status, 204, "{answer}");
+            world.managers[0].delete(&name);
         }
         assert!(world.managers.iter_mut().all(Manager::runs));
     }
@@ -235,7 +239,7 @@ async fn the_tasks_of_a_removed_service_go_while_the_disk_takes_no_new_ones() {
         create("removed", 1);
         let task = until("its task is there", || manager.ask("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned));
         // The tasks of this service take the disk down to the part of the reserve that is for removals.
-        fill(&mount, 32 << 20);
+        fill(&mount, 44 << 20);
         create("large", 100_000);
         until("the planner has no space", || manager.printed().contains("could not commit a plan").then_some(()));
         assert_eq!(manager.ask("DELETE", "/services/removed", None).0, 200);

@@ -43,9 +43,7 @@ impl Lives<'_> {
 
     fn delete(&mut self) {
         let Some(name) = self.acknowledged.keys().next().cloned() else { return };
-        let manager = &self.world.managers[0];
-        // An answer that was lost in an election leaves the config gone.
-        until("a config is deleted", || matches!(manager.ask("DELETE", &format!("/configs/{name}"), None), (204 | 404, _)).then_some(()));
+        self.world.managers[0].delete(&name);
         self.acknowledged.remove(&name);
     }
 

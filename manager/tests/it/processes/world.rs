@@ -23,7 +23,6 @@ use swarm_types::NodeId;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 /// A single request is answered within this time, be it with an error: many times what it takes on a quiet machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(90);
-const PROGRAM: &str = env!("CARGO_BIN_EXE_swarm-manager");
 /// Between two looks at something that a test waits for.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -35,6 +34,11 @@ pub(crate) struct Manager {
     pub(crate) faults: Option<FaultInjector>,
     args: Vec<String>,
     child: Option<Child>,
+}
+
+/// The manager of this build, or the optimized one of `scripts/test.sh`.
+fn program() -> PathBuf {
+    std::env::var_os("SWARM_BIN_DIR").map_or(env!("CARGO_BIN_EXE_swarm-manager").into(), |dir| Path::new(&dir).join("swarm-manager"))
 }
 
 /// Waits until `what` comes true.
@@ -74,20 +78,20 @@ impl Manager {
     }
 
     pub(crate) fn start(&mut self) {
-        self.start_by(Command::new(PROGRAM));
+        self.start_by(Command::new(program()));
     }
 
     /// Starts it as the first process of a container: whoever leads its session is out of its sight.
     pub(crate) fn start_in_container(&mut self) {
         let mut container = Command::new("unshare");
-        container.args(["--pid", "--fork", "--kill-child", PROGRAM]);
+        container.args(["--pid", "--fork", "--kill-child"]).arg(program());
         self.start_by(container);
     }
 
     /// Starts it with a limit on open files that it cannot raise.
     pub(crate) fn start_with_files(&mut self, files: u32) {
         let mut limited = Command::new("prlimit");
-        limited.args([&format!("--nofile={files}:{files}"), PROGRAM]);
+        limited.arg(format!("--nofile={files}:{files}")).arg(program());
         self.start_by(limited);
     }
 
@@ -219,10 +223,15 @@ impl Manager {
         });
     }
 
+    /// Deletes a config. An election can take the answer, and leaves the config there or gone.
+    pub(crate) fn delete(&self, name: &str) {
+        let path = format!("/configs/{name}");
+        until(&format!("config {name} is deleted"), || matches!(self.ask("DELETE", &path, None), (204 | 404, _)).then_some(()));
+    }
+
     /// Names and sizes of all configs, as this manager's own state has them.
     pub(crate) fn configs(&self) -> Vec<(String, usize)> {
-        let (status, list) = self.ask("GET", "/configs", None);
-        assert_eq!(status, 200, "{list}");
+        let (_, list) = until("the configs are listed", || Some(self.ask("GET", "/configs", None)).filter(|(status, _)| *status == 200));
         let entry = |config: &Value| {
             let data = config["Spec"]["Data"].as_str().unwrap_or_default();
             let bytes = base64::engine::general_purpose::STANDARD.decode(data).unwrap();

@@ -282,7 +282,7 @@ async fn a_node_tells_what_it_holds_and_what_it_cannot_have() {
     until_state(&world.store, |s| message(s).is_empty()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn long_errors_of_tasks_are_not_stored_whole() {
     use swarm_types::limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX};
     let world = world().await;
