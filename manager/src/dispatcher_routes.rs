@@ -10,6 +10,9 @@ use swarm_pki::Peer;
 use swarm_session::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
 use swarm_types::NodeDiagnosis;
 
+/// Memory of a decoded request to attach a container. It waits for the leader even when its caller has gone.
+const ATTACH_BYTES_MAX: usize = 64 << 10;
+
 /// What the handlers hold.
 #[derive(Clone)]
 pub struct DispatcherRoutes {
@@ -80,6 +83,13 @@ pub async fn attach(
     Msgpack(request): Msgpack<AttachRequest>,
 ) -> Result<Msgpack<AttachAnswer>, CallError> {
     let node = node_of(caller(&peer)?)?;
+    let texts = request.aliases.iter().chain([&request.container, &request.name, &request.network]);
+    let bytes = texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + size_of_val(&*request.addresses);
+    if bytes > ATTACH_BYTES_MAX {
+        return Ok(Msgpack(AttachAnswer::Refused(format!(
+            "the names and addresses of the container take more than {ATTACH_BYTES_MAX} bytes"
+        ))));
+    }
     Ok(Msgpack(held.dispatcher.attach(node, request).await))
 }
 

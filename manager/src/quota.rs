@@ -1,5 +1,6 @@
 //! Limits how much of a resource each peer uses at a time.
 
+use bytes::Bytes;
 use std::{
     collections::HashMap,
     hash::Hash,
@@ -62,6 +63,21 @@ impl<K: Hash + Eq + Clone> Drop for Reservation<K> {
             }
         }
     }
+}
+
+/// Returns the same bytes, which keep `guard` as long as they exist. hyper queues the bytes of a response until the peer reads them, and
+/// may drop the body before that.
+pub(crate) fn guard_bytes(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<G> {
+        bytes: Bytes,
+        _guard: G,
+    }
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Bytes::from_owner(Guarded { bytes, _guard: guard })
 }
 
 #[cfg(test)]

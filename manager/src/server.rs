@@ -24,11 +24,14 @@ use axum::{
     routing::{MethodRouter, any, get, post},
 };
 use http::{HeaderValue, StatusCode, header};
-use request_limits::RequestLimits;
+use request_limits::{RequestLimits, buffer_body, reserve_until_sent};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{net::SocketAddr, sync::Arc};
 use swarm_pki::{Allow, Denied, NodeIdentity, Peer, permits};
-use swarm_types::{NodeId, limits::RAFT_MESSAGE_BYTES_MAX};
+use swarm_types::{
+    NodeId,
+    limits::{RAFT_MESSAGE_BYTES_MAX, cut_status_text},
+};
 use tower::ServiceExt;
 
 /// Names the leader's address in an answer of a manager that does not lead.
@@ -62,7 +65,9 @@ impl CallError {
 }
 
 impl IntoResponse for CallError {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
+        // Errors quote the request.
+        cut_status_text(&mut self.message);
         let mut response = (self.status, axum::Json(serde_json::json!({ "message": self.message }))).into_response();
         if let Some(leader) = self.leader.and_then(|l| HeaderValue::from_str(&l).ok()) {
             response.headers_mut().insert(LEADER_HEADER, leader);
@@ -230,12 +235,15 @@ impl Admission {
             }
             return Ok(next.run(request).await);
         }
-        check(allow).map_err(|denied| CallError::new(StatusCode::FORBIDDEN, denied.to_string()))?;
-        if STREAM_PATHS.contains(&request.uri().path()) {
-            return Ok(next.run(request).await);
-        }
-        let _reservation = self.limits.buffer(peer.identity().map(|identity| &*identity.node_id), request.body_mut()).await?;
-        Ok(next.run(request).await)
+        let mut reservation = peer.identity().map(|identity| self.limits.reserve(&identity.node_id)).transpose()?;
+        let response = async {
+            check(allow).map_err(|denied| CallError::new(StatusCode::FORBIDDEN, denied.to_string()))?;
+            if !STREAM_PATHS.contains(&request.uri().path()) {
+                buffer_body(request.body_mut(), reservation.as_mut()).await?;
+            }
+            Ok::<_, CallError>(next.run(request).await)
+        };
+        Ok(response.await.into_response().map(|body| reserve_until_sent(body, reservation)))
     }
 
     async fn require_recorded_manager(&self, node_id: NodeId) -> Result<(), CallError> {

@@ -1,12 +1,8 @@
 //! Admitting a node: from a join token to a node object and a certificate.
 
-use super::{IssueRequest, Issued, certify};
-use crate::{
-    peer::Peers,
-    server::CallError,
-    store::{ProposeError, Store},
-};
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use super::{Authority, IssueRequest, Issued, certify};
+use crate::{server::CallError, store::ProposeError};
+use std::{net::IpAddr, sync::Arc, time::SystemTime};
 use swarm_pki::JoinToken;
 use swarm_state::{Batch, Change, Node, Object};
 use swarm_types::{
@@ -35,12 +31,14 @@ pub enum AdmitError {
 ///
 /// # Errors
 /// [`AdmitError`]
-pub async fn admit(store: &Store, peers: &Arc<Peers>, request: IssueRequest, from: IpAddr, now: Timestamp) -> Result<Issued, AdmitError> {
+pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -> Result<Issued, AdmitError> {
+    let Authority { store, peers, .. } = authority;
     let state = store.state();
     let cluster = state.cluster().ok_or(AdmitError::NoCluster)?;
     let role = role_of(&request.token, cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?)?;
-    let node_id = NodeId::from_random(rand::random());
-    let signed_at = std::time::UNIX_EPOCH + Duration::from_nanos(u64::try_from(now.as_nanos()).unwrap_or(0));
+    authority.check_clock().await.map_err(AdmitError::Sign)?;
+    let (node_id, signed_at) = (NodeId::from_random(rand::random()), SystemTime::now());
+    let now = Timestamp::from_system(signed_at);
     let certificate = certify(peers, &state, &request.csr, node_id, role, signed_at).await.map_err(AdmitError::Sign)?;
     let mut node = new_node(node_id, role, request.availability, now);
     node.api.status.addr = from.to_string();

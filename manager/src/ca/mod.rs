@@ -33,7 +33,7 @@ use std::{
 };
 use swarm_pki::{NodeSubject, Peer, RootCa, SignError};
 use swarm_state::{Cluster, Node, State};
-use swarm_types::{Availability, NodeId, RemoteManager, Role, Timestamp};
+use swarm_types::{Availability, NodeId, RemoteManager, Role, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
 /// Bytes of a request at most: a certificate request and a token.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -179,8 +179,7 @@ impl Authority {
             Leadership::Own { .. } => {
                 let parsed: IssueRequest =
                     serde_json::from_slice(&body).map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
-                self.check_clock().await?;
-                let issued = admit(&self.store, &self.peers, parsed, from, Timestamp::from_system(SystemTime::now())).await?;
+                let issued = admit(self, parsed, from).await?;
                 Ok(Json(issued).into_response())
             }
             Leadership::Other(leader) => {
@@ -188,7 +187,10 @@ impl Authority {
                 let request = request.map_err(|e| CallError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
                 let answer = self.peers.send(&leader.addr, request).await;
                 let answer = answer.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e)))?;
-                Ok(answer.map(Body::new).into_response())
+                // Not streamed: a caller that does not read would block the connection to the leader, which all calls share.
+                let (head, body) = answer.into_parts();
+                let body = axum::body::to_bytes(body, NODE_MESSAGE_BYTES_MAX).await;
+                Ok((head, body.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e)))?).into_response())
             }
             Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::NO_LEADER)),
         }

@@ -224,6 +224,8 @@ pub(crate) struct Inner {
     sessions: Mutex<HashMap<NodeId, Entry>>,
     /// Sessions that are being opened, by the node of the certificate.
     opening: Quota<String>,
+    /// Bytes of frames that each node has not read.
+    unread: Quota<String>,
     /// What changed on networks lately.
     journal: Mutex<journal::Journal>,
     /// Changes when the journal grew, and when a session told or heard something of networks, or ended.
@@ -282,6 +284,7 @@ impl Dispatcher {
             timing,
             sessions: Mutex::default(),
             opening: Quota::new(session::OPENING_MAX),
+            unread: Quota::new(session::UNREAD_BYTES_MAX),
             journal: Mutex::new(journal),
             progress: watch::Sender::new(()),
             moved: Notify::new(),

@@ -1,6 +1,7 @@
 //! One session on this manager: the hello, the registration with the leader, then orders out and reports in.
 
 use super::{Closed, Inner, LeaderAnswer, LeaderMessage, LinkError, Reached, draining::drained, orders::Told, outbox::Outbox};
+use crate::quota::guard_bytes;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -14,7 +15,10 @@ use std::{
 use swarm_pki::NodeIdentity;
 use swarm_session::{Assign, CloseReason, FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, StatusReport, encode};
 use swarm_state::State;
-use swarm_types::{NodeDescription, NodeId, SessionId, TaskId, limits::NODE_MESSAGE_BYTES_MAX};
+use swarm_types::{
+    NodeDescription, NodeId, SessionId, TaskId,
+    limits::{NODE_MESSAGE_BYTES_MAX, cut_status_text},
+};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -26,6 +30,8 @@ pub(super) const OPENING_MAX: usize = 8;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Frames that may wait for a slow agent; when it does not read for [`SEND_TIMEOUT`], the session ends.
 const FRAMES_WAITING_MAX: usize = 16;
+/// Bytes that may wait for one node, those of its replaced sessions included: two frames of the largest size. More end the session.
+pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
 /// See [`FRAMES_WAITING_MAX`].
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of secrets and configs in one message, about. A node may need more than a message can have.
@@ -51,9 +57,14 @@ enum End {
 pub(super) fn open(inner: Arc<Inner>, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
     let (frames, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(FRAMES_WAITING_MAX);
     tokio::spawn(async move {
-        let mut session = Session { inner, frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
+        let mut session =
+            Session { inner, node_id: peer.node_id.clone(), frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
         let end = session.run(&peer, from, body).await;
-        if let End::Close(reason) = end {
+        if let End::Close(mut reason) = end {
+            // A refusal quotes what the agent sent.
+            if let CloseReason::Refused(text) = &mut reason {
+                cut_status_text(text);
+            }
             tracing::debug!(node = %peer.node_id, ?reason, "session closed");
             // The agent may be gone already; it then finds out by the end of the stream.
             let _ = session.send(&FromManager::Close(reason)).await;
@@ -64,6 +75,8 @@ pub(super) fn open(inner: Arc<Inner>, peer: NodeIdentity, from: SocketAddr, body
 
 struct Session {
     inner: Arc<Inner>,
+    /// From the certificate.
+    node_id: String,
     frames: mpsc::Sender<Result<Bytes, Infallible>>,
     decoder: FrameDecoder,
     /// The cluster's epoch when the session began. Inside the manager, generations are log indices.
@@ -316,7 +329,8 @@ impl Session {
 
     async fn send(&self, message: &FromManager) -> Result<(), End> {
         let frame = encode(message).map_err(|e| End::Close(CloseReason::Refused(crate::chain(&e))))?;
-        match tokio::time::timeout(SEND_TIMEOUT, self.frames.send(Ok(frame))).await {
+        let reservation = self.inner.unread.reserve(self.node_id.clone(), frame.len()).ok_or(End::Close(CloseReason::TooSlow))?;
+        match tokio::time::timeout(SEND_TIMEOUT, self.frames.send(Ok(guard_bytes(frame, reservation)))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(End::Lost("the connection broke".into())),
             Err(_) => Err(End::Close(CloseReason::TooSlow)),

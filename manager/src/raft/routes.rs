@@ -162,6 +162,8 @@ pub async fn snapshot(
     let received = receive_snapshot(body).await.map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
     require_member(&held, &peer, &received.head.vote)?;
     known_log(&held).check_snapshot(&received.head.vote, &received.head.meta)?;
+    held.node.snapshot_received(received.bytes, false);
+    held.node.check_room_for_snapshot().map_err(|e| no_room(&e))?;
     let snapshot = Snapshot { meta: received.head.meta, snapshot: Box::new(received.state) };
     let installed = held.node.install_snapshot(received.head.vote, snapshot).await;
     held.node.snapshot_received(received.bytes, installed.is_ok());

@@ -1,23 +1,29 @@
 //! Shares a fixed number of connections among hosts that have not shown a certificate.
 //!
 //! A limit per host is not enough: a few hosts together would fill the pool and keep nodes from connecting. So a new connection in a
-//! full pool evicts the oldest connection of the host that has the most.
+//! full pool evicts the oldest connection of the host that has the most. If each host has one, it evicts the oldest of all.
 
 use std::{
     collections::{HashMap, VecDeque},
     net::IpAddr,
     sync::{Arc, Mutex},
+    time::Duration,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    time::Instant,
+};
 
 /// One host has at most one in so many connections of the pool.
 const HOST_SHARE: usize = 4;
+/// The only connection of a host is not evicted before this age. Otherwise a thousand nodes that connect at once would evict each other.
+const EVICTION_AGE: Duration = Duration::from_secs(2);
 
 pub(super) struct HostPool {
     free: Arc<Semaphore>,
     per_host_max: usize,
     /// The connections of each host, oldest first. Dropping a sender evicts its connection.
-    evictions_tx: Mutex<HashMap<IpAddr, VecDeque<oneshot::Sender<()>>>>,
+    evictions_tx: Mutex<HashMap<IpAddr, VecDeque<(Instant, oneshot::Sender<()>)>>>,
 }
 
 /// The right to keep one connection open.
@@ -34,13 +40,34 @@ impl HostPool {
     /// Returns `None` if the host has its share already. Waits if the pool is full and no host has more than one connection.
     pub(super) async fn lease(&self, host: IpAddr) -> Option<Lease> {
         let eviction_rx = self.register(host)?;
-        Some(Lease { eviction_rx, _permit: Arc::clone(&self.free).acquire_owned().await.ok()? })
+        let evict = async {
+            loop {
+                tokio::time::sleep(self.evict_oldest()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            permit = Arc::clone(&self.free).acquire_owned() => Some(Lease { eviction_rx, _permit: permit.ok()? }),
+            never = evict => never,
+        }
+    }
+
+    /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt.
+    fn evict_oldest(&self) -> Duration {
+        let mut hosts = self.evictions_tx.lock().expect("nothing panics while holding it");
+        let ages = hosts.values_mut().filter_map(|connections| Some((connections.front()?.0.elapsed(), connections)));
+        match ages.max_by_key(|(age, _)| *age) {
+            Some((age, _)) if age < EVICTION_AGE => return EVICTION_AGE - age,
+            Some((_, connections)) => drop(connections.pop_front()),
+            None => {}
+        }
+        EVICTION_AGE
     }
 
     fn register(&self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
         let mut hosts = self.evictions_tx.lock().expect("nothing panics while holding it");
         hosts.retain(|_, connections| {
-            connections.retain(|eviction_tx| !eviction_tx.is_closed());
+            connections.retain(|(_, eviction_tx)| !eviction_tx.is_closed());
             !connections.is_empty()
         });
         let own = hosts.get(&host).map_or(0, VecDeque::len);
@@ -55,7 +82,7 @@ impl HostPool {
             }
         }
         let (eviction_tx, eviction_rx) = oneshot::channel();
-        hosts.entry(host).or_default().push_back(eviction_tx);
+        hosts.entry(host).or_default().push_back((Instant::now(), eviction_tx));
         Some(eviction_rx)
     }
 }
@@ -74,7 +101,17 @@ impl Lease {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
+    async fn many_hosts_keep_others_out_for_a_short_time() {
+        let (pool, begun) = (HostPool::new(8), Instant::now());
+        for n in 0..16 {
+            let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await.expect("it is the host's first");
+            tokio::spawn(async move { lease.run(std::future::pending::<()>()).await });
+        }
+        assert_eq!(begun.elapsed(), EVICTION_AGE);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_few_hosts_cannot_keep_others_out() {
         let (pool, host) = (HostPool::new(8), |n| IpAddr::from([192, 0, 2, n]));
         let mut idle = tokio::task::JoinSet::new();

@@ -16,6 +16,7 @@ use std::{
     },
 };
 use swarm_pki::{CertStore, LiveIdentity};
+use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::ClientConfig};
 
@@ -94,6 +95,10 @@ async fn a_manager_outlives_peers_that_hold_what_they_can() {
     let (before, taken) = (manager.memory().0, Arc::default());
     let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
     begin_requests(stream, "/networks/attach", 20, 60 << 20, &taken).await;
+    for _ in 0..3 {
+        let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
+        begin_requests(stream, "/networks/attach", 60, NODE_MESSAGE_BYTES_MAX, &taken).await;
+    }
     assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
 
     let keep = |host| {
@@ -112,6 +117,7 @@ async fn a_manager_outlives_peers_that_hold_what_they_can() {
         manager.write(&format!("config{n}"), b"content");
     }
     assert!(manager.runs());
-    assert!(connect(&manager.addr, &worker, 7).await.is_some(), "nodes are served beside them");
+    // A new host still joins.
+    certify(manager, &manager.dir.with_file_name("newcomer"), "Worker").await;
     drop(open);
 }
