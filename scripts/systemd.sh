@@ -1,0 +1,70 @@
+#!/bin/sh
+# Boots Debian with a real systemd in a container, installs the units of packaging/ and checks that only leaving the swarm stops the
+# manager. Needs root, debootstrap, systemd-container, and the programs of `make build`. Takes some minutes.
+set -eu
+cd "$(dirname "$0")/.."
+
+root=$(mktemp -d)
+group=swarm-systemd-$$
+# The container gets a control group of version 2, whatever this machine has mounted.
+with_cgroup2='umount -R /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup'
+clean_up() {
+	if [ "${nspawn:-}" ]; then
+		kill "$nspawn" && wait "$nspawn" || true
+		unshare --mount sh -c "$with_cgroup2 && find /sys/fs/cgroup/$group -depth -type d -delete"
+	fi
+	rm -rf --one-file-system "$root"
+}
+trap clean_up EXIT
+trap 'exit 1' HUP INT TERM
+
+chmod 755 "$root"
+debootstrap --variant=minbase --include=systemd-sysv,dbus,iproute2,procps,docker.io,nftables bookworm "$root" >/dev/null
+cp target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager "$root/usr/bin/"
+cp packaging/systemd/*.service packaging/systemd/*.socket "$root/usr/lib/systemd/system/"
+install -D packaging/agent.toml "$root/etc/swarm/agent.toml"
+systemctl --quiet --root "$root" enable swarm-agent
+
+SYSTEMD_NSPAWN_API_VFS_WRITABLE=1 unshare --mount sh -c "$with_cgroup2 && mkdir /sys/fs/cgroup/$group &&
+	echo 0 >/sys/fs/cgroup/$group/cgroup.procs && exec systemd-nspawn --boot --directory '$root' --private-network --capability=all \
+	--system-call-filter='bpf @keyring' --register=no --keep-unit" </dev/null >"$root/console.log" 2>&1 &
+nspawn=$!
+
+inside() { nsenter --all --target "$(pgrep --parent "$nspawn" --exact systemd)" "$@"; }
+manager_pid() { inside systemctl show --value --property MainPID swarm-manager; }
+manager_is() { [ "$(manager_pid)" = "$1" ]; }
+is_ready() { [ "$(inside swarm node ls --format '{{.Status}} {{.ManagerStatus}}')" = 'Ready Leader' ]; }
+# usage: expect WHAT COMMAND...
+expect() {
+	what=$1
+	shift
+	deadline=$(($(date +%s) + 120))
+	until "$@" >/dev/null 2>&1; do
+		if [ "$(date +%s)" -ge "$deadline" ]; then
+			echo "FAILED: $what" >&2
+			tail -n 10 "$root/console.log" >&2
+			inside journalctl --no-pager --lines 40 --unit 'swarm-*' --unit docker >&2
+			exit 1
+		fi
+		sleep 0.2
+	done
+	echo "ok: $what"
+}
+
+expect "the agent and dockerd answer" inside docker --host unix:///run/swarm/swarm.sock version
+inside swarm init --advertise-addr 127.0.0.1 >/dev/null
+first=$(manager_pid)
+expect "the manager is a unit" [ "$first" -ne 0 ]
+for action in restart 'kill --signal KILL'; do
+	# shellcheck disable=SC2086 # The action has flags.
+	inside systemctl $action swarm-agent
+	expect "the node is ready after: systemctl $action swarm-agent" is_ready
+	expect "the manager is the same process" manager_is "$first"
+done
+for action in restart 'kill --signal KILL'; do
+	# shellcheck disable=SC2086
+	inside systemctl $action swarm-manager
+	expect "the node is ready after: systemctl $action swarm-manager" is_ready
+done
+inside swarm leave --force >/dev/null
+expect "leaving stops the manager" manager_is 0
