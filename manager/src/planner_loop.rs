@@ -19,16 +19,25 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Runs until the store's leadership watch ends.
 pub async fn run(store: Store) {
     let mut leadership = store.leadership();
+    let mut led_before = None;
     loop {
         let Ok(led) = leadership.wait_for(Leadership::is_own).await.map(|l| l.clone()) else { return };
         tracing::info!(?led, "planning");
+        // A leader that lost its majority for a moment goes on in its term, and its last plan may still be committed.
+        let is_same_term = led_before.replace(led.clone()).as_ref() == Some(&led);
+        let plan = async {
+            if is_same_term {
+                settle(&store).await;
+            }
+            lead(&store).await;
+        };
         let lost = {
             let mut watch = leadership.clone();
             async move { watch.wait_for(|l| *l != led).await.map(|_| ()) }
         };
         tokio::select! {
             ended = lost => if ended.is_err() { return },
-            () = lead(&store) => {}
+            () = plan => {}
         }
     }
 }
@@ -119,6 +128,25 @@ async fn settle(store: &Store) {
         match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![] }).await {
             Ok(_) | Err(ProposeError::Conflict(_)) => return,
             Err(error) => tracing::debug!(%error, "the log does not move yet"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::testing::LocalLog;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_goes_on_in_its_term_first_waits_for_its_earlier_plans() {
+        let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
+        tokio::spawn(run(store.clone()));
+        for (next, empty_batches) in
+            [(Leadership::Own { term: 1 }, 0), (Leadership::None, 0), (Leadership::Own { term: 1 }, 1), (Leadership::Own { term: 2 }, 1)]
+        {
+            leadership.send_replace(next);
+            tokio::time::sleep(IDLE_MAX).await;
+            assert_eq!(store.state().applied(), empty_batches);
         }
     }
 }

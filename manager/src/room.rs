@@ -56,7 +56,8 @@ impl Purpose {
         let creates = |change: &Change| matches!(change, Change::Put { replaces, .. } if *replaces == Version::default());
         if batch.by == Actor::Operator && batch.changes.iter().any(is_addition) {
             Self::Addition
-        } else if batch.changes.iter().any(is_removal) && !batch.changes.iter().any(creates) {
+        } else if batch.changes.is_empty() || (batch.changes.iter().any(is_removal) && !batch.changes.iter().any(creates)) {
+            // The planner may have to store an empty batch before it plans removals.
             Self::Removal
         } else {
             Self::Upkeep
@@ -242,6 +243,6 @@ mod tests {
         assert_eq!(purpose(Actor::Operator, vec![Change::delete(&config)]), Purpose::Removal);
         assert_eq!(purpose(Actor::Operator, vec![Change::update(node.clone())]), Purpose::Upkeep);
         assert_eq!(purpose(Actor::Planner, vec![Change::delete(&config), Change::create(node)]), Purpose::Upkeep);
-        assert_eq!(purpose(Actor::Planner, vec![]), Purpose::Upkeep);
+        assert_eq!(purpose(Actor::Planner, vec![]), Purpose::Removal);
     }
 }

@@ -41,8 +41,8 @@ const FOUNDERS: usize = 3;
 /// Nodes, each of which may become a manager.
 pub(crate) const NODES: usize = 5;
 const CLIENTS: usize = 3;
-/// The founders have to find together in this time, on a whole network.
-const FOUNDING_MAX: Duration = Duration::from_secs(30);
+/// The founders have to find together in this time, on a whole network, with disks that may be slow.
+const FOUNDING_MAX: Duration = Duration::from_secs(120);
 const BREAKING: Duration = Duration::from_secs(10);
 /// A healed world has to agree by then: elections, sessions, grace of nodes, updates and restarts of tasks.
 const HEALING_MAX: Duration = Duration::from_secs(240);
@@ -154,9 +154,9 @@ impl World {
             witness,
             clients: Host::default(),
             clients_stop: Arc::default(),
-            intruder: (is_believed || seed % 3 == 0).then(|| (Host::default(), intruder)),
+            intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Host::default(), intruder)),
             has_networks: seed % 2 == 1,
-            sync_ms_max: if seed % SLOW_DISKS_OF == 0 { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
+            sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_OF) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
             crashes: 0,
             healed_at: None,
@@ -274,6 +274,8 @@ impl World {
                 there.manager.run(TICK);
                 there.agent.run(TICK);
                 system::set_clock_offset(0);
+                // Before the manager may be ended: it can be the only one that has applied the newest entry.
+                self.observe_manager(place)?;
                 self.supervise(place);
             }
         }
@@ -364,20 +366,25 @@ impl World {
         self.boot_manager(place);
     }
 
+    fn observe_manager(&mut self, place: usize) -> Result<(), String> {
+        let place = &self.places[place];
+        let running = place.start.running.lock().expect("not poisoned").clone();
+        if let Some(running) = running {
+            if let Leadership::Own { term } = *running.store.leadership().borrow() {
+                self.witness.leads(place.start.place, term);
+            }
+            let states = running.store.watch_state();
+            if states.borrow().applied() > self.newest.applied() {
+                let state = states.borrow().clone();
+                checks::check(&self.newest, &state)?;
+                self.newest = state;
+            }
+        }
+        Ok(())
+    }
+
     fn check(&mut self) -> Result<(), String> {
         for place in &mut self.places {
-            let running = place.start.running.lock().expect("not poisoned").clone();
-            if let Some(running) = running {
-                if let Leadership::Own { term } = *running.store.leadership().borrow() {
-                    self.witness.leads(place.start.place, term);
-                }
-                let states = running.store.watch_state();
-                if states.borrow().applied() > self.newest.applied() {
-                    let state = states.borrow().clone();
-                    checks::check(&self.newest, &state)?;
-                    self.newest = state;
-                }
-            }
             let seen = place.agent_start.seen.lock().expect("not poisoned").clone();
             if let Some(generation) = seen.map(|seen| seen.worker.generation()) {
                 if generation < place.generation {

@@ -23,7 +23,7 @@
 use super::{Member, TypeConfig, network::PeerClient, node::QUORUM_TIMEOUT};
 use bytes::Bytes;
 use openraft::{
-    Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, Vote,
+    Entry, EntryPayload, LogId, LogState, OptionalSend, RaftLogReader, StorageError, Vote,
     error::{NetworkError, RPCError, RaftError},
     raft::{AppendEntriesRequest, AppendEntriesResponse},
     storage::{LogFlushed, RaftLogStorage},
@@ -51,7 +51,8 @@ const BYTES_KEPT_MAX: usize = 4 << 20;
 /// A message of more bytes is large. A smaller one costs little when it is sent again.
 const LARGE_BYTES: usize = 64 << 10;
 /// The commit index is noted on disk once per so many entries. An older one only means that a restarted manager applies the last
-/// entries when it hears of a leader, not at once.
+/// entries when it hears of a leader, not at once. For as many entries after a change of the membership each commit is noted: a restarted
+/// manager has to know of demotions before it takes Raft messages.
 const COMMITTED_NOTED_EVERY: u64 = 64;
 
 type Id = LogId<u64>;
@@ -333,11 +334,13 @@ pub struct AheadLog {
     committed: Option<Id>,
     /// What was noted on disk of it.
     noted: Option<Id>,
+    /// Index of the last membership entry that was appended since the start.
+    membership_index: u64,
 }
 
 impl AheadLog {
     pub(super) fn new(log: RaftLog<TypeConfig>, snapshots: Arc<SnapshotStore<TypeConfig>>, ahead: Arc<Ahead>, raft_id: u64) -> Self {
-        Self { log, snapshots, ahead, raft_id, vote: None, committed: None, noted: None }
+        Self { log, snapshots, ahead, raft_id, vote: None, committed: None, noted: None, membership_index: 0 }
     }
 
     /// The vote, as long as it is this member's own and a majority confirmed it.
@@ -389,7 +392,9 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
 
     async fn save_committed(&mut self, committed: Option<Id>) -> Result<(), StorageError<u64>> {
         self.committed = committed;
-        let is_due = |noted: Id, now: Id| now.index >= noted.index + COMMITTED_NOTED_EVERY;
+        let is_due = |noted: Id, now: Id| {
+            now.index >= noted.index + COMMITTED_NOTED_EVERY || noted.index < self.membership_index + COMMITTED_NOTED_EVERY
+        };
         if let (Some(noted), Some(now)) = (self.noted, committed)
             && !is_due(noted, now)
         {
@@ -409,6 +414,9 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
         I::IntoIter: OptionalSend,
     {
         let mut entries: Vec<_> = entries.into_iter().collect();
+        if let Some(entry) = entries.iter().rfind(|entry| matches!(entry.payload, EntryPayload::Membership(_))) {
+            self.membership_index = entry.log_id.index;
+        }
         if let (Some(vote), Some(before)) = (self.leading(), self.log.get_log_state().await?.last_log_id) {
             entries = self.ahead.send(vote, before, self.committed, entries);
         } else {

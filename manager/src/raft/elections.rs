@@ -83,7 +83,9 @@ impl ElectionTimeout {
     /// The timeout on a disk that takes `sync_time` for a sync.
     fn get(&self, sync_time: Duration) -> Duration {
         let timeouts = if self.requests.saw_longer_log.load(Ordering::Relaxed) { TIMEOUTS_AFTER_LONGER_LOG } else { 1 };
-        (self.base * 2_u32.pow(self.doublings) + SYNCS_PER_ELECTION * sync_time) * timeouts
+        // The random part grows with the sync time. Otherwise two candidates on slow disks would stay in step.
+        let syncs = (SYNCS_PER_ELECTION * sync_time).mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.0)));
+        (self.base * 2_u32.pow(self.doublings) + syncs) * timeouts
     }
 }
 
@@ -143,7 +145,7 @@ mod tests {
         let mut timeout = ElectionTimeout::new((300, 500), requests.clone());
         (0..20).for_each(|_| timeout.begin_election());
         assert_within(&timeout, 0, 300..500);
-        assert_within(&timeout, 130, 690..890);
+        assert_within(&timeout, 130, 690..1150);
         let _pending = requests.pending.subscribe();
         timeout.begin_election();
         assert_within(&timeout, 0, 600..1000);

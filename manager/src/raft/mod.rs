@@ -15,6 +15,7 @@ mod compaction;
 mod elections;
 mod forgotten;
 mod leadership;
+mod leaving_voter;
 pub mod membership;
 mod message_check;
 pub mod network;

@@ -6,7 +6,7 @@ use super::{
     membership::{Hello, Membership},
     message_check::{ImpossibleMessage, KnownLog},
     network::{Addressee, receive_snapshot},
-    node::ReadIndexRequest,
+    node::{ReadIndexRequest, is_settled},
 };
 use crate::{
     ca,
@@ -68,11 +68,11 @@ fn require_addressee(held: &RaftRoutes, to: &Addressee) -> Result<(), CallError>
 /// A message with an older vote than this member's has no effect here. It is answered all the same: in this way a leader that was taken
 /// out of the group hears of its successor.
 fn require_member(held: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<(), CallError> {
-    let (own_vote, known) = {
+    let (own_vote, known, is_committed) = {
         let metrics = held.node.raft.metrics();
         let metrics = metrics.borrow();
         let member = vote.leader_id().voted_for().and_then(|id| metrics.membership_config.membership().get_node(&id).cloned());
-        (metrics.vote, member)
+        (metrics.vote, member, is_settled(&metrics))
     };
     if *vote < own_vote {
         return Ok(());
@@ -85,6 +85,8 @@ fn require_member(held: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<()
     let (sender, raft_id) = (node_of(identity)?, vote.leader_id().voted_for());
     let is_member = match known {
         Some(member) => member.node_id == sender,
+        // Its removal may still be overwritten, and it may lead then.
+        None if !is_committed => true,
         // It may have joined since. A member is recorded in the state after it has joined, so one that is recorded was taken out.
         None => store.state().node(sender).is_none_or(|node| node.raft_id != raft_id),
     };
@@ -143,7 +145,7 @@ pub async fn vote(
     require_addressee(&held, &to)?;
     require_member(&held, &peer, &rpc.vote)?;
     known_log(&held).check_vote_request(&rpc)?;
-    Ok(Msgpack(held.node.raft.vote(rpc).await))
+    Ok(Msgpack(held.node.vote(rpc).await))
 }
 
 /// `POST /raft/snapshot`: the body is a stream.

@@ -22,7 +22,7 @@ const WRITES: u8 = 200;
 const ENTRIES_MAX: usize = 20;
 
 /// The second manager says who it is and takes no entry.
-struct Slow;
+pub(super) struct Slow;
 
 impl Transport for Slow {
     fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {

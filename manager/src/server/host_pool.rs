@@ -19,11 +19,14 @@ const HOST_SHARE: usize = 4;
 /// The only connection of a host is not evicted before this age. Otherwise a thousand nodes that connect at once would evict each other.
 const EVICTION_AGE: Duration = Duration::from_secs(2);
 
+/// When a connection began, and a sender that evicts it when it is dropped.
+type Connection = (Instant, oneshot::Sender<()>);
+
 pub(super) struct HostPool {
     free: Arc<Semaphore>,
     per_host_max: usize,
-    /// The connections of each host, oldest first. Dropping a sender evicts its connection.
-    evictions_tx: Mutex<HashMap<IpAddr, VecDeque<(Instant, oneshot::Sender<()>)>>>,
+    /// The connections of each host, oldest first.
+    connections: Mutex<HashMap<IpAddr, VecDeque<Connection>>>,
 }
 
 /// The right to keep one connection open.
@@ -34,7 +37,7 @@ pub(super) struct Lease {
 
 impl HostPool {
     pub(super) fn new(size: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(size)), per_host_max: size.div_ceil(HOST_SHARE), evictions_tx: Mutex::default() }
+        Self { free: Arc::new(Semaphore::new(size)), per_host_max: size.div_ceil(HOST_SHARE), connections: Mutex::default() }
     }
 
     /// Returns `None` if the host has its share already. Waits if the pool is full and no host has more than one connection.
@@ -54,7 +57,7 @@ impl HostPool {
 
     /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt.
     fn evict_oldest(&self) -> Duration {
-        let mut hosts = self.evictions_tx.lock().expect("nothing panics while holding it");
+        let mut hosts = self.connections.lock().expect("nothing panics while holding it");
         let ages = hosts.values_mut().filter_map(|connections| Some((connections.front()?.0.elapsed(), connections)));
         match ages.max_by_key(|(age, _)| *age) {
             Some((age, _)) if age < EVICTION_AGE => return EVICTION_AGE - age,
@@ -65,7 +68,7 @@ impl HostPool {
     }
 
     fn register(&self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
-        let mut hosts = self.evictions_tx.lock().expect("nothing panics while holding it");
+        let mut hosts = self.connections.lock().expect("nothing panics while holding it");
         hosts.retain(|_, connections| {
             connections.retain(|(_, eviction_tx)| !eviction_tx.is_closed());
             !connections.is_empty()
