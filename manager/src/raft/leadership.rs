@@ -3,7 +3,13 @@
 use super::{Member, Raft};
 use crate::store::Leadership;
 use openraft::{RaftMetrics, ServerState, StoredMembership, metrics::RaftServerMetrics};
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use swarm_types::RemoteManager;
 use tokio::sync::watch;
 
@@ -13,7 +19,7 @@ const QUORUM_LOST_AFTER_MS: u64 = 3_000;
 const QUORUM_LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Tells who leads until consensus stops.
-pub(super) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch::Sender<Leadership>) {
+pub(super) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch::Sender<Leadership>, hands_over: Arc<AtomicBool>) {
     let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
     // The term this member leads in, and the end of its log when that was first seen. A leader that was restarted goes on in
     // its old term, and must apply again what it acknowledged before.
@@ -30,6 +36,7 @@ pub(super) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch
             let applied = metrics.last_applied.map_or(0, |l| l.index);
             let now = match leadership_of(&metrics, raft_id) {
                 Leadership::Own { .. } if began.is_none_or(|(_, end)| applied < end) => Leadership::None,
+                Leadership::Own { .. } if hands_over.load(Ordering::Relaxed) => Leadership::None,
                 known => known,
             };
             (now, is_leader)

@@ -133,6 +133,8 @@ pub struct RaftNode {
     pub(super) sync_time: SyncTime,
     /// Whether it stands for election when there is no leader.
     pub(super) stands: Arc<watch::Sender<bool>>,
+    /// It leads, and takes no reads or writes so that another manager is elected.
+    pub(super) hands_over: Arc<AtomicBool>,
     clock_fault: watch::Receiver<Option<ClockFault>>,
     /// What the last leader's snapshot that did not fit took until then; zero if it did.
     snapshot_bytes: Arc<AtomicU64>,
@@ -213,7 +215,9 @@ impl RaftNode {
         let told_out = Arc::new(Notify::new());
         let loops = Loops::default();
         let proposer = Proposer::start(&loops, raft.clone(), room.clone(), ahead);
-        let (store, reads) = store_over(&loops, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&told_out), proposer);
+        let (hands_over, (leadership_tx, leadership_rx)) = (Arc::default(), watch::channel(Leadership::None));
+        loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership_tx, Arc::clone(&hands_over)));
+        let (store, reads) = store_over(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&told_out), proposer);
         let snapshot_bytes = Arc::default();
         let (holds_back, stands) = (Arc::default(), Arc::new(watch::Sender::new(true)));
         let (clock_fault_tx, clock_fault) = watch::channel(None);
@@ -232,6 +236,7 @@ impl RaftNode {
             loops,
             sync_time,
             stands,
+            hands_over,
             clock_fault,
             snapshot_bytes,
         };
@@ -409,7 +414,7 @@ async fn load_machine(
 }
 
 fn store_over(
-    loops: &Loops,
+    leadership_rx: watch::Receiver<Leadership>,
     raft: &Raft,
     raft_id: u64,
     publisher: &Publisher,
@@ -417,12 +422,10 @@ fn store_over(
     told_out: Arc<Notify>,
     proposer: Proposer,
 ) -> (Store, Arc<Reads>) {
-    let leadership = watch::Sender::new(Leadership::None);
-    let receiver = leadership.subscribe();
-    loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership));
-    let reads = leader_reads(raft.clone(), receiver.clone());
-    let log = RaftBackedLog { proposer, raft: raft.clone(), raft_id, peers, told_out, leads: receiver.clone(), reads: Arc::clone(&reads) };
-    (Store::new(publisher, receiver, Arc::new(log)), reads)
+    let reads = leader_reads(raft.clone(), leadership_rx.clone());
+    let log =
+        RaftBackedLog { proposer, raft: raft.clone(), raft_id, peers, told_out, leads: leadership_rx.clone(), reads: Arc::clone(&reads) };
+    (Store::new(publisher, leadership_rx, Arc::new(log)), reads)
 }
 
 struct RaftBackedLog {

@@ -10,7 +10,7 @@ use crate::{
     store::{Leadership, Peer},
 };
 use futures_util::future::join_all;
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::Instant;
 
 /// Between two looks at the disk.
@@ -19,6 +19,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader that fell silent is replaced within this time or goes on: perhaps the others cannot reach each other.
 const SILENT_MAX: Duration = Duration::from_secs(3);
+/// On slow disks the election timeout and the election take up to so many syncs longer.
+const SYNCS_UNTIL_REPLACED: u32 = 10;
+/// A leader that was not replaced works for this long before it falls silent again.
+const RETRY_AFTER: Duration = Duration::from_secs(15);
 /// Whoever could lead has done so by then; if not, this manager stands for election without room, too.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
@@ -27,6 +31,7 @@ pub(super) async fn keep_out_of_the_way(node: RaftNode) {
     let mut leadership = node.store().leadership();
     let mut was_full = false;
     let mut led_at = Instant::now();
+    let mut next_attempt = led_at;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         if leadership.has_changed().is_err() {
@@ -46,16 +51,25 @@ pub(super) async fn keep_out_of_the_way(node: RaftNode) {
         let is_unfit = full.is_some() || node.clock_fault().is_some();
         let give_way = is_unfit && led_at.elapsed() < LEADERLESS_MAX && somebody_can_lead(&node).await;
         node.stands.send_if_modified(|stands| std::mem::replace(stands, !give_way) == give_way);
-        if give_way && leadership.borrow_and_update().is_own() {
-            tracing::warn!("this manager stops leading, and another one takes over");
-            node.raft.runtime_config().heartbeat(false);
-            let replaced = tokio::time::timeout(SILENT_MAX, node.deposed()).await;
-            node.raft.runtime_config().heartbeat(true);
-            if replaced.is_err() {
-                tracing::warn!("no other manager was elected; this one goes on leading");
-            }
+        if give_way && leadership.borrow_and_update().is_own() && Instant::now() >= next_attempt && !hand_over(&node).await {
+            tracing::warn!("no other manager was elected; this one goes on leading");
+            next_attempt = Instant::now() + RETRY_AFTER;
         }
     }
+}
+
+/// Returns whether another manager has taken over.
+async fn hand_over(node: &RaftNode) -> bool {
+    tracing::warn!("this manager stops leading, and another one takes over");
+    let set_silent = |is_silent: bool| {
+        // Followers take the messages of reads and writes for heartbeats, too.
+        node.hands_over.store(is_silent, Ordering::Relaxed);
+        node.raft.runtime_config().heartbeat(!is_silent);
+    };
+    set_silent(true);
+    let replaced = tokio::time::timeout(SILENT_MAX + SYNCS_UNTIL_REPLACED * node.sync_time.average(), node.deposed()).await;
+    set_silent(false);
+    replaced.is_ok()
 }
 
 /// Whether another manager has room, a clock that is right, and everything that this one has.
