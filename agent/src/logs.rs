@@ -17,7 +17,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use std::{collections::HashMap, convert::Infallible, sync::Arc};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_session::{
+use swarm_protocol::{
     FrameDecoder, FrameError, LogCall, LogNews, LogOrder, TaskLog, encode,
     logs::{LOGS_PATH, cost},
 };

@@ -7,7 +7,7 @@ use crate::{
 use axum::{Extension, body::Body, extract::State as Held, response::Response};
 use http::StatusCode;
 use swarm_pki::Peer;
-use swarm_session::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
 use swarm_types::NodeDiagnosis;
 
 /// Memory of a decoded request to attach a container. It waits for the leader even when its caller has gone.

@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use swarm_session::LogCall;
+use swarm_protocol::LogCall;
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, ReadingId, RemoteManager, Timestamp};
 
 /// A manager that leads no more may answer for so long, to say that it does not; then it counts as gone.

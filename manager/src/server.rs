@@ -37,7 +37,7 @@ use tower::ServiceExt;
 /// Names the leader's address in an answer of a manager that does not lead.
 pub const LEADER_HEADER: &str = "x-swarm-leader";
 /// The bodies of these routes are streams of frames. Their handlers limit the frames and the number of streams.
-const STREAM_PATHS: [&str; 2] = ["/session", swarm_session::logs::LOGS_PATH];
+const STREAM_PATHS: [&str; 2] = ["/session", swarm_protocol::logs::LOGS_PATH];
 /// A larger message is read on a thread of its own, so that heartbeats do not wait for it.
 const READ_IN_PLACE_BYTES_MAX: usize = 128 << 10;
 
@@ -155,7 +155,7 @@ fn table(rooms: &Rooms) -> Vec<Route> {
         route("/networks/find", Allow::Node, post(dispatcher_routes::find_network).with_state(agents.clone())),
         route("/networks/attach", Allow::Node, post(dispatcher_routes::attach).with_state(agents.clone())),
         route("/networks/detach", Allow::Node, post(dispatcher_routes::detach).with_state(agents.clone())),
-        route(swarm_session::logs::LOGS_PATH, Allow::Node, post(logs_routes::arrive).with_state(rooms.logs.clone())),
+        route(swarm_protocol::logs::LOGS_PATH, Allow::Node, post(logs_routes::arrive).with_state(rooms.logs.clone())),
         route("/leave", Allow::Node, post(dispatcher_routes::leave).with_state(agents.clone())),
         route("/dispatch/take", Allow::ManagerOnly, post(dispatcher_routes::take).with_state(agents.clone())),
         route("/dispatch/is-led", Allow::ManagerOnly, post(dispatcher_routes::is_led).with_state(agents.clone())),

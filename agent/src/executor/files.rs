@@ -2,7 +2,7 @@
 
 use super::order::{Expansion, NodeContext};
 use std::sync::Arc;
-use swarm_session::{AssignedTask, HeldPayloads, SharedSpec};
+use swarm_protocol::{AssignedTask, HeldPayloads, SharedSpec};
 use swarm_template::{Function, FunctionError, Functions, Value};
 use swarm_types::{ConfigId, ContainerSpec, FileTarget, NodeId, Payload, PayloadSpec, SecretId};
 

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
-use swarm_session::LogOptions;
+use swarm_protocol::LogOptions;
 use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
 
 /// A step that has been begun. Dropping it ends the waiting; what the engine was told already may still happen.
@@ -82,7 +82,7 @@ pub trait Executor: Send + Sync + 'static {
     fn inspect<'a>(&'a self, id: &'a ContainerId) -> Step<'a, Option<Container>>;
 
     /// What a container wrote, and writes as long as it runs if that is wanted: pieces of whole entries, see
-    /// [`swarm_session::logs`]. Dropping the stream ends the reading; one that is not polled holds up the engine's reading, not
+    /// [`swarm_protocol::logs`]. Dropping the stream ends the reading; one that is not polled holds up the engine's reading, not
     /// the container. One that does not exist wrote nothing, and so, if nothing else is said here, did containers in name only.
     fn logs<'a>(&'a self, _id: &'a ContainerId, _options: &'a LogOptions) -> Step<'a, LogPieces> {
         Box::pin(async { Ok(futures_util::stream::empty().boxed()) })

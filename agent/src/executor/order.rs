@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_session::{AssignedTask, NetworkView, SharedSpec};
+use swarm_protocol::{AssignedTask, NetworkView, SharedSpec};
 use swarm_template::{Functions, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeId, Platform, PortConfig, PublishMode,

@@ -11,7 +11,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeSet, net::IpAddr};
-use swarm_session::NodeNetwork;
+use swarm_protocol::NodeNetwork;
 use swarm_types::{ContainerSpec, DnsConfig};
 
 /// Words that are no networks but ways of having one; what follows `container:` is another container.

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 
 /// How often the root is asked for, and the pause between. Docker's numbers.
 const ROOT_ATTEMPTS_MAX: u32 = 5;

@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 
 /// The file's name.

@@ -23,7 +23,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_session::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer};
+use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer};
 use swarm_types::{NetworkId, TaskId};
 use tokio::{
     sync::{Notify, RwLock, RwLockReadGuard, watch},

@@ -10,7 +10,7 @@ use crate::session::Holdings;
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_dataplane::{Compared, Comparison};
-use swarm_session::NetworkTable;
+use swarm_protocol::NetworkTable;
 use swarm_types::{DiagnosedEntries, NetworkDiagnosis, NetworkId, NodeDiagnosis};
 use tokio::sync::oneshot;
 

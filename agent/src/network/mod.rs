@@ -47,7 +47,7 @@ use std::{
     time::Duration,
 };
 use swarm_dataplane::{Dataplane, Netns, Prefix, Sealer};
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 use swarm_types::TunnelEnd;
 use tokio::sync::{mpsc, watch};
 use tunnel_key::KeyFile;

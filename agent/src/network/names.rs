@@ -19,7 +19,7 @@ use swarm_dataplane::{
     Compared, Netns, Prefix,
     dns::{Client, Forward, Server, Tables, Zone},
 };
-use swarm_session::{NetworkTable, NetworkView};
+use swarm_protocol::{NetworkTable, NetworkView};
 use swarm_types::{NetworkId, NodeId, ServiceId, TaskId};
 use tokio::sync::watch;
 

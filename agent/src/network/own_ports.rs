@@ -8,7 +8,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
-use swarm_session::{NetworkEndpoint, NetworkTable};
+use swarm_protocol::{NetworkEndpoint, NetworkTable};
 use swarm_types::{NodeId, PortConfig, TaskId};
 
 /// Where numbers begin that nobody chose: above those that Linux takes for outgoing connections.

@@ -13,7 +13,7 @@ use std::{
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
 };
-use swarm_session::{FindAnswer, NodeNetwork};
+use swarm_protocol::{FindAnswer, NodeNetwork};
 use swarm_types::{ContainerSpec, NetworkId};
 
 /// A container cannot be put on a network.

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 use swarm_dataplane::{Desired, Mesh, Network, Peer, PrivateKey, Protocol, Published, Subnet, TunnelPeer, TunnelPlan};
-use swarm_session::{DataPathNode, NetworkTable, NetworkView, NodeNetwork};
+use swarm_protocol::{DataPathNode, NetworkTable, NetworkView, NodeNetwork};
 use swarm_types::{NodeId, OPTION_KEEP_CLIENT, PortConfig, PortProtocol, ServiceId};
 
 /// UDP port of VXLAN where the cluster names none.

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 use swarm_dataplane::{Comparison, Dataplane, Desired, Report, Watch};
-use swarm_session::{Generation, NetworkView};
+use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{NetworkId, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},

@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_session::NodeNetwork;
+use swarm_protocol::NodeNetwork;
 use swarm_types::NetworkId;
 use tokio::{
     sync::watch,
@@ -226,7 +226,7 @@ mod tests {
     use futures_util::FutureExt as _;
     use serde_json::json;
     use std::sync::Mutex;
-    use swarm_session::{Generation, NetworkView};
+    use swarm_protocol::{Generation, NetworkView};
     use swarm_types::NodeId;
     use tokio::sync::mpsc;
 

@@ -1,7 +1,7 @@
 //! What the managers said of cluster networks, as it goes from the worker to whoever acts on it.
 
 use std::{collections::BTreeMap, net::IpAddr};
-use swarm_session::{AgentView, Generation, NetworkView};
+use swarm_protocol::{AgentView, Generation, NetworkView};
 use swarm_types::{NodeId, TaskId};
 
 /// What this host knows of cluster networks.

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
-use swarm_session::{Assign, CloseReason, FromAgent, FromManager, Generation, Hello, LogCall, NodeOrders, PROTOCOL, StatusReport, encode};
+use swarm_protocol::{Assign, CloseReason, FromAgent, FromManager, Generation, Hello, LogCall, NodeOrders, PROTOCOL, StatusReport, encode};
 use swarm_types::{
     Nanos, NetworkId, NodeDescription, NodeId, Timestamp, TunnelEnd,
     limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, cut_status_text},

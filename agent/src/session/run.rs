@@ -14,7 +14,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::ClockFault;
-use swarm_session::{FrameDecoder, FromAgent, FromManager, Generation, LogCall, NodeOrders, encode};
+use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, LogCall, NodeOrders, encode};
 use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEnd, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},

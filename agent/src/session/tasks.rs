@@ -2,7 +2,7 @@
 
 use crate::worker::WorkerHandle;
 use std::future::Future;
-use swarm_session::{Assign, Generation, StatusReport};
+use swarm_protocol::{Assign, Generation, StatusReport};
 use tokio::sync::watch;
 
 /// The tasks of this host.

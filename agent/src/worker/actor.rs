@@ -13,7 +13,7 @@ use crate::{
     network::Told,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_session::{AssignedTask, HeldPayloads, SharedSpec};
+use swarm_protocol::{AssignedTask, HeldPayloads, SharedSpec};
 use swarm_types::{NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
 use tokio::sync::{mpsc, watch};
 

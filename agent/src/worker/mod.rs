@@ -26,7 +26,7 @@ use crate::executor::{ContainerId, Executor, ExecutorError};
 use crate::network::Told;
 use reconciler::{Reconciler, Request};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
-use swarm_session::{Assign, AssignmentError, Generation, StatusReport};
+use swarm_protocol::{Assign, AssignmentError, Generation, StatusReport};
 use swarm_types::{NodeId, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 

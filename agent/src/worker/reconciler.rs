@@ -16,7 +16,7 @@ use std::{
     path::PathBuf,
     sync::Arc,
 };
-use swarm_session::{AgentView, Assign, AssignmentError, Generation, HeldPayloads, StatusReport};
+use swarm_protocol::{AgentView, Assign, AssignmentError, Generation, HeldPayloads, StatusReport};
 use swarm_types::{Platform, TaskId, TaskState};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},

@@ -4,7 +4,7 @@
 use crate::executor::{Container, ContainerId, Phase, order};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use swarm_session::{AssignedTask, SharedSpec};
+use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{ContainerStatus, NodeId, PortProtocol, PortStatus, TaskId, TaskState, TaskStatus, Timestamp};
 
 /// A fixed port that a task opens on its host.

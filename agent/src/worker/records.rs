@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_session::{
+use swarm_protocol::{
     AgentView, AssignedTask, Generation, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, SharedSpec,
 };
 use swarm_types::{NetworkId, NodeId, SpecId, TaskId};

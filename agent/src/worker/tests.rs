@@ -3,7 +3,7 @@
 use super::{fake::FakeEngine, *};
 use crate::executor::{ContainerEventKind, Ended, Health, Phase, Running};
 use std::time::Duration;
-use swarm_session::{AssignedTask, PayloadOrders, SharedSpec};
+use swarm_protocol::{AssignedTask, PayloadOrders, SharedSpec};
 use swarm_types::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
 use tempfile::TempDir;
 
@@ -44,7 +44,7 @@ impl Bed {
             tasks: tasks.to_vec(),
             removed: vec![],
             specs_removed: vec![],
-            networks: swarm_session::NetworkOrders::default(),
+            networks: swarm_protocol::NetworkOrders::default(),
             payloads,
         };
         self.worker.assign(assign).await.expect("taken");
@@ -209,7 +209,7 @@ async fn a_bad_template_rejects_the_task() {
         tasks: vec![task(1)],
         removed: vec![],
         specs_removed: vec![],
-        networks: swarm_session::NetworkOrders::default(),
+        networks: swarm_protocol::NetworkOrders::default(),
         payloads: PayloadOrders::default(),
     };
     bed.worker.assign(assign).await.expect("taken");
@@ -437,7 +437,7 @@ async fn assignments_that_do_not_fit_change_nothing() {
         tasks: vec![],
         removed: vec![task(1).id],
         specs_removed: vec![],
-        networks: swarm_session::NetworkOrders::default(),
+        networks: swarm_protocol::NetworkOrders::default(),
         payloads: PayloadOrders::default(),
     };
     assert!(matches!(bed.worker.assign(gap).await, Err(AssignError::Refused(AssignmentError::Gap { .. }))));

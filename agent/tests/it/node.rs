@@ -251,11 +251,11 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await });
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    peer.say(&swarm_session::FromManager::Node(cluster.orders(1, Role::Worker))).await;
+    peer.say(&swarm_protocol::FromManager::Node(cluster.orders(1, Role::Worker))).await;
     assert_eq!(joining.await.expect("no panic").0.status, 200);
 
     *shared.renew_as.lock().expect("not poisoned") = swarm_pki::Role::Manager;
-    peer.say(&swarm_session::FromManager::Node(cluster.orders(2, Role::Manager))).await;
+    peer.say(&swarm_protocol::FromManager::Node(cluster.orders(2, Role::Manager))).await;
     until("a manager", || !bench.managers().is_empty()).await;
     let args = bench.dir.path().join("manager.args");
     until("the manager's flags", || args.exists()).await;
@@ -266,7 +266,7 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     assert_eq!(swarm["ControlAvailable"], true);
 
     *shared.renew_as.lock().expect("not poisoned") = swarm_pki::Role::Worker;
-    peer.say(&swarm_session::FromManager::Node(cluster.orders(3, Role::Worker))).await;
+    peer.say(&swarm_protocol::FromManager::Node(cluster.orders(3, Role::Worker))).await;
     until("the manager ends", || bench.managers().is_empty() && !bench.state.join("manager").exists()).await;
     assert_eq!(bench.until_state("active").await["ControlAvailable"], false);
     let renewals = shared.asked().iter().filter(|call| call.contains("/ca/renew")).count();
@@ -375,7 +375,7 @@ async fn a_removed_node_says_so_until_it_leaves() {
     let mut peer = cluster.session().await;
     peer.welcome().await;
     assert_eq!(joining.await.expect("no panic").0.status, 200);
-    peer.say(&swarm_session::FromManager::Close(swarm_session::CloseReason::Removed)).await;
+    peer.say(&swarm_protocol::FromManager::Close(swarm_protocol::CloseReason::Removed)).await;
     let swarm = bench.until_state("error").await;
     assert!(swarm["Error"].as_str().is_some_and(|error| error.ends_with("was removed from swarm")), "{swarm}");
     let (head, _) = bench.get("/_ping").await;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use swarm_agent::session::{OverTls, Session, SessionState, Tasks};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
-use swarm_session::{Assign, CloseReason, FromAgent, FromManager, Generation, PayloadOrders, StatusReport};
+use swarm_protocol::{Assign, CloseReason, FromAgent, FromManager, Generation, PayloadOrders, StatusReport};
 use swarm_types::{NodeDescription, NodeId, RemoteManager, TaskId, TaskStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +69,7 @@ struct Bench {
     tasks: FakeTasks,
     managers: watch::Sender<Vec<RemoteManager>>,
     description: watch::Sender<Option<NodeDescription>>,
-    orders: Arc<watch::Sender<Option<swarm_session::NodeOrders>>>,
+    orders: Arc<watch::Sender<Option<swarm_protocol::NodeOrders>>>,
     state: watch::Receiver<SessionState>,
     stop: CancellationToken,
     session: tokio::task::JoinHandle<()>,
@@ -133,7 +133,7 @@ fn assign(from: Option<u64>, generation: u64) -> FromManager {
         tasks: vec![],
         removed: vec![],
         specs_removed: vec![],
-        networks: swarm_session::NetworkOrders::default(),
+        networks: swarm_protocol::NetworkOrders::default(),
         payloads: PayloadOrders::default(),
     }))
 }

@@ -18,7 +18,7 @@ use swarm_agent::{
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 use swarm_types::{NodeDescription, Platform, Resources};
 use tokio::{
     sync::{Semaphore, watch},

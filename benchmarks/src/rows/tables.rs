@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_agent::network::Told;
-use swarm_session::NetworkEndpoint;
+use swarm_protocol::NetworkEndpoint;
 use swarm_types::TaskId;
 use tokio::{sync::watch, task::JoinSet};
 

@@ -22,7 +22,7 @@ use swarm_agent::{
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::StateIndex;
-use swarm_session::{Generation, NodeOrders};
+use swarm_protocol::{Generation, NodeOrders};
 use swarm_types::{NodeDescription, Platform, RemoteManager, Resources};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;

@@ -8,7 +8,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_manager::peer::Peers;
-use swarm_session::{AttachAnswer, AttachRequest};
+use swarm_protocol::{AttachAnswer, AttachRequest};
 
 const HOUR: i64 = 3600;
 /// A host or process that went down is back after this many milliseconds at most.

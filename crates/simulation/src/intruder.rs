@@ -21,7 +21,7 @@ use swarm_manager::{
     raft::{JoinRequest, TypeConfig},
 };
 use swarm_pki::{Peer, StateIndex};
-use swarm_session::{FromAgent, Generation, Hello, PROTOCOL, StatusReport, encode};
+use swarm_protocol::{FromAgent, Generation, Hello, PROTOCOL, StatusReport, encode};
 use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

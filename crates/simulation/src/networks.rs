@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 use swarm_agent::network::Told;
-use swarm_session::{Generation, NetworkView};
+use swarm_protocol::{Generation, NetworkView};
 use swarm_state::{Service, State, Task};
 use swarm_types::{NetworkId, NodeId, PublishMode, ServiceId, TaskId, TaskState};
 use tokio::sync::watch;
@@ -69,7 +69,7 @@ struct Known {
 
 /// What was told.
 fn known(view: &NetworkView) -> Known {
-    let table = |table: &swarm_session::NetworkTable| Table {
+    let table = |table: &swarm_protocol::NetworkTable| Table {
         endpoints: table.endpoints.values().map(|e| (e.task, (e.node, e.addresses.clone(), e.in_service))).collect(),
         services: table
             .services

@@ -29,7 +29,7 @@ use std::{
 };
 use swarm_manager::store::Leadership;
 use swarm_pki::StateIndex;
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 use swarm_state::State;
 use swarm_types::{NodeState, RemoteManager, Role, TaskId, TaskState};
 use tokio::sync::watch;

@@ -16,15 +16,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-template", &[]),
     ("swarm-state", &["swarm-types"]),
     ("swarm-planner", &["swarm-types", "swarm-state"]),
-    ("swarm-session", &["swarm-types"]),
+    ("swarm-protocol", &["swarm-types"]),
     ("swarm-raftlog", &["swarm-aead", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-types"]),
     ("swarm-dataplane", &["swarm-types"]),
     ("swarm-client", &["swarm-types"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
     ("swarm-cli", &["swarm-types", "swarm-client", "swarm-template", "swarm-compose"]),
-    ("swarm-agent", &["swarm-types", "swarm-pki", "swarm-session", "swarm-template", "swarm-dataplane"]),
-    ("swarm-manager", &["swarm-types", "swarm-state", "swarm-planner", "swarm-raftlog", "swarm-pki", "swarm-session", "swarm-template"]),
+    ("swarm-agent", &["swarm-types", "swarm-pki", "swarm-protocol", "swarm-template", "swarm-dataplane"]),
+    ("swarm-manager", &["swarm-types", "swarm-state", "swarm-planner", "swarm-raftlog", "swarm-pki", "swarm-protocol", "swarm-template"]),
     ("swarm-testkit", &[]),
     ("xtask", &[]),
 ];
@@ -33,7 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] = &["swarm-testkit", "swarm-tests", "swarm-benchmarks", "swarm-simulation"];
 
 /// Crates with neither I/O, clock nor randomness: what they do follows from their arguments alone.
-const PURE: &[&str] = &["swarm-types", "swarm-state", "swarm-planner", "swarm-session", "swarm-template"];
+const PURE: &[&str] = &["swarm-types", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-template"];
 
 /// What no pure crate may use, not even through another crate.
 const IMPURE: &[&str] = &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];

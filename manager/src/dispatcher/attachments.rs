@@ -4,7 +4,7 @@
 use super::{LeaderAnswer, leader::TRIES_MAX, leader::now, networks};
 use crate::store::{ProposeError, Store};
 use swarm_planner::{Asked, AttachPlan, AttachRefused, attach_container, attachable_network, detach_containers};
-use swarm_session::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest, TaskAttachment};
+use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest, TaskAttachment};
 use swarm_state::Batch;
 use swarm_types::{Actor, NodeId};
 use tokio::sync::oneshot;

@@ -7,7 +7,7 @@
 //! Nothing of this is in the log: the manager that holds the node's session asks the other managers, and what it waits for is
 //! forgotten with the session. A node that comes back to another manager may then be told to stop a task a moment early.
 //!
-//! [`FromAgent::Applied`]: swarm_session::FromAgent::Applied
+//! [`FromAgent::Applied`]: swarm_protocol::FromAgent::Applied
 
 use super::Inner;
 use futures_util::{

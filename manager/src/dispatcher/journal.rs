@@ -8,7 +8,7 @@ use super::networks::{self, Touched};
 use super::orders::is_news;
 use crate::store::Committed;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use swarm_session::{NetworkOrders, SharedOrders};
+use swarm_protocol::{NetworkOrders, SharedOrders};
 use swarm_state::{Key, Object, State};
 use swarm_types::{NetworkId, NodeId};
 

@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_session::CloseReason;
+use swarm_protocol::CloseReason;
 use swarm_state::{Key, State};
 use swarm_types::{NodeId, NodeState, Timestamp, limits::cut_status_text};
 use tokio::{

@@ -45,7 +45,7 @@ use std::{
     time::Duration,
 };
 use swarm_pki::NodeIdentity;
-use swarm_session::{AttachAnswer, AttachRequest, CloseReason, DetachRequest, FindAnswer, FindRequest, LogCall, StatusReport};
+use swarm_protocol::{AttachAnswer, AttachRequest, CloseReason, DetachRequest, FindAnswer, FindRequest, LogCall, StatusReport};
 use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, SessionId, Timestamp};
 use tokio::{
     sync::{Notify, broadcast, mpsc, watch},

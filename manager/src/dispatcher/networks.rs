@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use swarm_session::{DataPathNode, NetworkEndpoint, NetworkOrders, NetworkService, NodeNetwork, TaskAttachment};
+use swarm_protocol::{DataPathNode, NetworkEndpoint, NetworkOrders, NetworkService, NodeNetwork, TaskAttachment};
 use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
 use swarm_types::{
     EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PublishMode, ServiceId, SharedSpec,

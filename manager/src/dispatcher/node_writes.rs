@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_session::CloseReason;
+use swarm_protocol::CloseReason;
 use swarm_state::{Change, Node, Object};
 use swarm_types::{Actor, NodeDescription, NodeId, NodeState, Timestamp};
 use tokio::sync::oneshot;

@@ -8,7 +8,7 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use swarm_session::{Assign, AssignedTask, Generation, NodeOrders, PayloadOrders};
+use swarm_protocol::{Assign, AssignedTask, Generation, NodeOrders, PayloadOrders};
 use swarm_state::{State, Task};
 use swarm_types::{ConfigId, NetworkId, NodeId, RegistryAuth, RemoteManager, SecretId, SpecId, TaskId, TaskState};
 

@@ -3,7 +3,7 @@
 use super::{Inner, LeaderAnswer, LeaderMessage};
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_session::StatusReport;
+use swarm_protocol::StatusReport;
 use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus};
 
 /// What the leader did not take is handed to it again after this pause.

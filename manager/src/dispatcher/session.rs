@@ -13,7 +13,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::NodeIdentity;
-use swarm_session::{Assign, CloseReason, FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, StatusReport, encode};
+use swarm_protocol::{Assign, CloseReason, FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, StatusReport, encode};
 use swarm_state::State;
 use swarm_types::{
     NodeDescription, NodeId, SessionId, TaskId,

@@ -6,7 +6,7 @@
 use super::{LeaderAnswer, leader::TRIES_MAX, leader::now};
 use crate::store::{ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
-use swarm_session::StatusReport;
+use swarm_protocol::StatusReport;
 use swarm_state::Conflict;
 use swarm_types::{Actor, NodeId, TaskId, TaskStatus};
 use tokio::sync::{mpsc, oneshot};

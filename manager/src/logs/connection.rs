@@ -8,7 +8,7 @@ use axum::body::BodyDataStream;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
-use swarm_session::{
+use swarm_protocol::{
     FrameDecoder, LogNews, LogOrder, encode,
     logs::{NEWS_BYTES_MAX, cost},
 };

@@ -2,7 +2,7 @@
 
 use super::Wish;
 use bytes::{Bytes, BytesMut};
-use swarm_session::logs::{Entry, NotAnEntry, put_entry};
+use swarm_protocol::logs::{Entry, NotAnEntry, put_entry};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
 /// Attributes that only managers write.

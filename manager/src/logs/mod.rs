@@ -1,7 +1,7 @@
 //! The logs of services and tasks: one answer out of what many nodes send.
 //!
 //! The manager that a client asks answers it, whoever leads. It has the nodes concerned called, wherever their sessions are,
-//! and each that comes sends the logs of its own tasks over a connection of its own ([`swarm_session::logs`]).
+//! and each that comes sends the logs of its own tasks over a connection of its own ([`swarm_protocol::logs`]).
 //!
 //! What always holds:
 //! - A client that does not read holds up the reading of what it asked for, on every node, and nothing else. What is held for

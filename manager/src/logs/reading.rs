@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_session::{LogOptions, logs::PIECE_BYTES};
+use swarm_protocol::{LogOptions, logs::PIECE_BYTES};
 use swarm_state::{Event, Key, Object, State, Task};
 use swarm_types::{NodeId, NodeState, ReadingId, TaskId, Timestamp};
 use tokio::{

@@ -8,7 +8,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_session::{LogOptions, TaskLog};
+use swarm_protocol::{LogOptions, TaskLog};
 use swarm_types::{TaskId, Timestamp};
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@ use crate::store::testing::LocalLog;
 use futures_util::StreamExt as _;
 use serde_json::json;
 use std::convert::Infallible;
-use swarm_session::{
+use swarm_protocol::{
     FrameDecoder, LogNews, LogOptions, LogOrder, TaskLog, encode,
     logs::{Entry, PIECE_BYTES, put_entry},
 };

@@ -25,7 +25,7 @@ use swarm_manager::{
     store::{Leadership, Store},
 };
 use swarm_pki::{Allow, Credentials, LiveIdentity, NodeKey, NodeSubject, RootCa};
-use swarm_session::{AttachAnswer, AttachRequest};
+use swarm_protocol::{AttachAnswer, AttachRequest};
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{
     Actor, Availability, ClusterId, Config, ConfigId, JoinTokens, NodeId, PayloadSpec, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version,

@@ -11,7 +11,7 @@ use crate::{
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_session::{Generation, NodeOrders};
+use swarm_protocol::{Generation, NodeOrders};
 use swarm_types::{NodeDescription, NodeId, RemoteManager};
 use tokio::{
     sync::{mpsc, watch},

@@ -11,7 +11,7 @@ use http_body_util::Full;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_session::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
 use swarm_types::RemoteManager;
 use tokio::{
     sync::watch,

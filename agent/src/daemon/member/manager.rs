@@ -10,7 +10,7 @@ use crate::{
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use swarm_pki::CertStore;
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 use swarm_types::{NodeId, Role};
 use tokio::{sync::watch, task::JoinHandle};
 

@@ -33,7 +33,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, LiveIdentity, RootBundle, Stored};
-use swarm_session::NodeOrders;
+use swarm_protocol::NodeOrders;
 use swarm_types::{LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults, TlsInfo};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;

@@ -22,7 +22,7 @@ use crate::{
 use serde::Serialize;
 use std::time::Duration;
 use swarm_pki::{CertStore, Stored};
-use swarm_session::Generation;
+use swarm_protocol::Generation;
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{sync::oneshot, time::Instant};
 

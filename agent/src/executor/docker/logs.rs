@@ -20,7 +20,7 @@ use std::{
     ops::Range,
     time::{Duration, Instant},
 };
-use swarm_session::{
+use swarm_protocol::{
     LogOptions,
     logs::{ENTRY_BYTES_MAX, Entry, PIECE_BYTES, put_entry},
 };

@@ -41,7 +41,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_session::LogOptions;
+use swarm_protocol::LogOptions;
 use swarm_types::{MountType, NodeDescription, NodeId, TaskId};
 use tokio::{
     sync::{Semaphore, broadcast, watch},

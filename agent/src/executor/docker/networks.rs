@@ -28,7 +28,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
-use swarm_session::NodeNetwork;
+use swarm_protocol::NodeNetwork;
 use swarm_types::NetworkId;
 
 /// Engines from this version on take all networks of a container when it is made; older ones take one.

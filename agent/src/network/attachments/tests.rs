@@ -4,7 +4,7 @@ use super::*;
 use crate::network::{driver::Driver, told::Member};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use swarm_session::{Generation, NetworkEndpoint, NetworkTable, NetworkView, NodeNetwork, TaskAttachment};
+use swarm_protocol::{Generation, NetworkEndpoint, NetworkTable, NetworkView, NodeNetwork, TaskAttachment};
 use swarm_types::NodeId;
 use tokio::{sync::mpsc, task::JoinHandle};
 

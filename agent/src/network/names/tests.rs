@@ -1,5 +1,5 @@
 use super::*;
-use swarm_session::{Generation, NetworkEndpoint, NetworkService, NodeNetwork};
+use swarm_protocol::{Generation, NetworkEndpoint, NetworkService, NodeNetwork};
 use swarm_types::{EndpointMode, Subnet};
 
 fn node(n: u8) -> NodeId {

@@ -1,6 +1,6 @@
 use super::*;
 use std::collections::BTreeMap;
-use swarm_session::NodeNetwork;
+use swarm_protocol::NodeNetwork;
 use swarm_types::NetworkId;
 
 fn node() -> NodeId {

@@ -1,6 +1,6 @@
 use super::*;
 use std::sync::Arc;
-use swarm_session::{NetworkEndpoint, NetworkService, NodeNetwork};
+use swarm_protocol::{NetworkEndpoint, NetworkService, NodeNetwork};
 use swarm_types::{EndpointMode, NetworkId, PortConfig, PublishMode, TaskId, TunnelEnd};
 
 fn node(n: u8) -> NodeId {

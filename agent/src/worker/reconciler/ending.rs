@@ -4,7 +4,7 @@ use super::Reconciler;
 use crate::network::Told;
 use crate::worker::{WorkerError, step::Seen};
 use std::time::Duration;
-use swarm_session::{AgentView, Generation, HeldPayloads};
+use swarm_protocol::{AgentView, Generation, HeldPayloads};
 use tokio::time::Instant;
 
 /// Longest wait for actors that are to halt. Making or starting a container is not cut short before.

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use std::{path::PathBuf, time::Duration};
-use swarm_session::AgentView;
+use swarm_protocol::AgentView;
 use swarm_types::NodeId;
 use tokio::{task::JoinError, time::Instant};
 

@@ -1,5 +1,5 @@
 use super::*;
-use swarm_session::{Assign, PayloadOrders};
+use swarm_protocol::{Assign, PayloadOrders};
 use swarm_types::{TaskSpec, TaskState};
 
 fn owner() -> NodeId {
@@ -37,7 +37,7 @@ fn complete(generation: u64, tasks: Vec<AssignedTask>) -> Assign {
         tasks,
         removed: vec![],
         specs_removed: vec![],
-        networks: swarm_session::NetworkOrders::default(),
+        networks: swarm_protocol::NetworkOrders::default(),
         payloads: PayloadOrders::default(),
     }
 }

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{Credentials, JoinToken, LiveIdentity, NodeKey, NodeSubject, Peer, Role, RootCa};
-use swarm_session::{FrameDecoder, FromAgent, FromManager, Generation, NodeOrders, encode};
+use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, NodeOrders, encode};
 use swarm_types::{ClusterId, NodeId, RemoteManager, SessionId, TaskDefaults, Timestamp};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_rustls::TlsAcceptor;

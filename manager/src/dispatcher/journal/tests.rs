@@ -1,7 +1,7 @@
 use super::*;
 use crate::ca::first_node;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_session::{AgentView, Assign, Generation, NetworkView, PayloadOrders};
+use swarm_protocol::{AgentView, Assign, Generation, NetworkView, PayloadOrders};
 use swarm_state::{Attachment, Batch, Change, Event, Network, Object, Task};
 use swarm_types::{Actor, Availability, SharedSpec, SpecId, TaskId, TaskSpec, TaskState};
 

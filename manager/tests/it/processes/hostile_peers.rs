@@ -5,7 +5,7 @@ use serde_json::json;
 use std::sync::Arc;
 use swarm_manager::peer::Peers;
 use swarm_pki::{CertStore, LiveIdentity};
-use swarm_session::{AttachAnswer, AttachRequest};
+use swarm_protocol::{AttachAnswer, AttachRequest};
 
 /// Below what managers took in one message before, and stored twice it is more than a log entry holds.
 const NAME_BYTES: usize = 60 << 20;

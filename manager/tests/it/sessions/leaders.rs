@@ -3,7 +3,7 @@
 use super::world::{Agent, at, node, node_state, put, task, until_state, world};
 use std::{sync::Arc, time::Duration};
 use swarm_manager::store::Leadership;
-use swarm_session::{CloseReason, FromAgent, FromManager, StatusReport};
+use swarm_protocol::{CloseReason, FromAgent, FromManager, StatusReport};
 use swarm_state::Object;
 use swarm_types::{Actor, NodeState, RemoteManager, TaskId, TaskState, TaskStatus};
 

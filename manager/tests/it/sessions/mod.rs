@@ -8,7 +8,7 @@ use axum::body::Bytes;
 use futures_util::StreamExt;
 use std::{sync::Arc, time::Duration};
 use swarm_manager::dispatcher::{LeaderAnswer, LeaderMessage};
-use swarm_session::{CloseReason, FromAgent, FromManager, Generation, LogCall, StatusReport};
+use swarm_protocol::{CloseReason, FromAgent, FromManager, Generation, LogCall, StatusReport};
 use swarm_state::{Batch, Change, Object, State};
 use swarm_types::{Actor, NodeDescription, NodeId, NodeState, ReadingId, RemoteManager, Role, TaskId, TaskState, TaskStatus};
 use world::{Agent, at, node, node_state, put, task, until_state, world};

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use swarm_session::FromAgent;
+use swarm_protocol::FromAgent;
 use swarm_state::{Object, Task};
 use swarm_types::{Actor, TaskId, TaskState, Version};
 
@@ -28,7 +28,7 @@ async fn two_tasks_on_a_network(world: &World) -> swarm_types::NetworkId {
 }
 
 /// The endpoints that an assignment tells of.
-fn endpoints(assign: &swarm_session::Assign) -> Vec<&swarm_session::NetworkEndpoint> {
+fn endpoints(assign: &swarm_protocol::Assign) -> Vec<&swarm_protocol::NetworkEndpoint> {
     assign.networks.parts().flat_map(|part| &part.endpoints).collect()
 }
 
@@ -169,7 +169,7 @@ async fn nodes_that_are_gone_or_never_confirm_do_not_keep_a_task_from_its_end() 
 
 #[tokio::test(start_paused = true)]
 async fn a_container_of_its_own_gets_an_address_until_it_goes() {
-    use swarm_session::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+    use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
     let world = world().await;
     let id = two_tasks_on_a_network(&world).await;
     let request = |container: &str, addresses: &[&str]| AttachRequest {

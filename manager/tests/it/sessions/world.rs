@@ -16,7 +16,7 @@ use swarm_manager::{
     store::{Leadership, Store, testing::LocalLog},
 };
 use swarm_pki::NodeIdentity;
-use swarm_session::{FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, encode};
+use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, encode};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State, Task};
 use swarm_types::{
     Actor, ClusterId, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, SharedSpec, SpecId, Swarm, SwarmSpec, TaskId, TaskSpec,
@@ -207,7 +207,7 @@ impl Agent {
     }
 
     /// Up to and including the first assignment.
-    pub(crate) async fn hear_assignment(&mut self) -> swarm_session::Assign {
+    pub(crate) async fn hear_assignment(&mut self) -> swarm_protocol::Assign {
         loop {
             if let FromManager::Assign(assign) = self.hear().await {
                 return *assign;
