@@ -6,6 +6,7 @@ use crate::{
     ca,
     config::Config,
     control::{self, Control, Phase},
+    disk_space::DiskSpace,
     dispatcher::{Dispatcher, Timing},
     dispatcher_routes::DispatcherRoutes,
     events::EventLog,
@@ -23,7 +24,6 @@ use crate::{
         routes::{NOT_WANTED, RaftRoutes},
     },
     rebuild,
-    room::Room,
     server::{self, LiveTls, Rooms},
     store::Leadership,
 };
@@ -90,7 +90,7 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
     let _lock = ProcessLock::take(&config.socket)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.state_dir).context("could not create the state folder")?;
     fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700)).context("could not protect the state folder")?;
-    Room::new(&config.state_dir).until_open().await;
+    DiskSpace::new(&config.state_dir).until_open().await;
     let kek = match autolock::until_unlocked(&config.state_dir, &config.socket, wait_for_stop(&Notify::new())).await? {
         Unlocked::With(kek) => kek,
         Unlocked::Stopped => return Ok(0),

@@ -10,6 +10,7 @@ pub mod ca;
 pub mod config;
 pub mod control;
 pub mod daemon;
+pub mod disk_space;
 pub mod dispatcher;
 pub mod dispatcher_routes;
 pub mod events;
@@ -26,7 +27,6 @@ pub mod process_lock;
 mod quota;
 pub mod raft;
 pub mod rebuild;
-pub mod room;
 pub mod server;
 pub mod store;
 

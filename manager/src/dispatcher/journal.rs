@@ -4,8 +4,8 @@
 //! session adds what its node has not heard yet, so that a change costs it the same however large the network is. It also knows
 //! when an entry last concerned a node by itself, so that a session looks through its node's tasks for nothing else.
 
+use super::assignments::is_news;
 use super::networks::{self, Touched};
-use super::orders::is_news;
 use crate::store::Committed;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use swarm_protocol::{NetworkOrders, SharedOrders};

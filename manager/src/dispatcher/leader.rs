@@ -2,7 +2,7 @@
 
 use super::{
     LeaderAnswer, LeaderLink, LeaderMessage, attachments,
-    hosts::find_dead,
+    host_probe::find_dead,
     liveness::{Liveness, Verdict},
     node_writes::{NodeWrites, Wish},
     statuses::{StatusRequest, commit_statuses},

@@ -9,23 +9,23 @@
 //! - A manager that has applied less than an agent already knows catches up before it speaks.
 //! - A new leader declares no node down before the node had its whole grace to speak.
 
+mod assignments;
 mod attachments;
-mod diagnosing;
+mod diagnostics;
 mod draining;
-mod hosts;
+mod host_probe;
 mod journal;
 mod leader;
+mod leader_probe;
 mod liveness;
 mod networks;
 mod node_writes;
-mod orders;
 mod outbox;
 mod session;
 mod statuses;
 mod task_aliases;
-mod who_leads;
 
-pub use diagnosing::Diagnose;
+pub use diagnostics::Diagnose;
 pub use draining::Left;
 pub use leader::Timing;
 
@@ -35,6 +35,7 @@ use crate::{
     store::{Committed, Leadership, Store},
 };
 use axum::{body::Body, response::Response};
+use leader_probe::WhoLeads;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -51,7 +52,6 @@ use tokio::{
     sync::{Notify, broadcast, mpsc, watch},
     time::Instant,
 };
-use who_leads::WhoLeads;
 
 /// Every manager tells the leader at least this often who is connected to it, and as often as agents send heartbeats if that is
 /// more often. It does so at once when a session ends or the leader changes.
@@ -234,7 +234,7 @@ pub(crate) struct Inner {
     moved: Notify,
     leaving: draining::Leaving,
     /// Questions to nodes about what they hold.
-    asked: diagnosing::Asked,
+    asked: diagnostics::Asked,
     closed: Mutex<Vec<Closed>>,
     digest_now: Notify,
     leader: leader::LeaderHandle,
@@ -289,7 +289,7 @@ impl Dispatcher {
             progress: watch::Sender::new(()),
             moved: Notify::new(),
             leaving: draining::Leaving::default(),
-            asked: diagnosing::Asked::default(),
+            asked: diagnostics::Asked::default(),
             closed: Mutex::default(),
             digest_now: Notify::new(),
             leader,
@@ -301,7 +301,7 @@ impl Dispatcher {
         loops.spawn("session wake-ups", wake_sessions(Arc::clone(&inner), changes));
         loops.spawn("data path addresses", tell_places(Arc::clone(&inner)));
         loops.spawn("session digests", send_digests(Arc::clone(&inner)));
-        loops.spawn("leader probe", who_leads::watch(Arc::clone(&inner)));
+        loops.spawn("leader probe", leader_probe::watch(Arc::clone(&inner)));
         Self { inner }
     }
 
@@ -340,7 +340,7 @@ impl Dispatcher {
 
     /// What the nodes with sessions here hold of cluster networks. Those that do not answer in time are left out.
     pub async fn diagnose(&self, asked: Diagnose) -> Vec<NodeDiagnosis> {
-        diagnosing::diagnose_here(&self.inner, asked).await
+        diagnostics::diagnose_here(&self.inner, asked).await
     }
 
     /// Attaches a container of a node, wherever the leader is.
@@ -400,7 +400,7 @@ impl Inner {
     fn enter(&self, node_id: NodeId, session_id: SessionId) -> Reached {
         let wake = Arc::new(Notify::new());
         let close = watch::Sender::new(None);
-        let (questions, asked) = mpsc::channel(diagnosing::QUESTIONS_MAX);
+        let (questions, asked) = mpsc::channel(diagnostics::QUESTIONS_MAX);
         let (log_calls, called) = mpsc::channel(LOG_CALLS_WAITING_MAX);
         let reached = Reached { wake: Arc::clone(&wake), closing: close.subscribe(), questions: asked, log_calls: called };
         let entry = Entry { session_id, wake, close, questions, carried: draining::Carried::default(), log_calls };

@@ -1,6 +1,6 @@
 //! One session on this manager: the hello, the registration with the leader, then orders out and reports in.
 
-use super::{Closed, Inner, LeaderAnswer, LeaderMessage, LinkError, Reached, draining::drained, orders::Told, outbox::Outbox};
+use super::{Closed, Inner, LeaderAnswer, LeaderMessage, LinkError, Reached, assignments::Told, draining::drained, outbox::Outbox};
 use crate::quota::guard_bytes;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 //! snapshot and the log behind it.
 
 use super::{RaftNode, Tuning};
-use crate::{blocking, room::Purpose};
+use crate::{blocking, disk_space::Purpose};
 use openraft::error::Fatal;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;

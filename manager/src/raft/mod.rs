@@ -9,25 +9,25 @@
 //!   term.
 //! - A raft id is never used again: each time a node becomes a manager it gets a new one.
 
-pub mod ahead;
 mod clock_check;
 mod compaction;
 mod elections;
-mod forgotten;
 mod leadership;
+mod leadership_transfer;
 mod leaving_voter;
 pub mod membership;
 mod message_check;
 pub mod network;
 pub mod node;
+pub mod pipeline;
 pub mod proposal;
 pub mod proposer;
+mod removed_member;
 mod roles;
 pub mod routes;
 mod runtime;
+mod single_flight;
 pub mod state_machine;
-mod step_aside;
-mod together;
 
 pub(crate) use clock_check::check_clock_for_signing;
 pub use membership::{JoinRequest, MembershipError};

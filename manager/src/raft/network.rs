@@ -2,9 +2,9 @@
 
 use super::{
     Member, StateSnapshot, TypeConfig,
-    ahead::{Ahead, Appended, Taken},
     elections::VoteRequests,
     message_check::NamesVote,
+    pipeline::{Ahead, Appended, Taken},
     runtime::RPC_TIMEOUT_MAX,
 };
 use crate::{

@@ -1,21 +1,20 @@
 //! One member of the consensus group: opens the log, runs openraft, and gives out the [`Store`].
 
 use super::{
-    Member, Raft, TypeConfig,
-    ahead::{Ahead, AheadLog},
-    clock_check, compaction, elections,
+    Member, Raft, TypeConfig, clock_check, compaction, elections,
     leadership::{leadership_of, watch_leadership},
     network::Network,
+    pipeline::{Ahead, AheadLog},
     proposer::Proposer,
+    single_flight::Together,
     state_machine::{LoadError, StateMachine, save},
     step_aside,
-    together::Together,
 };
 use crate::{
     blocking,
+    disk_space::{DiskSpace, NoRoom, Purpose},
     loops::Loops,
     peer::{PeerError, Peers},
-    room::{NoRoom, Purpose, Room},
     store::{Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, Store},
 };
 use futures_util::future::BoxFuture;
@@ -125,7 +124,7 @@ pub struct RaftNode {
     /// It does not know yet whether it still is a member, and answers neither candidates nor leaders.
     pub(super) holds_back: Arc<AtomicBool>,
     /// Room on the disk of the state folder.
-    pub room: Room,
+    pub room: DiskSpace,
     pub(super) snapshots: Arc<SnapshotStore<TypeConfig>>,
     pub(super) log_usage: LogUsage,
     /// The loops that support openraft.
@@ -177,7 +176,7 @@ impl RaftNode {
         let keep = usize::try_from(tuning.old_snapshots).unwrap_or(usize::MAX).saturating_add(1);
         let keep = NonZeroUsize::new(keep).unwrap_or(NonZeroUsize::MIN);
         let snapshots = Arc::new(SnapshotStore::open(dir, keys, keep)?);
-        let room = Room::new(dir);
+        let room = DiskSpace::new(dir);
         let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());
         let machine = match load_machine(Arc::clone(&snapshots), &room, &mut log).await {
             Ok(machine) => machine,
@@ -242,7 +241,7 @@ impl RaftNode {
         };
         node.loops.spawn("log compaction", compaction::keep_small(node.clone(), tuning.clone()));
         node.loops.spawn("elections", elections::stand_without_leader(node.clone(), tuning.election_ms, vote_requests));
-        node.loops.spawn("disk space", step_aside::keep_out_of_the_way(node.clone()));
+        node.loops.spawn("disk space", leadership_transfer::keep_out_of_the_way(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)
     }
@@ -394,7 +393,7 @@ pub(super) fn is_settled(metrics: &RaftMetrics<u64, Member>) -> bool {
 /// The state machine as it is on disk.
 async fn load_machine(
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    room: &Room,
+    room: &DiskSpace,
     log: &mut RaftLog<TypeConfig>,
 ) -> Result<StateMachine, OpenError> {
     let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());

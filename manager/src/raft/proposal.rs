@@ -5,7 +5,7 @@
 //! themselves: from then on an entry that is kept for slow followers is its bytes and nothing more.
 
 use crate::{
-    room::Purpose,
+    disk_space::Purpose,
     store::{ProposeError, TooLarge},
 };
 use bytes::Bytes;

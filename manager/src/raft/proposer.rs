@@ -5,13 +5,13 @@
 
 use super::{
     Raft, TypeConfig,
-    ahead::Ahead,
     node::QUORUM_TIMEOUT,
+    pipeline::Ahead,
     proposal::{EncodedBatch, Proposal},
 };
 use crate::{
+    disk_space::{DiskSpace, Purpose},
     loops::Loops,
-    room::{Purpose, Room},
     store::ProposeError,
 };
 use openraft::error::ClientWriteError;
@@ -49,7 +49,7 @@ pub struct Proposer {
 impl Proposer {
     /// Starts the loop. It ends when every sending end is gone. Nothing is proposed without room on the disk.
     #[must_use]
-    pub fn start(loops: &Loops, raft: Raft, room: Room, ahead: Arc<Ahead>) -> Self {
+    pub fn start(loops: &Loops, raft: Raft, room: DiskSpace, ahead: Arc<Ahead>) -> Self {
         let (queue, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
         loops.spawn("proposer", run(raft, room, ahead, waiting));
         Self { queue }
@@ -68,7 +68,7 @@ impl Proposer {
     }
 }
 
-async fn run(raft: Raft, room: Room, ahead: Arc<Ahead>, mut queue: mpsc::Receiver<Waiting>) {
+async fn run(raft: Raft, room: DiskSpace, ahead: Arc<Ahead>, mut queue: mpsc::Receiver<Waiting>) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
     let mut left_over: Option<Waiting> = None;
     loop {
@@ -135,7 +135,7 @@ async fn run(raft: Raft, room: Room, ahead: Arc<Ahead>, mut queue: mpsc::Receive
 }
 
 /// Refuses the batches for whose purpose there is no room, and gives back the others. All of them have `bytes`.
-fn refuse_without_room(room: &Room, batches: Vec<Waiting>, bytes: u64) -> Vec<Waiting> {
+fn refuse_without_room(room: &DiskSpace, batches: Vec<Waiting>, bytes: u64) -> Vec<Waiting> {
     let mut accepted = Vec::new();
     for waiting in batches {
         match room.check(waiting.batch.purpose(), bytes) {

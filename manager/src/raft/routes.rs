@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     ca,
-    room::{NoRoom, Purpose},
+    disk_space::{NoRoom, Purpose},
     server::{CallError, Msgpack, PeerAddr, caller, node_of},
     store::Leadership,
 };

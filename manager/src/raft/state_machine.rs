@@ -3,7 +3,7 @@
 use super::{Outcome, StateSnapshot, TypeConfig};
 use crate::{
     blocking,
-    room::{self, Room, WithinRoom},
+    disk_space::{self, DiskSpace, WithinRoom},
     store::Publisher,
 };
 use openraft::{
@@ -28,7 +28,7 @@ pub struct StateMachine {
     membership: StoredMembership<u64, Member>,
     publisher: Arc<Publisher>,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    room: Room,
+    room: DiskSpace,
     /// The newest snapshot on the disk at the start, until openraft has asked for it.
     loaded: Option<Snapshot<TypeConfig>>,
 }
@@ -49,7 +49,7 @@ impl StateMachine {
     ///
     /// # Errors
     /// [`LoadError`]: the files are damaged; nothing was taken from them.
-    pub fn load(snapshots: Arc<SnapshotStore<TypeConfig>>, room: Room, log: &Range<u64>) -> Result<Self, LoadError> {
+    pub fn load(snapshots: Arc<SnapshotStore<TypeConfig>>, room: DiskSpace, log: &Range<u64>) -> Result<Self, LoadError> {
         let (state, meta) = match snapshots.newest(log)? {
             None => (State::default(), Meta::default()),
             Some(stored) => (State::read_from(&mut stored.reader())?, stored.meta().clone()),
@@ -77,7 +77,7 @@ pub struct Builder {
     state: State,
     meta: Meta,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    room: Room,
+    room: DiskSpace,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
@@ -86,7 +86,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(StateSnapshot(self.state.clone())) }),
             // A failure would end consensus. An empty snapshot replaces none: nothing is purged, and the next one is of the state as it
             // is then, which may have got smaller.
-            Err(error) if room::is_full(&*error) => {
+            Err(error) if disk_space::is_full(&*error) => {
                 tracing::warn!(error = crate::chain(&*error), "there is no room for a snapshot on the disk");
                 tokio::time::sleep(SNAPSHOT_RETRY).await;
                 Ok(Snapshot { meta: Meta::default(), snapshot: Box::new(StateSnapshot(State::default())) })
@@ -173,12 +173,12 @@ pub(super) async fn save(
     snapshots: &Arc<SnapshotStore<TypeConfig>>,
     meta: &Meta,
     state: &State,
-    room: &Room,
+    room: &DiskSpace,
 ) -> Result<(), StorageError<u64>> {
     try_save(snapshots, meta, state, room).await.map_err(|error| snapshot_error(meta, error))
 }
 
-async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, room: &Room) -> Result<(), SaveError> {
+async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, room: &DiskSpace) -> Result<(), SaveError> {
     let (snapshots, meta, state, room) = (Arc::clone(snapshots), meta.clone(), state.clone(), room.clone());
     let written = blocking::run(move || -> Result<(), SaveError> {
         if snapshots.holds(&meta)? {

@@ -6,7 +6,7 @@
 
 use super::{RaftNode, membership::Hello, network::hello_path};
 use crate::{
-    room::Purpose,
+    disk_space::Purpose,
     store::{Leadership, Peer},
 };
 use futures_util::future::join_all;

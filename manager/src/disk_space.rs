@@ -89,13 +89,13 @@ pub struct NoRoom {
 
 /// Watches the disk of one folder. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Room {
+pub struct DiskSpace {
     dir: Arc<Path>,
     /// What the next snapshot takes.
     snapshot_bytes: Arc<AtomicU64>,
 }
 
-impl Room {
+impl DiskSpace {
     /// Of this folder, which must exist.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
@@ -168,7 +168,7 @@ pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
 /// Writes a snapshot, and stops before it takes the room that the log needs.
 pub struct WithinRoom<'a, W> {
     inner: &'a mut W,
-    room: &'a Room,
+    room: &'a DiskSpace,
     unchecked: usize,
 }
 
@@ -177,7 +177,7 @@ const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 
 impl<'a, W: std::io::Write> WithinRoom<'a, W> {
     /// Writes to `inner`.
-    pub fn new(inner: &'a mut W, room: &'a Room) -> Self {
+    pub fn new(inner: &'a mut W, room: &'a DiskSpace) -> Self {
         Self { inner, room, unchecked: UNCHECKED_BYTES_MAX }
     }
 }
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_refused_and_what_fits_is_written() {
         let dir = tempfile::tempdir().expect("a folder");
-        let room = Room::new(dir.path());
+        let room = DiskSpace::new(dir.path());
         assert_eq!(room.check(Purpose::Addition, 0), Ok(()), "the test itself needs some room");
         let error = room.check(Purpose::Addition, u64::MAX / 2).expect_err("nobody has as much");
         assert!(error.to_string().starts_with("no space left on the disk of the manager's state folder"));
