@@ -3,12 +3,12 @@
 use super::{
     Member, Raft, TypeConfig, clock_check, compaction, elections,
     leadership::{leadership_of, watch_leadership},
+    leadership_transfer,
     network::Network,
     pipeline::{Ahead, AheadLog},
     proposer::Proposer,
     single_flight::Together,
     state_machine::{LoadError, StateMachine, save},
-    step_aside,
 };
 use crate::{
     blocking,
