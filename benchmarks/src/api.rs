@@ -1,4 +1,4 @@
-//! Requests over connections that stay open, to unix sockets of daemons.
+//! An HTTP client that keeps its connection to a daemon's unix socket open.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -17,22 +17,16 @@ pub struct Api {
 }
 
 impl Api {
-    /// Connects. The connection's driver is spawned and ends with this value.
-    ///
-    /// # Errors
-    /// When nobody listens.
+    /// Connects and spawns the connection's driver, which stops when this value is dropped.
     pub async fn connect(socket: &Path) -> Result<Self> {
         let stream = UnixStream::connect(socket).await.with_context(|| format!("could not connect to {}", socket.display()))?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        // Its failure is also that of the request under way.
+        // A connection error also fails the request in flight.
         tokio::spawn(connection);
         Ok(Self { sender })
     }
 
-    /// Sends a request and reads the answer whole.
-    ///
-    /// # Errors
-    /// When the connection breaks.
+    /// Sends a request and reads the whole response.
     pub async fn send(&mut self, method: Method, path: &str, body: Vec<u8>) -> Result<(StatusCode, Bytes)> {
         self.sender.ready().await?;
         let request = Request::builder()
@@ -46,20 +40,14 @@ impl Api {
         Ok((status, response.into_body().collect().await?.to_bytes()))
     }
 
-    /// Gets JSON.
-    ///
-    /// # Errors
-    /// When the answer is an error or no JSON.
+    /// Sends a GET request and parses the response as JSON. Fails on an error status.
     pub async fn get(&mut self, path: &str) -> Result<Value> {
         let (status, body) = self.send(Method::GET, path, Vec::new()).await?;
         ensure!(status.is_success(), "GET {path}: {status} {}", String::from_utf8_lossy(&body));
         Ok(serde_json::from_slice(&body)?)
     }
 
-    /// Posts JSON and gives the answer's body.
-    ///
-    /// # Errors
-    /// When the answer is an error.
+    /// Posts JSON and returns the response body. Fails on an error status.
     pub async fn post(&mut self, path: &str, body: &Value) -> Result<Bytes> {
         let (status, answer) = self.send(Method::POST, path, serde_json::to_vec(body)?).await?;
         ensure!(status.is_success(), "POST {path}: {status} {}", String::from_utf8_lossy(&answer));

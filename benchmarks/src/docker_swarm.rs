@@ -1,17 +1,14 @@
-//! Docker Swarm on the engines under our agents.
+//! Runs Docker Swarm on the same engines as our agents.
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
 use swarm_testkit::{Cluster, Host, Request, until};
 
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Our manager has port 2377 of these hosts.
+/// Our manager already listens on port 2377 of these hosts.
 const PORT: u16 = 2477;
 
-/// Makes a swarm of the engines of a cluster's hosts: the first `managers` are managers. The first leads.
-///
-/// # Errors
-/// When a node does not join in time.
+/// Forms a Docker swarm of the hosts' engines. The first `managers` hosts are managers, and the first host is the leader.
 pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
     let first = cluster.host(1);
     let address = |host: &Host| format!("{}:{PORT}", host.ip());
@@ -32,10 +29,7 @@ pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
     })
 }
 
-/// Whether the engine of a host leads its swarm, as it says itself.
-///
-/// # Errors
-/// When the engine does not answer.
+/// Whether the engine of a host reports itself as the leader of its swarm.
 pub fn leads(host: &Host) -> Result<bool> {
     let nodes = host.docker_api(&Request::get("/nodes"))?.json()?;
     let own = host.docker_api(&Request::get("/info"))?.json()?["Swarm"]["NodeID"].clone();

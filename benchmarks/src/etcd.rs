@@ -1,5 +1,6 @@
-//! Debian's etcd, three members on the loopback address, and its `Put` over gRPC written by hand, so that both sides are
-//! loaded by the same client.
+//! Runs three members of Debian's etcd on the loopback address.
+//!
+//! The gRPC `Put` call is written by hand, so that etcd and our managers get their load from the same HTTP library.
 
 use crate::managers::free_address;
 use anyhow::{Context, Result, bail, ensure};
@@ -36,10 +37,7 @@ impl Etcd {
         Command::new("etcd").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|s| s.success())
     }
 
-    /// Starts the members with etcd's own defaults and waits until a write is taken.
-    ///
-    /// # Errors
-    /// When it is not installed or takes no write in time.
+    /// Starts the members with etcd's defaults and waits until the cluster accepts a write.
     pub async fn start() -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("swarm-bench-etcd-").tempdir()?;
         let mut etcd = Self { members: Vec::new(), clients: Vec::new(), dir };
@@ -57,7 +55,7 @@ impl Etcd {
 
     fn spawn(&self, number: usize, peer: SocketAddr, client: SocketAddr, cluster: &str) -> Result<Child> {
         let log = File::create(self.dir.path().join(format!("m{number}.log")))?;
-        // With the same precedence as our managers, in a session of its own as they are.
+        // etcd gets the same CPU priority as our managers, and its own session as they do.
         Command::new("setsid")
             .args(["sh", "-c", "[ ! -e /proc/self/autogroup ] || echo -10 >/proc/$$/autogroup; exec nice -n -10 etcd \"$@\"", "etcd"])
             .args(["--name", &format!("m{number}")])
@@ -85,16 +83,12 @@ impl Etcd {
         }
     }
 
-    /// The processes of its members.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().map(Child::id).collect()
     }
 
-    /// The member that leads: the one that saves its clients a hop.
-    ///
-    /// # Errors
-    /// When no member says that it leads.
+    /// Returns the client address of the leader. Writing to the leader saves one hop.
     pub async fn leader(&self) -> Result<SocketAddr> {
         for client in &self.clients {
             let status = Connection::open(*client).await?.status().await?;
@@ -109,7 +103,7 @@ impl Etcd {
 impl Drop for Etcd {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // One that ended by itself needs neither.
+            // The process may have exited already.
             drop(member.kill());
             drop(member.wait());
         }
@@ -128,23 +122,16 @@ struct Status {
 }
 
 impl Connection {
-    /// Connects.
-    ///
-    /// # Errors
-    /// When nobody listens.
     pub async fn open(addr: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
         let (sender, connection) = http2::Builder::new(TokioExecutor::new()).handshake(TokioIo::new(stream)).await?;
-        // Its failure is also that of the calls under way.
+        // A connection error also fails the calls in flight.
         tokio::spawn(connection);
         Ok(Self { sender, addr })
     }
 
-    /// Stores a value; returns when etcd has acknowledged it.
-    ///
-    /// # Errors
-    /// When it did not.
+    /// Stores a value and waits for etcd's acknowledgement.
     pub async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         let mut message = BytesMut::with_capacity(key.len() + value.len() + 16);
         put_bytes(&mut message, 1, key);
@@ -205,7 +192,7 @@ fn number(fields: &[(u64, Field)], wanted: u64) -> Option<u64> {
     fields.iter().find(|(n, _)| *n == wanted).map(|(_, f)| f.number)
 }
 
-/// The fields of a protobuf message of numbers and bytes.
+/// Decodes a protobuf message that has only varint and length-delimited fields.
 fn fields(message: &[u8]) -> Result<Vec<(u64, Field)>> {
     let mut rest = message;
     let mut found = Vec::new();

@@ -1,8 +1,7 @@
-//! Reproducible comparisons with Docker Swarm and etcd on the same machine, and what stretches the control plane further than
-//! real containers could.
+//! Compares this project with Docker Swarm and etcd on one machine, and loads the control plane with more nodes than real containers allow.
 //!
-//! `make bench` runs the rows of the design's table; figures of all sides are taken in turn in one run, so that what else the
-//! machine does hits all of them. Nothing here is part of the product.
+//! `make bench` measures all systems in turn within one run, so that other load on the machine affects them equally. Nothing here is part
+//! of the product.
 
 pub mod api;
 pub mod docker_swarm;

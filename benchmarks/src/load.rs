@@ -1,4 +1,4 @@
-//! Clients that write as fast as they are answered.
+//! Generates write load. Each client sends its next write when the previous one is acknowledged.
 
 use crate::{api::Api, etcd};
 use anyhow::{Result, ensure};
@@ -16,7 +16,6 @@ const VALUE_BYTES: usize = 300;
 /// Connections to etcd, which its clients share as with etcd's own client.
 const ETCD_CONNECTIONS_MAX: usize = 32;
 
-/// Who is written to.
 #[derive(Debug, Clone)]
 pub enum Target {
     /// `POST /configs/create` of the Docker API on a unix socket, a connection per client.
@@ -25,14 +24,13 @@ pub enum Target {
     Etcd(SocketAddr),
 }
 
-/// What came of it.
 #[derive(Debug, Clone, Default)]
 pub struct Load {
-    /// How long each acknowledged write took, in rising order.
+    /// The latency of each acknowledged write, in ascending order.
     took: Vec<Duration>,
-    /// From the first write to the last answer.
+    /// From the first write to the last response.
     whole: Duration,
-    /// Processor time that the servers took meanwhile, if somebody looked.
+    /// The CPU time of the servers during the run. The caller fills it in.
     pub cpu: Duration,
 }
 
@@ -43,13 +41,13 @@ impl Load {
         self.took.len() as f64 / self.whole.as_secs_f64()
     }
 
-    /// Processor time of the servers per write.
+    /// The CPU time of the servers per write.
     #[must_use]
     pub fn cpu_each(&self) -> Duration {
         self.cpu.div_f64(self.took.len().max(1) as f64)
     }
 
-    /// The time that this part (0 to 1) of the writes took at most, in milliseconds.
+    /// Returns a latency quantile (0 to 1) in milliseconds.
     #[must_use]
     pub fn quantile_ms(&self, part: f64) -> f64 {
         let place = ((self.took.len() as f64 * part) as usize).min(self.took.len().saturating_sub(1));
@@ -76,10 +74,7 @@ impl Client {
     }
 }
 
-/// Lets `clients` write for `span`, each the next value when its last one is acknowledged. `tag` makes names unique.
-///
-/// # Errors
-/// When a write is refused: nothing here breaks anything, so none may be.
+/// Runs `clients` writers for `span`. `tag` makes the names unique. Fails if any write is rejected.
 pub async fn run(target: &Target, clients: usize, span: Duration, tag: &str) -> Result<Load> {
     let mut connected = Vec::new();
     let mut shared = Vec::new();

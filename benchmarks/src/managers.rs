@@ -1,4 +1,4 @@
-//! Manager processes on the loopback address, without agents: what serves when only the control plane is measured.
+//! Runs manager processes on the loopback address without agents, to measure the control plane alone.
 
 use crate::api::Api;
 use anyhow::{Context, Result, bail, ensure};
@@ -20,10 +20,9 @@ use tempfile::TempDir;
 
 /// How long a manager may take to become ready.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
-/// Ports to listen on, below those of outgoing connections.
+/// Listening ports, below the ephemeral range.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
 const TRIES_MAX: usize = 100;
-/// Between two looks at a manager's status.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A group of managers. Dropping it kills them and removes their state.
@@ -43,19 +42,13 @@ pub struct Manager {
 
 /// Certificate, key and roots of a node.
 pub struct Admitted {
-    /// What the cluster said.
     pub issued: Issued,
-    /// Certificate and key.
     pub credentials: Credentials,
-    /// What to trust.
     pub roots: RootBundle,
 }
 
 impl Managers {
-    /// Starts `count` managers of a new cluster and waits until all of them answer.
-    ///
-    /// # Errors
-    /// When one does not become ready; the end of its log is in the text.
+    /// Starts `count` managers of a new cluster and waits until all are ready.
     pub async fn start(count: usize) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("swarm-bench-").tempdir()?;
         let mut managers = Self { members: Vec::new(), _dir: dir };
@@ -95,16 +88,13 @@ impl Managers {
         Ok(manager)
     }
 
-    /// All managers, the founder first.
+    /// All managers in the order in which they started.
     #[must_use]
     pub fn members(&self) -> &[Manager] {
         &self.members
     }
 
-    /// The manager that leads.
-    ///
-    /// # Errors
-    /// When none does within [`READY_DEADLINE`].
+    /// Waits up to [`READY_DEADLINE`] for a leader and returns it.
     pub async fn leader(&self) -> Result<&Manager> {
         let begun = Instant::now();
         while begun.elapsed() < READY_DEADLINE {
@@ -120,28 +110,24 @@ impl Managers {
 }
 
 impl Manager {
-    /// Where it answers managers and agents.
+    /// The address of the cluster port.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Its private socket, which serves the cluster's part of the Docker API.
+    /// The private socket, which serves the cluster's part of the Docker API.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.dir.join("manager.sock")
     }
 
-    /// Its process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// A secret that admits nodes of a role, `Worker` or `Manager`.
-    ///
-    /// # Errors
-    /// When the manager does not answer.
+    /// Returns the join token for `Worker` or `Manager`.
     pub async fn join_token(&self, role: &str) -> Result<String> {
         let swarm = Api::connect(&self.socket()).await?.get("/swarm").await?;
         Ok(swarm["JoinTokens"][role].as_str().context("no join token")?.to_owned())
@@ -157,7 +143,7 @@ impl Manager {
             if let Some(status) = self.child.try_wait()? {
                 bail!("the manager ended with {status}:\n{}", self.log());
             }
-            // Until it listens there is no status.
+            // The status request fails until the manager listens.
             if self.status().await.is_ok_and(|s| s["state"] == "ready" && s["has_leader"] == true) {
                 return Ok(());
             }
@@ -166,7 +152,6 @@ impl Manager {
         }
     }
 
-    /// What it logged.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
@@ -175,7 +160,7 @@ impl Manager {
 
 impl Drop for Manager {
     fn drop(&mut self) {
-        // One that ended by itself needs neither.
+        // The process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -183,7 +168,7 @@ impl Drop for Manager {
 
 fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
     let program = swarm_testkit::bin_dir()?.join("swarm-manager");
-    // In a session of its own, as an agent starts it.
+    // The manager gets its own session and the allocator settings, as when an agent starts it.
     let mut command = Command::new("setsid");
     command
         .arg(&program)
@@ -195,7 +180,6 @@ fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
         .arg(dir.join("manager.sock"))
         .args(["--log-level", "warn"])
         .args(arguments)
-        // As an agent starts it.
         .env(ALLOCATOR.0, ALLOCATOR.1)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -203,20 +187,14 @@ fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
     command.spawn().with_context(|| format!("could not start {}", program.display()))
 }
 
-/// Gets a certificate from the manager at `addr`, as a joining agent does.
-///
-/// # Errors
-/// When the manager refuses.
+/// Requests a certificate from the manager at `addr`, as a joining agent does.
 pub async fn admit(addr: SocketAddr, token: &str) -> Result<Admitted> {
     let pem = ca_calls::fetch_roots(&addr.to_string()).await?;
     let roots = RootBundle::from_pem(std::str::from_utf8(&pem)?)?;
     admit_with(addr, token, &roots).await
 }
 
-/// As [`admit`], with roots that are known already.
-///
-/// # Errors
-/// As [`admit`].
+/// Like [`admit`], but does not fetch the root certificates.
 pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Result<Admitted> {
     let key = NodeKey::generate()?;
     let request = IssueRequest { csr: key.csr_pem()?, token: token.to_owned(), availability: Availability::Active };
@@ -225,11 +203,7 @@ pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Re
     Ok(Admitted { issued, credentials, roots: roots.clone() })
 }
 
-/// An address of the loopback interface that nobody uses now. Its port is none that the system gives to outgoing connections:
-/// on a busy machine one of those could take it before it is listened on.
-///
-/// # Errors
-/// When none of many is free.
+/// Returns an unused loopback address. Its port is not ephemeral, so no outgoing connection can take it before the caller listens.
 pub fn free_address() -> Result<SocketAddr> {
     for _ in 0..TRIES_MAX {
         let port = rand::random_range(PORTS);

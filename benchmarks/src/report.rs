@@ -1,28 +1,23 @@
-//! What a benchmark found, as a table for people.
+//! Formats benchmark results as Markdown tables and saves them.
 
 use anyhow::Result;
 use std::{fmt::Write as _, fs, path::Path, process::Command};
 
-/// One figure beside those it is compared with. Texts have their units.
+/// One figure of ours and the figures that it is compared with. The strings include their units.
 #[derive(Debug, Clone, Default)]
 pub struct Line {
-    /// What was measured.
     pub what: String,
-    /// Docker Swarm's.
     pub docker: Option<String>,
-    /// etcd's.
     pub etcd: Option<String>,
-    /// Ours.
     pub ours: String,
-    /// Ours against the others.
+    /// Our figure relative to the others.
     pub ratio: String,
-    /// What is wanted.
     pub target: String,
-    /// Whether that is reached; `None` for a figure without a target.
+    /// Whether the target is reached; `None` for a figure without a target.
     pub reached: Option<bool>,
 }
 
-/// The figures of one row as a Markdown table.
+/// Formats the results of one benchmark as a Markdown table.
 #[must_use]
 pub fn table(lines: &[Line]) -> String {
     let mut text = "| what | Docker Swarm | etcd | ours | ratio | target | reached |\n|---|---|---|---|---|---|---|\n".to_owned();
@@ -48,7 +43,7 @@ pub fn table(lines: &[Line]) -> String {
     text
 }
 
-/// The machine and what else ran on it, on one line.
+/// Describes the machine and its load in one line.
 #[must_use]
 pub fn machine() -> String {
     let file = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -76,10 +71,7 @@ fn first_line(program: &str, arguments: &[&str]) -> String {
     }
 }
 
-/// Puts a row's section into the results file in place of the one of that name; others stay.
-///
-/// # Errors
-/// When the file cannot be read or written.
+/// Replaces or appends the section `name` in the results file.
 pub fn save(path: &Path, name: &str, section: &str) -> Result<()> {
     let old = fs::read_to_string(path)?;
     fs::write(path, replaced(&old, name, section))?;

@@ -1,7 +1,7 @@
-//! What cluster tests share: expectations about commands, hosts and containers.
+//! Shared assertions and helpers of the cluster tests.
 //!
-//! The tests are in `cluster/`, one file per subject, as [scenarios](scenario::Scenario). Nothing here knows the product from
-//! within: the checks see what a user, a Docker client, openssl or dockerd sees.
+//! The tests are [scenarios](scenario::Scenario) in `cluster/`, one file per topic. They are black-box tests: they see only what a user, a
+//! Docker client, openssl or dockerd sees.
 
 pub mod chaos;
 pub mod networks;
@@ -19,12 +19,12 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{AgentProc, Cluster, Host, Output, Request, Response, bin_dir};
 
-/// For what needs no time-out of the product to pass. Generous: the machine may be busy.
+/// The timeout for conditions that depend on no timer of the product. It is generous, because the machine may be busy.
 pub const SOON: Duration = Duration::from_secs(90);
-/// For what happens after heartbeats, elections or restart delays have run out.
+/// The timeout for conditions that depend on heartbeat timeouts, elections or restart delays.
 pub const LATER: Duration = Duration::from_secs(240);
 
-/// The texts of Docker for what a node may not do.
+/// Docker's error messages.
 pub mod text {
     /// Cluster calls outside a swarm.
     pub const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to \
@@ -37,23 +37,19 @@ pub mod text {
          join another one.";
     /// `leave` outside a swarm.
     pub const NOT_PART: &str = "This node is not part of a swarm";
-    /// `join` with a token of the right form that the cluster does not know.
+    /// `join` with a well-formed token that the cluster does not know.
     pub const TOKEN: &str = "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
-    /// `join` that found nobody to let it in within twenty seconds.
+    /// `join` that no manager accepted within twenty seconds.
     pub const JOIN_TIMEOUT: &str = "Timeout was reached before node joined. The attempt to join the swarm will \
          continue in the background. Use the \"docker info\" command to see the current swarm status of your node.";
-    /// Cluster calls while too few managers are there.
+    /// Cluster calls without a quorum.
     pub const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too \
          few managers are online. Make sure more than half of the managers are online.";
-    /// An update of what was updated meanwhile.
+    /// An update with a stale version.
     pub const OUT_OF_SEQUENCE: &str = "rpc error: code = Unknown desc = update out of sequence";
 }
 
-/// Checks that a command succeeded, printed exactly this on standard output (white space at its end aside) and nothing on
-/// standard error.
-///
-/// # Errors
-/// Shows both texts.
+/// Checks that a command succeeded with exactly this standard output, ignoring trailing white space, and no standard error.
 pub fn prints(output: Output, expected: &str) -> Result<()> {
     ensure!(output.stderr.is_empty(), "should be quiet on stderr: {output}");
     let shown = output.to_string();
@@ -62,38 +58,26 @@ pub fn prints(output: Output, expected: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a command failed with this exit code, said exactly this on standard error and nothing else.
-///
-/// # Errors
-/// Shows both texts.
+/// Checks that a command exited with this code, exactly this standard error and no standard output.
 pub fn says(output: &Output, code: i32, expected: &str) -> Result<()> {
     let is_so = output.code() == Some(code) && output.stderr.trim_end() == expected && output.stdout.is_empty();
     ensure!(is_so, "should have ended with {code} and said:\n{expected}\nnot: {output}");
     Ok(())
 }
 
-/// Checks that a command failed because the daemon answered with exactly this error.
-///
-/// # Errors
-/// Shows both texts.
+/// Checks that a command failed with exactly this error from the daemon.
 pub fn daemon_says(output: &Output, expected: &str) -> Result<()> {
     says(output, 1, &format!("Error response from daemon: {expected}"))
 }
 
-/// Checks that a request was refused with this status and exactly this message.
-///
-/// # Errors
-/// Shows both.
+/// Checks that a response has this status and exactly this error message.
 pub fn refused(answer: &Response, status: u16, message: &str) -> Result<()> {
     let found = message_of(answer)?;
     ensure!(answer.status == status && found == message, "should have answered {status} {message:?}, not {} {found:?}", answer.status);
     Ok(())
 }
 
-/// The message of an error answer: JSON with `message` and nothing else, as Docker's clients read it.
-///
-/// # Errors
-/// When the answer is not of that form.
+/// Returns the message of an error response. The body must be JSON with only a `message` field, as Docker's clients expect.
 pub fn message_of(answer: &Response) -> Result<String> {
     let body: BTreeMap<String, String> = serde_json::from_slice(&answer.body).with_context(|| format!("not an error's form: {answer}"))?;
     ensure!(answer.header("content-type") == Some("application/json"), "content type of {answer}");
@@ -103,39 +87,30 @@ pub fn message_of(answer: &Response) -> Result<String> {
     }
 }
 
-/// What `GET /info` says under `Swarm`.
-///
-/// # Errors
-/// When the agent does not answer.
+/// Returns the `Swarm` section of `GET /info`.
 pub fn swarm_info(agent: &AgentProc) -> Result<Value> {
     Ok(agent.api(&Request::get("/info"))?.json()?["Swarm"].clone())
 }
 
-/// The id of the node an agent is.
-///
-/// # Errors
-/// When it is none.
+/// Returns the agent's node id. Fails outside a swarm.
 pub fn node_id(agent: &AgentProc) -> Result<String> {
     let info = swarm_info(agent)?;
     text_at(&info, "/NodeID").filter(|id| !id.is_empty()).with_context(|| format!("not in a swarm: {info}"))
 }
 
-/// A text inside a JSON value, by its [pointer](Value::pointer).
+/// Returns the string at a JSON [pointer](Value::pointer).
 #[must_use]
 pub fn text_at(value: &Value, pointer: &str) -> Option<String> {
     value.pointer(pointer)?.as_str().map(str::to_owned)
 }
 
-/// The same text of each value of a list.
+/// Returns the string at `pointer` of each value.
 #[must_use]
 pub fn texts_at(values: &[Value], pointer: &str) -> BTreeSet<String> {
     values.iter().filter_map(|value| text_at(value, pointer)).collect()
 }
 
-/// Files below an agent's state folder, with their paths inside it. Sockets, folders and logs are left out.
-///
-/// # Errors
-/// When a folder cannot be read.
+/// Lists the regular files in an agent's state directory as relative paths, except logs.
 pub fn state_files(agent: &AgentProc) -> Result<BTreeSet<String>> {
     let base = agent.state_dir();
     let mut files = BTreeSet::new();
@@ -156,11 +131,9 @@ fn collect_files(base: &Path, folder: &Path, files: &mut BTreeSet<String>) -> Re
     Ok(())
 }
 
-/// Checks that an agent is in no swarm and that nothing of one is left in its state: no manager process, and no file but
-/// those that a fresh agent has. Containers are for the caller to look at: other agents may have some on the same host.
+/// Checks that an agent is in no swarm, has no manager process, and has only the `fresh` files.
 ///
-/// # Errors
-/// Names what is left.
+/// The caller checks the containers, because other agents may run some on the same host.
 pub fn is_outside(agent: &AgentProc, fresh: &BTreeSet<String>) -> Result<()> {
     let info = swarm_info(agent)?;
     ensure!(
@@ -174,7 +147,7 @@ pub fn is_outside(agent: &AgentProc, fresh: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-/// A spec of a replicated service.
+/// Returns the spec of a replicated service.
 #[must_use]
 pub fn service_spec(name: &str, image: &str, replicas: u64) -> Value {
     json!({
@@ -184,10 +157,7 @@ pub fn service_spec(name: &str, image: &str, replicas: u64) -> Value {
     })
 }
 
-/// Makes a service by the API of a host's agent. Gives its id.
-///
-/// # Errors
-/// When it is refused.
+/// Creates a service through the API of a host's agent and returns its id.
 pub fn create_service(cluster: &Cluster, number: u8, spec: &Value) -> Result<String> {
     let answer = cluster.api(number, &Request::post("/services/create", spec))?;
     ensure!(answer.status == 201, "{answer}");
@@ -195,9 +165,6 @@ pub fn create_service(cluster: &Cluster, number: u8, spec: &Value) -> Result<Str
 }
 
 /// Removes a service and waits until its containers are gone.
-///
-/// # Errors
-/// When it is refused or they stay.
 pub fn remove_service(cluster: &Cluster, number: u8, name: &str) -> Result<()> {
     prints(cluster.swarm(number, &["service", "rm", name])?, name)?;
     cluster.until(&format!("no container of {name}"), SOON, || {
@@ -207,19 +174,14 @@ pub fn remove_service(cluster: &Cluster, number: u8, name: &str) -> Result<()> {
     })
 }
 
-/// What does not change in a container's life.
+/// Identifies one run of a container. A restart changes both fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Life {
-    /// When it was started.
     pub started_at: String,
-    /// Its first process.
     pub pid: i64,
 }
 
-/// The running containers on a host that carry the labels of a task, as its dockerd tells: id and life.
-///
-/// # Errors
-/// When dockerd does not answer.
+/// Returns the running task containers of a host by id, as its dockerd reports them.
 pub fn task_containers(host: &Host) -> Result<BTreeMap<String, Life>> {
     let filters = json!({"label": ["com.docker.swarm.task"]}).to_string();
     let list = host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
@@ -233,10 +195,7 @@ pub fn task_containers(host: &Host) -> Result<BTreeMap<String, Life>> {
     Ok(found)
 }
 
-/// The container of a task: number of its host and what its dockerd says of it.
-///
-/// # Errors
-/// When the task has none.
+/// Returns the host number and the `docker inspect` result of a task's container.
 pub fn inspect_container(cluster: &Cluster, task: &Value) -> Result<(u8, Value)> {
     let id = text_at(task, "/Status/ContainerStatus/ContainerID").with_context(|| format!("no container: {task}"))?;
     for host in cluster.bed().hosts() {
@@ -248,10 +207,7 @@ pub fn inspect_container(cluster: &Cluster, task: &Value) -> Result<(u8, Value)>
     bail!("no host has container {id}")
 }
 
-/// A folder below `target/` for what tests install once.
-///
-/// # Errors
-/// When the programs of this build cannot be found.
+/// Returns a directory below `target/` for tools that tests install once.
 pub fn cache_dir() -> Result<PathBuf> {
     let dir = bin_dir()?.join("../tmp");
     fs::create_dir_all(&dir)?;

@@ -1,4 +1,4 @@
-//! Containers on cluster networks: where they are, and what they are answered.
+//! Finds containers on cluster networks and sends requests from them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -8,23 +8,20 @@ use swarm_testkit::Cluster;
 
 use crate::{inspect_container, text_at};
 
-/// A running container of a task, and where it is.
+/// A running container and its addresses.
 #[derive(Debug)]
 pub struct Place {
-    /// Number of its host.
+    /// The number of the host.
     pub host: u8,
-    /// Id of the container.
+    /// The container id.
     pub container: String,
-    /// Its IPv4 addresses, in the order of its networks.
+    /// The IPv4 addresses, in the order of the networks.
     pub addresses: Vec<Ipv4Addr>,
-    /// Its IPv6 addresses, on networks that have such.
+    /// The addresses on networks with IPv6.
     pub ipv6: Vec<Ipv6Addr>,
 }
 
-/// Where the running tasks of a service are.
-///
-/// # Errors
-/// When one cannot be inspected.
+/// Returns the endpoints of a service's running tasks.
 pub fn places(cluster: &Cluster, service: &str) -> Result<Vec<Place>> {
     let mut places = Vec::new();
     for task in cluster.running_tasks(service)? {
@@ -42,12 +39,9 @@ pub fn places(cluster: &Cluster, service: &str) -> Result<Vec<Place>> {
     Ok(places)
 }
 
-/// What a web server answers to a container.
-///
-/// # Errors
-/// When it does not, or not with status 200.
+/// Sends a GET request from a container and returns the body. Fails unless the status is 200.
 pub fn get_from(cluster: &Cluster, from: &Place, address: IpAddr, port: u16, path: &str) -> Result<String> {
-    // The machine's static busybox cannot look ports up by name, as its wget does.
+    // wget looks ports up by name, which the machine's static busybox cannot do.
     let script = format!("printf 'GET {path} HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {address} {port}");
     let answer = cluster.host(from.host).docker(&["exec", &from.container, "sh", "-c", &script])?.ok()?;
     let (head, body) = answer.replace('\r', "").split_once("\n\n").map(|(h, b)| (h.to_owned(), b.to_owned())).context(answer.clone())?;
@@ -55,10 +49,7 @@ pub fn get_from(cluster: &Cluster, from: &Place, address: IpAddr, port: u16, pat
     Ok(client_of(&body))
 }
 
-/// What each of so many nodes holds of a network, all of it as it should be.
-///
-/// # Errors
-/// When a node does not answer, lacks something or has too much.
+/// Runs `network diagnose` and returns each node's report. Fails unless `nodes` nodes report no missing or unexpected entry.
 pub fn diagnosed(cluster: &Cluster, network: &str, nodes: usize) -> Result<Vec<Value>> {
     let shown = cluster.swarm(1, &["network", "diagnose", "--format", "json", network])?.ok()?;
     let found: Vec<Value> = shown.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
@@ -71,7 +62,7 @@ pub fn diagnosed(cluster: &Cluster, network: &str, nodes: usize) -> Result<Vec<V
     Ok(found)
 }
 
-/// The text, an address in it as people write it.
+/// Strips the brackets and the IPv4-mapped prefix from a client address.
 #[must_use]
 pub fn client_of(text: &str) -> String {
     text.trim().trim_start_matches('[').trim_start_matches("::ffff:").trim_end_matches(']').to_owned()

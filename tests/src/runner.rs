@@ -12,7 +12,7 @@ use clap::Parser;
 
 use crate::scenario::{Outcome, Scenario, full_name};
 
-/// Begins the lines by which a scenario's process reports. Other lines are output of the current check.
+/// Starts the result lines of a scenario's process. Other lines are output of the current check.
 const MARK: char = '\u{1}';
 
 /// Runs checks on hosts made of namespaces, each with its own dockerd and agent.
@@ -24,7 +24,7 @@ struct Options {
     /// Prints the full names and runs nothing.
     #[arg(long)]
     list: bool,
-    /// Scenarios that run at the same time.
+    /// The number of scenarios that run at the same time.
     #[arg(long, default_value_t = 3)]
     jobs: usize,
     /// Runs everything this many times.
@@ -35,13 +35,12 @@ struct Options {
     scenario: Option<String>,
 }
 
-/// One check of a run.
 struct Finished {
     name: String,
     outcome: Outcome,
 }
 
-/// Runs what the command line selects out of `scenarios`. The ones that take longest should come first.
+/// Runs the checks that the command line selects. The longest scenarios should come first.
 #[must_use]
 pub fn main(scenarios: &[Scenario]) -> ExitCode {
     let options = Options::parse();
@@ -97,7 +96,7 @@ fn run_all(selected: &[&Scenario], options: &Options) -> Vec<Finished> {
     finished.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a scenario in a process of its own. Checks that it does not report have failed.
+/// Runs a scenario in a child process. The first check that it does not report has failed, and the rest are skipped.
 fn run_process(scenario: &Scenario, filter: &str) -> Vec<Finished> {
     let mut finished = Vec::new();
     let mut open: VecDeque<_> = scenario.select(filter).into();
@@ -128,13 +127,13 @@ fn run_process(scenario: &Scenario, filter: &str) -> Vec<Finished> {
     finished
 }
 
-/// Starts the process and hands each line of its output on.
+/// Starts the process and passes each line of its output to `on_line`.
 fn read_reports(scenario: &str, filter: &str, mut on_line: impl FnMut(&str)) -> Result<()> {
     let (reader, writer) = std::io::pipe()?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--scenario", scenario, "--", filter]).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     let mut child = command.spawn().context("could not start the scenario")?;
-    // It holds the writing ends of the pipe, which must be closed for the reader to see the end.
+    // The command holds the write ends of the pipe. The reader sees EOF only after they are closed.
     drop(command);
     for line in BufReader::new(reader).split(b'\n') {
         on_line(&String::from_utf8_lossy(&line?));
@@ -144,7 +143,7 @@ fn read_reports(scenario: &str, filter: &str, mut on_line: impl FnMut(&str)) -> 
     Ok(())
 }
 
-/// The word, the duration and the name of the check that a line reports.
+/// Parses a result line into the outcome, the duration and the name of the check.
 fn parse(line: &str) -> Option<(&str, Duration, &str)> {
     let (word, rest) = line.strip_prefix(MARK)?.split_once(' ')?;
     let (millis, check) = rest.split_once(' ')?;
@@ -162,7 +161,7 @@ fn show(name: String, outcome: Outcome, took: Duration) -> Finished {
     Finished { name, outcome }
 }
 
-/// Lists the failures with the command that repeats each, and counts.
+/// Prints the totals, and each failure with the command that repeats it.
 fn summarize(finished: &[Finished], took: Duration) -> ExitCode {
     let count = |is: fn(&Outcome) -> bool| finished.iter().filter(|check| is(&check.outcome)).count();
     let mut failures = BTreeMap::<&str, usize>::new();

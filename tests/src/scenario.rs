@@ -18,7 +18,7 @@ const CHECK_DEADLINE: Duration = Duration::from_secs(600);
 /// A named check on hosts.
 pub type Check<T> = (&'static str, fn(&T) -> Result<()>);
 
-/// What checks run on.
+/// The hosts and other resources that the checks of a scenario share.
 pub trait Subject: Sync {
     /// The end of every daemon's log, shown when a check fails.
     fn logs(&self) -> String;
@@ -40,24 +40,22 @@ impl Subject for () {
 /// How the checks of a scenario depend on each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// Each check can run without the others. All of them run, whichever fail.
+    /// Each check can run alone. A failure does not stop the others.
     Independent,
-    /// A check builds on those before it. Those after a failed one do not run.
+    /// Each check builds on the previous ones. A failure skips the rest.
     Sequence,
 }
 
-/// How a check ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// What it expects holds.
     Passed,
-    /// Expected and seen, then the logs of the hosts.
+    /// The error, followed by the logs of the hosts.
     Failed(String),
-    /// The machine lacks something, or an earlier check of the sequence failed.
+    /// The machine lacks a prerequisite, or an earlier check of the sequence failed.
     Skipped(String),
 }
 
-/// The machine lacks what a scenario needs; its checks are skipped.
+/// The machine lacks a prerequisite of a scenario, so its checks are skipped.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Unavailable(pub String);
@@ -86,13 +84,12 @@ impl Scenario {
         Self { name, checks: names, order, run: Box::new(run) }
     }
 
-    /// Its name, which is part of the full name of each check.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The checks that have to run so that those whose full name contains `filter` do. A check that builds on others needs them.
+    /// Returns the checks whose full name contains `filter`, and the checks that they build on.
     #[must_use]
     pub fn select(&self, filter: &str) -> Vec<&'static str> {
         let matches = |check: &&&'static str| full_name(self.name, check).contains(filter);
@@ -141,7 +138,7 @@ fn run_checks<T: Subject>(set_up: fn() -> Result<T>, order: Order, checks: &[Che
             Err(error) => {
                 failed = Some(name);
                 let mut text = format!("{error:#}");
-                // Many errors have them already.
+                // Many errors already include the logs.
                 if !text.contains("\n---- ") {
                     let _ = write!(text, "\n{}", subject.logs());
                 }
@@ -152,7 +149,7 @@ fn run_checks<T: Subject>(set_up: fn() -> Result<T>, order: Order, checks: &[Che
     }
 }
 
-/// Runs a check on a thread of its own. A check that hangs cannot be ended: the whole scenario ends with it.
+/// Runs a check on its own thread. A thread cannot be killed, so a check that hangs exits the scenario's process.
 fn run_with_deadline<T: Subject>(subject: &T, check: fn(&T) -> Result<()>) -> Result<()> {
     thread::scope(|scope| {
         let (done_tx, done_rx) = mpsc::channel();

@@ -1,4 +1,4 @@
-//! What tests of services and nodes share: making services, finding their containers, comparing what is found.
+//! Creates services with the CLI, finds their containers and checks their fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,8 +9,7 @@ use swarm_testkit::{Cluster, Output, Request};
 
 use crate::{SOON, inspect_container, text_at};
 
-/// The words of a command line, as a shell would split it: white space separates, single or double
-/// quotes keep together. Nothing else has a meaning.
+/// Splits a command line at white space. Single and double quotes group words. No other shell syntax applies.
 #[must_use]
 pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
@@ -31,21 +30,14 @@ pub fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// Runs our client on the first host with a command line.
-///
-/// # Errors
-/// When it cannot be run. Whether it succeeded is in the answer.
+/// Runs `swarm` on the first host. A non-zero exit code is not an error here.
 pub fn swarm(cluster: &Cluster, line: &str) -> Result<Output> {
     let words = words(line);
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     cluster.swarm(1, &words)
 }
 
-/// Runs `swarm service create` on the first host with these flags, image and arguments, not waiting for
-/// the tasks and not asking a registry. Gives the id.
-///
-/// # Errors
-/// When it is refused.
+/// Runs `swarm service create --detach --no-resolve-image` on the first host and returns the service id.
 pub fn create(cluster: &Cluster, line: &str) -> Result<String> {
     let line = format!("service create --detach --no-resolve-image {line}");
     let id = swarm(cluster, &line)?.ok()?;
@@ -53,10 +45,7 @@ pub fn create(cluster: &Cluster, line: &str) -> Result<String> {
     Ok(id)
 }
 
-/// Runs `swarm service update` on the first host with these flags, not waiting for the tasks.
-///
-/// # Errors
-/// When it is refused.
+/// Runs `swarm service update --detach --no-resolve-image` on the first host.
 pub fn update(cluster: &Cluster, service: &str, flags: &str) -> Result<()> {
     let line = format!("service update --detach --no-resolve-image {flags} {service}");
     let said = swarm(cluster, &line)?.ok()?;
@@ -64,111 +53,74 @@ pub fn update(cluster: &Cluster, service: &str, flags: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command of our client on the first host that has to succeed, and gives what it printed.
-///
-/// # Errors
-/// When it fails.
+/// Runs `swarm` on the first host, checks that it succeeds and returns its output.
 pub fn said(cluster: &Cluster, line: &str) -> Result<String> {
     swarm(cluster, line)?.ok()
 }
 
-/// As [`said`], as lines.
-///
-/// # Errors
-/// When it fails.
+/// Like [`said`], split into lines.
 pub fn lines(cluster: &Cluster, line: &str) -> Result<Vec<String>> {
     swarm(cluster, line)?.lines()
 }
 
-/// Runs a command of our client on the first host that has to print exactly these lines.
-///
-/// # Errors
-/// When it fails or prints others.
+/// Runs `swarm` on the first host and checks that it prints exactly these lines.
 pub fn shows(cluster: &Cluster, line: &str, wanted: &[&str]) -> Result<()> {
     let found = lines(cluster, line)?;
     ensure!(found == wanted, "{line} should print {wanted:?}, not {found:?}");
     Ok(())
 }
 
-/// Runs a command of our client on the first host that has to fail with this exit code and to say this
-/// among other things.
-///
-/// # Errors
-/// When it succeeds or says something else.
+/// Runs `swarm` on the first host and checks that it exits with `code` and has `text` in its standard error.
 pub fn fails(cluster: &Cluster, line: &str, code: i32, text: &str) -> Result<()> {
     let output = swarm(cluster, line)?;
     ensure!(output.code() == Some(code) && output.stderr.contains(text), "should have ended with {code} and said {text:?}: {output}");
     Ok(())
 }
 
-/// A service as the API gives it.
-///
-/// # Errors
-/// When there is none.
 pub fn service(cluster: &Cluster, name: &str) -> Result<Value> {
     cluster.ask(&Request::get(&format!("/services/{name}")))
 }
 
-/// A container and where it is.
+/// A task and its container.
 #[derive(Debug, Clone)]
 pub struct Live {
-    /// Number of its host.
+    /// The number of the host.
     pub host: u8,
-    /// Its task, as the API gives it.
+    /// The task as the API returns it.
     pub task: Value,
-    /// What dockerd says of it.
+    /// The `docker inspect` result of the container.
     pub container: Value,
 }
 
 impl Live {
-    /// The container's id.
-    ///
-    /// # Errors
-    /// When dockerd told none.
     pub fn id(&self) -> Result<String> {
         text_at(&self.container, "/Id").context("a container without id")
     }
 
-    /// Runs a command in the container and gives what it printed.
-    ///
-    /// # Errors
-    /// When the command fails.
+    /// Runs a command in the container, checks that it succeeds and returns its output.
     pub fn exec(&self, cluster: &Cluster, words: &[&str]) -> Result<String> {
         self.run(cluster, words)?.ok()
     }
 
-    /// As [`Live::exec`], for a command that may fail.
-    ///
-    /// # Errors
-    /// When it cannot be run.
+    /// Like [`Live::exec`], for a command that may fail.
     pub fn run(&self, cluster: &Cluster, words: &[&str]) -> Result<Output> {
         let id = self.id()?;
         cluster.host(self.host).docker(&[&["exec", &id], words].concat())
     }
 }
 
-/// Waits until a service has exactly one running task and gives its container.
-///
-/// # Errors
-/// When it does not get there.
+/// Waits until a service has exactly one running task and returns its container.
 pub fn live(cluster: &Cluster, name: &str) -> Result<Live> {
     let tasks = cluster.wait_running(name, 1, SOON)?;
     inspect(cluster, &tasks[0])
 }
 
-/// The container of a task.
-///
-/// # Errors
-/// When it has none.
 pub fn inspect(cluster: &Cluster, task: &Value) -> Result<Live> {
     let (host, container) = inspect_container(cluster, task)?;
     Ok(Live { host, task: task.clone(), container })
 }
 
-/// Waits until another task than `before` is the only running one of a service, and gives its container.
-///
-/// # Errors
-/// When it does not get there.
+/// Waits until the only running task of a service differs from `before`, and returns its container.
 pub fn replaced(cluster: &Cluster, name: &str, before: &Live) -> Result<Live> {
     let id = text_at(&before.task, "/ID").context("a task without id")?;
     let task = cluster.until(&format!("another task of {name}"), SOON, || {
@@ -182,10 +134,7 @@ pub fn replaced(cluster: &Cluster, name: &str, before: &Live) -> Result<Live> {
     inspect(cluster, &task)
 }
 
-/// Compares fields of a JSON value with those of `expected`, an object whose keys are pointers.
-///
-/// # Errors
-/// All that differ.
+/// Compares a JSON value with `expected`, an object whose keys are JSON pointers. The error lists all differences.
 pub fn fields(value: &Value, expected: &Value) -> Result<()> {
     let null = Value::Null;
     let expected = expected.as_object().context("not an object")?;
@@ -199,10 +148,7 @@ pub fn fields(value: &Value, expected: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Checks that fields of a JSON value are absent or say nothing: null, zero, false, no text, no item.
-///
-/// # Errors
-/// All that say something.
+/// Checks that fields of a JSON value are absent, null, zero, false or empty.
 pub fn empty(value: &Value, pointers: &[&str]) -> Result<()> {
     let says_nothing = |found: &Value| match found {
         Value::Null | Value::Bool(false) => true,
@@ -222,10 +168,7 @@ pub fn empty(value: &Value, pointers: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a list of texts has some texts and has others not.
-///
-/// # Errors
-/// All that are missing or there by mistake.
+/// Checks that a JSON list contains all strings of `wanted` and none of `unwanted`.
 pub fn has_texts(list: &Value, wanted: &[&str], unwanted: &[&str]) -> Result<()> {
     let found: BTreeSet<&str> = list.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let missing: Vec<_> = wanted.iter().filter(|text| !found.contains(*text)).collect();
@@ -234,20 +177,14 @@ pub fn has_texts(list: &Value, wanted: &[&str], unwanted: &[&str]) -> Result<()>
     Ok(())
 }
 
-/// A mount of a container by where it is inside.
-///
-/// # Errors
-/// When there is none.
+/// Finds a container's mount by its target path.
 pub fn mount_at<'a>(container: &'a Value, target: &str) -> Result<&'a Value> {
     let mounts = container["Mounts"].as_array().context("no list of mounts")?;
     let found = mounts.iter().find(|mount| mount["Destination"] == target);
     found.with_context(|| format!("nothing is mounted at {target}: {mounts:?}"))
 }
 
-/// How many running tasks a service has on each host, by the hosts' names.
-///
-/// # Errors
-/// When the cluster does not answer.
+/// Counts the running tasks of a service by hostname.
 pub fn spread(cluster: &Cluster, name: &str) -> Result<BTreeMap<String, usize>> {
     let names = hostnames(cluster)?;
     let mut count = BTreeMap::new();
@@ -259,27 +196,17 @@ pub fn spread(cluster: &Cluster, name: &str) -> Result<BTreeMap<String, usize>> 
     Ok(count)
 }
 
-/// The hostnames of all nodes, by the nodes' ids.
-///
-/// # Errors
-/// When the cluster does not answer.
+/// Maps node ids to hostnames.
 pub fn hostnames(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     let pair = |node: &Value| Some((text_at(node, "/ID")?, text_at(node, "/Description/Hostname")?));
     Ok(cluster.nodes()?.iter().filter_map(pair).collect())
 }
 
-/// The id of the node on a host.
-///
-/// # Errors
-/// When there is none.
 pub fn node_of(cluster: &Cluster, number: u8) -> Result<String> {
     text_at(&cluster.node(number)?, "/ID").context("a node without id")
 }
 
-/// Waits until a service has `count` tasks that cannot be placed and all of them say exactly `why`.
-///
-/// # Errors
-/// When they do not.
+/// Waits until a service has `count` pending tasks whose error is exactly `why`.
 pub fn waits_because(cluster: &Cluster, name: &str, count: usize, why: &str) -> Result<()> {
     cluster.until(&format!("{count} tasks of {name} that wait"), SOON, || {
         let tasks = cluster.tasks(name)?;
@@ -292,20 +219,14 @@ pub fn waits_because(cluster: &Cluster, name: &str, count: usize, why: &str) -> 
     })
 }
 
-/// Removes services and waits until none of their containers runs on a host that is on.
-///
-/// # Errors
-/// When one is refused or stays.
+/// Removes services and waits until none of their containers runs.
 pub fn remove(cluster: &Cluster, names: &[&str]) -> Result<()> {
     let removed = lines(cluster, &format!("service rm {}", names.join(" ")))?;
     ensure!(removed == names, "should have printed {names:?}, not {removed:?}");
     gone(cluster, names, SOON)
 }
 
-/// Waits until no container of the services runs on a host that is on.
-///
-/// # Errors
-/// When one stays.
+/// Waits until no container of the services runs. Ignores hosts that are off.
 pub fn gone(cluster: &Cluster, names: &[&str], deadline: Duration) -> Result<()> {
     cluster.until(&format!("no container of {names:?}"), deadline, || {
         for name in names {
@@ -316,10 +237,7 @@ pub fn gone(cluster: &Cluster, names: &[&str], deadline: Duration) -> Result<()>
     })
 }
 
-/// A tasks' table for failure texts.
-///
-/// # Errors
-/// When the cluster does not answer.
+/// Formats the tasks of a service for failure messages.
 pub fn task_lines(cluster: &Cluster, name: &str) -> Result<String> {
     let line = |task: &Value| {
         let status = &task["Status"];
@@ -331,10 +249,7 @@ pub fn task_lines(cluster: &Cluster, name: &str) -> Result<String> {
     Ok(cluster.tasks(name)?.iter().map(line).collect())
 }
 
-/// Containers of a service on a host, those that ended too: id of the task and id of the container.
-///
-/// # Errors
-/// When dockerd does not answer.
+/// Returns the task id and container id of a service's containers on a host, including exited ones.
 pub fn all_containers(cluster: &Cluster, number: u8, name: &str) -> Result<Vec<(String, String)>> {
     let filters = json!({"label": [format!("com.docker.swarm.service.name={name}")]}).to_string();
     let request = Request::get("/containers/json?all=1").query("filters", &filters);

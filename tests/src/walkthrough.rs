@@ -1,10 +1,10 @@
-//! A README that is followed word by word: its commands are run where it says, and what they print is compared with it.
+//! Runs the commands in an example's README and compares their output with the README.
 //!
-//! Commands stand in fenced blocks that begin with `console`, each after a prompt that names a host (`h1$ `) or a machine
-//! that is none (`outside$ `); a line that ends in a backslash goes on in the next one. The lines up to the next prompt
-//! are what it prints. `…` in a line stands for any text, a line of `…` alone for any lines; spaces at the ends of lines
-//! do not count. A command of a block that begins with `console wait` is run again until it prints what it should:
-//! for people, "look until". All others are run once and have to succeed.
+//! Commands are in fenced `console` blocks. The prompt names a host (`h1$ `) or an external client (`outside$ `). A trailing backslash
+//! continues a command. The lines up to the next prompt are the expected output, ignoring trailing spaces. `…` within a line matches any
+//! text, and a line of only `…` matches any lines.
+//!
+//! A command in a `console wait` block is retried until its output matches. Every other command runs once and must succeed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,45 +14,36 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use swarm_testkit::{Cluster, Output, run_within, until};
 
-/// How long a command may take.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(150);
-/// How long a command is run again until it prints what it should.
+/// How long a command of a `console wait` block is retried.
 const WAIT: Duration = Duration::from_secs(90);
-/// The same once another one did not get there.
+/// The shorter limit after an earlier command has failed.
 const WAIT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// Where a command is run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     Host(u8),
     Outside,
 }
 
-/// A command of a README.
 #[derive(Debug, PartialEq, Eq)]
 struct Step {
-    /// Line of the file, from 1.
+    /// The line number in the README, from 1.
     line: usize,
     place: Place,
     command: String,
     prints: Vec<String>,
-    /// Whether it is run until it prints that.
+    /// Whether the command is retried until its output matches.
     wait: bool,
 }
 
-/// The top folder of the source.
-///
-/// # Panics
-/// Never: this crate has a parent folder.
+/// Returns the root directory of the repository.
 #[must_use]
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are in a folder of the source")
 }
 
-/// Makes images of the examples, unless they are in the target folder and up to date.
-///
-/// # Errors
-/// When a package cannot be had.
+/// Builds the examples' images unless the target directory has current ones.
 pub fn make_images(names: &[&str]) -> Result<()> {
     let mut command = Command::new("sh");
     command.arg(root().join("examples/images.sh")).arg("--make").args(names).env("CARGO_TARGET_DIR", target());
@@ -61,11 +52,9 @@ pub fn make_images(names: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Follows `examples/NAME/README.md` on a cluster from the first to the last command. One that does not print what it
-/// should is not the last: what is only looked at does not keep the others from being run.
+/// Runs all commands of `examples/NAME/README.md` on a cluster. The error lists every failed command.
 ///
-/// # Errors
-/// All commands that do not do what the file says.
+/// A failed `console wait` command does not stop the run, because it only observes. Any other failure does.
 pub fn follow(cluster: &Cluster, example: &str) -> Result<()> {
     let path = root().join("examples").join(example).join("README.md");
     let text = fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
@@ -98,8 +87,7 @@ fn take(cluster: &Cluster, step: &Step, wait: Duration) -> Result<()> {
     if step.wait { until("what is printed", wait, once) } else { once() }
 }
 
-/// Runs a command as somebody who sits at the machine in the top folder. The hosts of a test have no switch of their own:
-/// `poweroff` is what it says, done from outside.
+/// Runs a command in the repository root. Test hosts cannot power themselves off, so `poweroff` is done from outside.
 fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
     if let (Place::Host(number), "poweroff") = (step.place, step.command.as_str()) {
         cluster.host(number).power_off()?;
@@ -113,18 +101,18 @@ fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
         }
         Place::Outside => cluster.bed().outside_command("sh"),
     };
-    // A host has no way to a mirror: what is made already is found in the target folder.
+    // Hosts cannot reach a package mirror. They find the built images in the target directory.
     command.env("CARGO_TARGET_DIR", target());
     command.args(["-c", &format!("cd '{}'\n{}", root().display(), step.command)]);
     run_within(command, COMMAND_DEADLINE, None)
 }
 
-/// The target folder, whoever runs the test and wherever it is.
+/// Returns Cargo's target directory.
 fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// The commands of a file.
+/// Parses the commands of a README.
 fn steps(text: &str) -> Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
     let mut block = None;
@@ -165,7 +153,7 @@ fn prompt(line: &str) -> Option<(Place, &str)> {
     Some((place, command))
 }
 
-/// Whether lines are those that a file shows.
+/// Whether the printed lines match the README's patterns.
 fn fits(wanted: &[&str], printed: &[&str]) -> bool {
     match (wanted, printed) {
         ([], []) => true,

@@ -1,4 +1,4 @@
-//! `make bench`: measures the rows of the design's table and keeps what came out.
+//! `make bench`: runs the benchmarks and saves their results.
 
 use anyhow::{Result, bail};
 use clap::Parser;
@@ -9,15 +9,15 @@ use swarm_benchmarks::{
     rows::{LONG_ROWS, Options, ROWS, Row},
 };
 
-/// Measures this project beside Docker Swarm and etcd.
+/// Compares this project with Docker Swarm and etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Rows to measure; all but the long ones when none is named. `list` names them.
+    /// Benchmarks to run; the default is all but the long ones. `list` prints their names.
     rows: Vec<String>,
-    /// Less of everything, without Docker Swarm; nothing is kept.
+    /// Runs fewer rounds, skips Docker Swarm and saves no results.
     #[arg(long)]
     quick: bool,
-    /// File that the figures are kept in.
+    /// File to save the results in.
     #[arg(long)]
     results: Option<PathBuf>,
 }

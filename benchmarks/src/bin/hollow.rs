@@ -1,5 +1,6 @@
-//! Hollow nodes: `cargo run --release -p swarm-benchmarks --bin hollow -- 1000:30000 5000:150000`, each pair being nodes and
-//! tasks of a run of its own. `swarm-manager` must be built too.
+//! Runs the hollow-node benchmark: `cargo run --release -p swarm-benchmarks --bin hollow -- 1000:30000 5000:150000`.
+//!
+//! Each argument is the `NODES:TASKS` of one run. `swarm-manager` must be built too.
 
 use anyhow::{Context, Result};
 use swarm_benchmarks::{hollow, usage::mb};
@@ -9,7 +10,7 @@ fn main() -> Result<()> {
     if runs.is_empty() {
         runs.push("1000:30000".to_owned());
     }
-    // All cores: a thousand real nodes would have their own.
+    // The nodes use all cores, because real nodes would each have their own CPUs.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     for pair in runs {
         let (nodes, tasks) = pair.split_once(':').context("a run is NODES:TASKS")?;

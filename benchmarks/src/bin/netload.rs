@@ -1,4 +1,4 @@
-//! Load on a network path, run inside the namespaces of a test bed: a server, and clients that print one figure each.
+//! Generates network load inside the namespaces of a testbed. Each client prints one figure.
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
@@ -9,16 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Written and read at a time when bytes are counted.
+/// The size of each read and write in the throughput measurement.
 const BLOCK_BYTES: usize = 128 << 10;
-/// A request and its answer: a small HTTP head.
+/// The size of a request and of its response: about that of a small HTTP header.
 const MESSAGE_BYTES: usize = 128;
-/// The first byte of a connection says what it is for.
+/// The first byte of a connection selects its mode.
 const SINK: u8 = b's';
 const ASK: u8 = b'a';
-/// As many as the client likes.
 const TALK: u8 = b't';
-/// What nobody answers for so long is lost.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Parser)]
@@ -29,15 +27,15 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum What {
-    /// Serves all of the below on a port of every address, until it is killed. Prints a line when it listens.
+    /// Serves all kinds of clients on every address until it is killed. Prints a line when it listens.
     Serve { port: u16 },
-    /// Sends as much as goes in so many milliseconds. Prints bytes per second that arrived.
+    /// Sends at full speed for MILLIS milliseconds. Prints the bytes per second that the server received.
     Send { to: SocketAddr, millis: u64 },
-    /// Asks on a new connection each time, with several clients. Prints requests per second.
+    /// Sends each request on a new connection. Prints requests per second.
     Ask { to: SocketAddr, millis: u64, clients: usize },
-    /// Asks again and again, with one connection per client. Prints requests per second.
+    /// Sends requests over one connection per client. Prints requests per second.
     Talk { to: SocketAddr, millis: u64, clients: usize },
-    /// Asks the engine's resolver for the address of a name. Prints the median in microseconds.
+    /// Resolves a name with the engine's resolver. Prints the median latency in microseconds.
     Resolve { name: String, count: usize },
 }
 
@@ -56,7 +54,7 @@ fn serve(port: u16) -> Result<()> {
     println!("listening");
     for stream in listener.incoming() {
         let stream = stream?;
-        // A client that breaks off hurts only itself.
+        // A broken connection does not affect other clients.
         thread::spawn(move || drop(answer(stream)));
     }
     Ok(())
@@ -112,7 +110,7 @@ fn send(to: SocketAddr, span: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Prints how many requests all clients together had answered per second.
+/// Prints the completed requests per second of all clients together.
 fn count(clients: usize, span: Duration, client: impl Fn(Instant) -> Result<u64> + Sync) -> Result<()> {
     let begun = Instant::now();
     let count = thread::scope(|scope| {
@@ -130,7 +128,7 @@ fn ask(to: SocketAddr, until: Instant) -> Result<u64> {
         let mut stream = connect(to, ASK)?;
         stream.write_all(&message)?;
         stream.read_exact(&mut message)?;
-        // The server ends it first, so that no port of ours stays taken.
+        // The server closes first, so that no client port stays in TIME_WAIT.
         ensure!(stream.read(&mut [0])? == 0, "more than was asked for");
         count += 1;
     }
@@ -149,7 +147,7 @@ fn talk(to: SocketAddr, until: Instant) -> Result<u64> {
     Ok(count)
 }
 
-/// A question of RFC 1035, 4.1: one name, its IPv4 addresses, recursion desired.
+/// Encodes a DNS query for the A records of `name`, with recursion desired (RFC 1035, 4.1).
 fn question(id: u16, name: &str) -> Vec<u8> {
     let mut message = id.to_be_bytes().to_vec();
     message.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);

@@ -1,7 +1,7 @@
-//! How long placing takes: `place [TASKS] [NODES] [SERVICES]`.
+//! Measures the scheduler: `place [TASKS] [NODES] [SERVICES]`.
 //!
-//! Plans until every task has a node, applying each batch in between as the leader would, and prints the processor time spent
-//! planning (deciding, and taking in what was applied) apart from that spent applying. Other load does not show in it.
+//! Plans until every task has a node, and applies each batch as the leader would. Prints the CPU time for planning (including
+//! `Planner::observe`) and for applying. CPU time does not depend on other load on the machine.
 
 use std::{
     sync::Arc,
@@ -65,7 +65,7 @@ fn main() {
     println!("one task fails: its replacement is planned in {one_failure:.1?}");
 }
 
-/// Time to plan the replacement of one failed task.
+/// Measures the time to plan the replacement of one failed task.
 fn fail_one(state: &mut State, planner: &mut Planner, now: Timestamp, ids: &mut dyn IdSource) -> Duration {
     let task = state.tasks().find(|t| t.node_id.is_some() && !t.status.state.is_terminal()).expect("tasks were placed").clone();
     let node = task.node_id.expect("it was found by this");
@@ -82,7 +82,7 @@ fn fail_one(state: &mut State, planner: &mut Planner, now: Timestamp, ids: &mut 
     took
 }
 
-/// Processor time of this thread so far.
+/// Returns the CPU time of this thread.
 fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells the time each thread ran");
     Duration::from_nanos(stat.split(' ').next().and_then(|nanos| nanos.parse().ok()).expect("it begins with a number"))

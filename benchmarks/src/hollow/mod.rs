@@ -1,7 +1,7 @@
-//! Thousands of nodes in one process: the product's own session and worker, over an engine without containers.
+//! Runs thousands of nodes in one process, with the agent's real session and worker over a fake engine.
 //!
-//! Each node has a certificate of its own and its own TLS connection to one of the managers, which cannot tell it from a real
-//! one. It keeps no records: those are a real host's disk, of which this machine has one.
+//! Each node has its own certificate and TLS connection, so the managers cannot distinguish it from a real node. The nodes persist nothing,
+//! because they would all share one disk.
 
 mod executor;
 mod run;
@@ -26,11 +26,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Nodes that ask for their certificates at a time.
+/// The number of nodes that request their certificates concurrently.
 const JOINING_MAX: usize = 32;
 /// How long all nodes may take to join and open their sessions.
 const JOIN_DEADLINE: Duration = Duration::from_secs(300);
-/// What a node says that it has.
+/// The resources that each node reports.
 const NANO_CPUS: i64 = 8_000_000_000;
 const MEMORY_BYTES: i64 = 16 << 30;
 
@@ -42,18 +42,14 @@ pub struct HollowNodes {
 struct Node {
     state: watch::Receiver<SessionState>,
     told: watch::Receiver<Told>,
-    /// Cancelled when dropped.
     _stop: tokio_util::sync::DropGuard,
-    /// What the session holds on to: it ends when its senders are gone.
+    /// The session stops when these senders are dropped.
     _inputs: (watch::Sender<RootBundle>, watch::Sender<Vec<swarm_types::RemoteManager>>, watch::Sender<Vec<String>>),
     _description: watch::Sender<Option<NodeDescription>>,
 }
 
 impl HollowNodes {
-    /// Lets `count` nodes join as workers and waits until each has a session.
-    ///
-    /// # Errors
-    /// When one is refused, or not all have a session in time.
+    /// Joins `count` workers and waits until each has a session.
     pub async fn join(managers: &Managers, count: usize) -> Result<Self> {
         let token = managers.members()[0].join_token("Worker").await?;
         let leader = managers.leader().await?.addr();
@@ -86,19 +82,18 @@ impl HollowNodes {
         Ok(())
     }
 
-    /// Nodes that have an open session now.
+    /// Counts the nodes that have an open session.
     #[must_use]
     pub fn open(&self) -> usize {
         self.nodes.iter().filter(|n| n.state.borrow().manager.is_some()).count()
     }
 
-    /// What each node was told of cluster networks, as it changes.
+    /// Returns a receiver of each node's network configuration.
     #[must_use]
     pub fn told(&self) -> Vec<watch::Receiver<Told>> {
         self.nodes.iter().map(|n| n.told.clone()).collect()
     }
 
-    /// All nodes.
     #[must_use]
     pub fn count(&self) -> usize {
         self.nodes.len()

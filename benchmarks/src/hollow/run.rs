@@ -1,4 +1,4 @@
-//! One run: nodes join, a service is created, all tasks are reported running, the service is removed.
+//! Measures one run: the nodes join, a service is created, all its tasks are reported running, and the service is removed.
 
 use super::HollowNodes;
 use crate::{api::Api, managers::Managers, usage::Usage};
@@ -10,40 +10,33 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two questions how many tasks run.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How long all tasks may take.
+/// The time limit for starting or removing all tasks.
 const DEADLINE: Duration = Duration::from_secs(600);
-/// How long an idle cluster is watched.
+/// How long the CPU use of the idle cluster is measured.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// What one run took.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// Nodes.
     pub nodes: usize,
-    /// Tasks.
     pub tasks: usize,
     /// Until every node had joined and opened its session.
     pub joined: Duration,
     /// From the creation of the service until all tasks were reported running.
     pub running: Duration,
-    /// From its removal until no task was left.
+    /// From the removal of the service until no task was left.
     pub gone: Duration,
-    /// Of the largest manager, the most that was resident; bytes.
+    /// The peak resident memory of the largest manager, in bytes.
     pub rss_max: u64,
-    /// Processor time of all managers between creation and the last task running.
+    /// The CPU time of all managers while the tasks started.
     pub cpu: Duration,
-    /// Processor time of the nodes, and of this program, in that time.
+    /// The CPU time of this process, which runs the nodes, while the tasks started.
     pub cpu_nodes: Duration,
-    /// Processor seconds per second of all managers together while nothing happens.
+    /// The cores that all managers together use in an idle cluster.
     pub cpu_idle: f64,
 }
 
-/// Runs `tasks` tasks on `nodes` hollow nodes with three managers. `progress` is told what happens.
-///
-/// # Errors
-/// When something does not come about in time.
+/// Runs `tasks` tasks on `nodes` hollow nodes with three managers. `progress` receives status lines.
 pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<Outcome> {
     let managers = Managers::start(3).await?;
     let begun = Instant::now();
@@ -89,7 +82,7 @@ fn cpu(managers: &Managers) -> Result<Duration> {
     managers.members().iter().map(|m| Ok(Usage::of(m.pid())?.cpu)).sum()
 }
 
-/// Waits until as many tasks run and are wanted as `done` asks for.
+/// Waits until `done` accepts the numbers of running and desired tasks.
 async fn until(socket: &Path, progress: &impl Fn(&str), done: impl Fn(usize, usize) -> bool) -> Result<()> {
     let mut api = Api::connect(socket).await?;
     let begun = Instant::now();
@@ -122,7 +115,7 @@ async fn until_empty(socket: &Path) -> Result<()> {
             return Ok(());
         }
         ensure!(begun.elapsed() < DEADLINE, "{left} tasks are left, as {}", tasks.get(0).unwrap_or(&Value::Null));
-        // The whole list of so many tasks is work for the manager, which is to be seen at its own.
+        // Listing so many tasks loads the manager. The pause keeps that load out of the measurement.
         tokio::time::sleep(LOOK_EVERY.max(asked.elapsed() * 10)).await;
     }
 }

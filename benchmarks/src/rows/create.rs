@@ -1,7 +1,7 @@
-//! How long it takes from creating a service to all of its tasks running, on three hosts: this project, Docker Swarm on the
-//! same engines, and those engines alone for the same containers.
+//! Measures the time from creating a service until all its tasks run on three hosts. Compares this project with Docker Swarm and with the
+//! engines alone.
 //!
-//! Every figure is the median of [`ROUNDS`] rounds; the three are taken in turn, so that what else the machine does hits all.
+//! Each figure is the median of [`ROUNDS`] rounds. The three are measured in turn, so that other load affects them equally.
 
 use super::{Options, Row, median, millis};
 use crate::{docker_swarm, report::Line};
@@ -20,12 +20,11 @@ const HOSTS: u8 = 3;
 const COUNTS: [usize; 3] = [1, 10, 30];
 const ROUNDS: usize = 3;
 const ROUNDS_QUICK: usize = 1;
-/// What is wanted, times the engines alone.
+/// The target, as a multiple of the time of the engines alone.
 const RATIO_MAX: f64 = 1.15;
-/// Containers that the engines are asked for at a time, per host, when nothing is in between; the fastest counts.
+/// The numbers of concurrent requests per host that are tried on the engines alone. The fastest counts.
 const ALONE_CONCURRENCY: [usize; 3] = [1, 4, 10];
-/// Between two looks at the tasks, at least, and the part of the time so far: looking costs processor time, of which the
-/// containers need all there is.
+/// Polling takes CPU time from the containers, so the interval grows from this minimum to a fraction of the elapsed time.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 const LOOK_EVERY_PART: u32 = 50;
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -96,7 +95,7 @@ fn wait_empty(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Creates and starts the containers by the engines' API, spread over the hosts.
+/// Creates and starts the containers through the engines' API, spread over the hosts.
 fn engines_alone(cluster: &Cluster, count: usize, concurrency: usize) -> Result<Duration> {
     let next = AtomicUsize::new(0);
     let begun = Instant::now();

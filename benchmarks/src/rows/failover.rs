@@ -1,4 +1,4 @@
-//! The leader's processes are killed: how long until the next write is accepted by another manager.
+//! Measures the time from killing the leader's processes until another manager accepts a write.
 
 use super::{Options, Row, median, seconds, times, worst};
 use crate::{docker_swarm, report::Line};
@@ -15,11 +15,11 @@ pub(super) const ROW: Row = Row { name: "failover", title: "Leader killed (kill 
 const HOSTS: u8 = 3;
 const ROUNDS: usize = 10;
 const ROUNDS_QUICK: usize = 3;
-/// Docker takes long, so it is asked less often.
+/// Docker's failover is slow, so it gets fewer rounds.
 const ROUNDS_DOCKER: usize = 2;
 const MEDIAN_MAX: Duration = Duration::from_millis(1000);
 const WORST_MAX: Duration = Duration::from_millis(1500);
-/// Between two tries of the writer.
+/// The pause between two write attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -51,7 +51,7 @@ fn ours(cluster: &Cluster, round: usize) -> Result<Duration> {
     })?;
     let agent = cluster.agent(leads);
     let manager = agent.manager().context("the leader has no manager")?;
-    // The agent first: it must not start the manager again.
+    // The agent dies first, so that it cannot restart the manager.
     agent.kill()?;
     manager.kill()?;
     let other = leads % HOSTS + 1;
@@ -87,7 +87,7 @@ fn theirs(cluster: &Cluster, round: usize) -> Result<Duration> {
     Ok(took)
 }
 
-/// Tries to create a service without tasks until it is there. A try that failed may have been stored all the same.
+/// Retries creating a service without tasks until it exists. A failed attempt may still have been committed.
 fn next_write(name: &str, api: impl Fn(&Request) -> Result<Response>) -> Result<Duration> {
     let spec = json!({
         "Name": name,
@@ -99,7 +99,7 @@ fn next_write(name: &str, api: impl Fn(&Request) -> Result<Response>) -> Result<
         match api(&Request::post("/services/create", &spec)) {
             Ok(answer) if answer.status == 201 || answer.status == 409 => return Ok(begun.elapsed()),
             other if begun.elapsed() > DEADLINE => bail!("no write was accepted: {other:?}"),
-            // Refused for want of a leader, or the connection broke.
+            // There is no leader yet, or the connection broke.
             _ => thread::sleep(PAUSE),
         }
     }

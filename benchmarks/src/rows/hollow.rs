@@ -1,4 +1,4 @@
-//! Hollow nodes: how far the control plane carries, with real sessions over TLS to three real managers.
+//! Measures how far the control plane scales, with hollow nodes that hold real TLS sessions to three real managers.
 
 use super::{Options, Row, seconds};
 use crate::{
@@ -10,10 +10,10 @@ use anyhow::Result;
 use std::time::Duration;
 
 pub(super) const ROW: Row = Row { name: "hollow", title: "Hollow nodes: create → all tasks reported running", run };
-/// Takes ten minutes and most of the memory, so it is measured only when it is asked for.
+/// Takes ten minutes and most of the memory, so it runs only when it is named.
 pub(super) const CURVE: Row = Row { name: "curve", title: "Hollow nodes: the curve up to 5,000", run: run_curve };
 
-/// Nodes and tasks: the size with a target, and those of the curve.
+/// The numbers of nodes and tasks for which there is a target.
 const TARGET: (usize, usize) = (1000, 30_000);
 const LARGER: [(usize, usize); 3] = [(2000, 60_000), (3000, 90_000), (5000, 150_000)];
 const RUNNING_MAX: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ fn run_curve(_options: Options) -> Result<Vec<Line>> {
 }
 
 fn measure(runs: &[(usize, usize)]) -> Result<Vec<Line>> {
-    // All cores: a thousand real nodes would have their own.
+    // The nodes use all cores, because real nodes would each have their own CPUs.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let run = |(nodes, tasks): &(usize, usize)| runtime.block_on(hollow::run(*nodes, *tasks, |_| {})).map(|o| line(&o));
     runs.iter().map(run).collect()

@@ -1,4 +1,4 @@
-//! A worker's host is gone: how long until all of a service's tasks run on other hosts. Ours and Docker's lose the same host.
+//! Measures the time from losing a worker's host until all tasks run on other hosts. Both swarms lose the same host.
 
 use super::{Options, Row, seconds, times};
 use crate::{docker_swarm, report::Line};
@@ -48,7 +48,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
     Ok(vec![line("all its processes killed, connections closed", &killed, KILLED_MAX), line("cut off, silent", &silent, SILENT_MAX)])
 }
 
-/// Takes a host away and waits until every side has all tasks elsewhere; how long each took.
+/// Fails a host and returns how long each swarm takes to run all tasks elsewhere.
 fn lose(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl Fn(&Cluster, u8) -> Result<()>) -> Result<Vec<Duration>> {
     let hostname = cluster.host(number).hostname().to_owned();
     let lost = sides.iter().map(|api| node_of(*api, &hostname)).collect::<Result<Vec<_>>>()?;
@@ -68,7 +68,7 @@ fn lose(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl Fn(&Cl
     Ok(took.into_iter().flatten().collect())
 }
 
-/// The nodes of the tasks that run and are meant to.
+/// Returns the node of each task whose observed and desired states are running.
 fn running(api: Api<'_>) -> Result<Vec<Value>> {
     let filters = json!({"service": ["bench"], "desired-state": ["running"]}).to_string();
     let tasks = api(&Request::get("/tasks").query("filters", &filters))?.json()?;

@@ -1,4 +1,4 @@
-//! Resident memory of the daemons of one host while nothing happens.
+//! Measures the resident memory of the daemons on an idle host.
 
 use super::{Options, Row};
 use crate::{
@@ -13,7 +13,7 @@ use swarm_testkit::Cluster;
 pub(super) const ROW: Row = Row { name: "idle", title: "Resident memory while idle, one manager host", run };
 
 const RSS_MAX: u64 = 40_000_000;
-/// How long nothing happens before the look.
+/// The idle time before the measurement.
 const IDLE: Duration = Duration::from_secs(10);
 
 fn run(options: Options) -> Result<Vec<Line>> {

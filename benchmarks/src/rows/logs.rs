@@ -1,5 +1,6 @@
-//! `service logs` of many tasks on three hosts: the whole process, from start to end, each swarm by its own client and ours by
-//! docker's too. Both have the same engines under them and logs of the same length.
+//! Measures the wall time of `service logs` for many tasks on three hosts.
+//!
+//! Each swarm is read with its own client, and ours with the docker client too. Both use the same engines and logs of equal length.
 
 use super::{Options, Row, seconds};
 use crate::{docker_swarm, report::Line};
@@ -19,7 +20,7 @@ const TASKS: usize = 100;
 const TASKS_QUICK: usize = 20;
 const LINES: usize = 10_000;
 const DEADLINE: Duration = Duration::from_secs(180);
-/// A reading that takes longer is ended, and has no figure.
+/// A client that takes longer is killed and yields no figure.
 const READING_MAX_S: &str = "60";
 
 fn run(options: Options) -> Result<Vec<Line>> {
@@ -56,7 +57,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
     Ok(lines)
 }
 
-/// Makes a service whose tasks write their lines at once and then do nothing.
+/// Creates a service whose tasks write all their lines at once and then sleep.
 fn write(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
     let script =
         format!("yes 'a line of a usual length, as a web server writes them for each request' | head -n {LINES}; exec sleep infinity");
@@ -75,8 +76,7 @@ fn write(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()>
     })
 }
 
-/// One reading, after a first one that counts for nothing: the engines may still be writing before it is whole. `None` if one of
-/// them did not end.
+/// Times one read after a warm-up read, during which the engines may still be writing. Returns `None` if either read times out.
 fn second(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     match until("all lines", DEADLINE, || read(client, url, tasks))? {
         Some(_) => read(client, url, tasks),
@@ -84,7 +84,7 @@ fn second(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     }
 }
 
-/// One reading, or `None` if it did not end in time; the sockets are reached by the same paths in and outside the hosts.
+/// Times one read, or returns `None` on a timeout. The sockets have the same paths inside and outside the hosts.
 fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     let mut command = Command::new("timeout");
     command
@@ -107,7 +107,7 @@ fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     }
     let ended = child.wait()?;
     let took = begun.elapsed();
-    // What `timeout` says when the time was up, and when it had to kill.
+    // `timeout` exits with 124 when the time is up, and with 137 when it had to send SIGKILL.
     if matches!(ended.code(), Some(124 | 137)) {
         eprintln!("{} had written {lines} lines of {} when its time was up", client.display(), tasks * LINES);
         return Ok(None);

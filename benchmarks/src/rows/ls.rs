@@ -1,4 +1,4 @@
-//! `service ls` with 200 services: the whole process, from start to end.
+//! Measures the wall time of `service ls` with 200 services.
 
 use super::{Options, Row, median};
 use crate::{docker_swarm, report::Line};
@@ -62,7 +62,7 @@ fn fill(api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
     Ok(())
 }
 
-/// One run; the sockets are reached by the same paths in and outside the hosts.
+/// Times one run. The sockets have the same paths inside and outside the hosts.
 fn list(client: &Path, url: &str) -> Result<Duration> {
     let mut command = Command::new(client);
     command.args(["service", "ls"]).env("DOCKER_HOST", url).stdin(Stdio::null());

@@ -1,4 +1,4 @@
-//! The rows of the table in the design, each a measurement of its own.
+//! Lists the benchmarks. Each one produces a section of `RESULTS.md`.
 
 mod create;
 mod failover;
@@ -20,28 +20,24 @@ use crate::report::Line;
 use anyhow::Result;
 use std::time::Duration;
 
-/// How a row is to be measured.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    /// Less of everything, and without Docker Swarm: to see quickly what a change did.
+    /// Runs fewer rounds and skips Docker Swarm, to show the effect of a change quickly.
     pub quick: bool,
 }
 
-/// One row.
 #[derive(Clone, Copy)]
 pub struct Row {
-    /// What it is called on the command line.
+    /// The name on the command line.
     pub name: &'static str,
-    /// What it tells.
     pub title: &'static str,
-    /// Measures it.
     pub run: fn(Options) -> Result<Vec<Line>>,
 }
 
-/// Rows that are measured only when they are named.
+/// The benchmarks that run only when they are named.
 pub const LONG_ROWS: &[Row] = &[hollow::CURVE, tables::ROW];
 
-/// All other rows, in the order they are run.
+/// All other benchmarks, in the order in which they run.
 pub const ROWS: &[Row] = &[
     writes::ROW,
     failover::ROW,
@@ -59,7 +55,7 @@ pub const ROWS: &[Row] = &[
     logs::ROW,
 ];
 
-/// A runtime for the clients of a measurement: one thread, so that they do not crowd out what is measured.
+/// Creates the runtime for a benchmark's clients. It has one thread, to leave the CPUs to the servers.
 fn runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
@@ -82,7 +78,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.2} s", time.as_secs_f64())
 }
 
-/// How many times as long as theirs ours is, in words.
+/// Formats our time as a multiple of Docker's.
 fn times(ours: Duration, theirs: Option<Duration>) -> String {
     theirs.map_or_else(String::new, |theirs| format!("{:.3} × Docker", ours.as_secs_f64() / theirs.as_secs_f64()))
 }

@@ -1,7 +1,7 @@
-//! What a path costs: bytes and requests per second between two hosts, directly, through a plain VXLAN, through a cluster
-//! network, its virtual address and the routing mesh; and how long a name takes.
+//! Measures throughput and request rates between two hosts, and DNS latency.
 //!
-//! Clients and server are the same program in different network namespaces. The paths are taken in turn, several times.
+//! The paths are: direct, a plain VXLAN, a cluster network, its VIP and the routing mesh. Clients and server are `netload` in different
+//! network namespaces. The paths are measured in turn, several times.
 
 use super::{Options, Row, start::started};
 use crate::report::Line;
@@ -17,11 +17,11 @@ use swarm_testkit::{Bed, Cluster, Host, Request, bin_dir};
 
 pub(super) const ROW: Row = Row { name: "network", title: "Traffic between tasks on two hosts", run };
 
-/// Many short rounds: single readings differ by a tenth, with where the system puts whom.
+/// There are many short rounds, because CPU scheduling makes single samples differ by a tenth.
 const ROUNDS: usize = 31;
 const ROUNDS_QUICK: usize = 3;
 const SPAN_MS: u64 = 200;
-/// The same for new connections, of which the kernel remembers each for two minutes.
+/// The rounds for new connections are shorter, because conntrack keeps each connection for two minutes.
 const CONNECTIONS_SPAN_MS: u64 = 80;
 const CLIENTS: usize = 4;
 const QUESTIONS: usize = 500;
@@ -30,35 +30,35 @@ const PORT: u16 = 9000;
 const PUBLISHED: u16 = 18_090;
 const NAME_MAX: Duration = Duration::from_micros(500);
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Addresses of the plain VXLAN, and its number and port, which are not ours.
+/// The addresses of the plain VXLAN. Its VNI and port differ from those of cluster networks.
 const VXLAN: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 251, 0, 1), Ipv4Addr::new(10, 251, 0, 2)];
 const VXLAN_ID: u32 = 77;
 const VXLAN_PORT: u16 = 4799;
 
-/// The first host's address on the plain VXLAN, and that of a client which it routes there.
+/// The first host's address on the plain VXLAN, and the address of an outside client that the host routes into it.
 const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 251, 0, 254);
 const ROUTED: Ipv4Addr = Ipv4Addr::new(10, 252, 0, 1);
 
-/// Where a client runs and what it asks.
+/// A client, its destination and the samples taken between them.
 struct Path<'a> {
     name: &'static str,
     from: From<'a>,
     to: SocketAddr,
-    /// Its share of another path's figures that is wanted.
+    /// The minimum ratio to a baseline path, and the index of that path.
     target: Option<(f64, usize)>,
-    /// Per second; so are the others.
+    /// Bytes per second.
     bytes: Vec<f64>,
-    /// On connections that stay.
+    /// Requests per second on persistent connections.
     requests: Vec<f64>,
-    /// New ones, each for one request.
+    /// New connections per second, each for one request.
     connections: Vec<f64>,
 }
 
 enum From<'a> {
     Host(&'a Host),
-    /// Of a container, by the id of its first process within the host.
+    /// The namespace of a container, given by the PID of its first process on the host.
     Task(&'a Host, u64),
-    /// Next to the hosts, as clients from elsewhere are.
+    /// The namespace of the switch, where external clients are.
     Outside(&'a Bed),
 }
 
@@ -87,7 +87,7 @@ impl From<'_> {
     }
 }
 
-/// A server that ends when this is dropped.
+/// A server process that is killed on drop.
 struct Server(Child);
 
 impl Server {
@@ -103,7 +103,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // One that ended by itself needs neither.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -164,7 +164,7 @@ fn lines(paths: &[Path<'_>]) -> Vec<Line> {
     let line = |path: &Path<'_>| {
         let figures = |of: &Path<'_>| [of.bytes.clone(), of.requests.clone(), of.connections.clone()];
         let own = figures(path);
-        // Readings of one round are compared, since the machine changes between them.
+        // Only samples of the same round are compared, because the machine's load varies between rounds.
         let ratios = path.target.map(|(share, other)| {
             let others = figures(&paths[other]);
             let ratio = |kind: usize| middle(own[kind].iter().zip(&others[kind]).map(|(own, other)| own / other));
@@ -189,11 +189,11 @@ fn middle(figures: impl Iterator<Item = f64>) -> f64 {
     figures.get(figures.len() / 2).copied().unwrap_or_default()
 }
 
-/// A VXLAN that a bridge and a veth on each host lead into a container, which is what any network between hosts takes; nothing else.
+/// Connects two containers with the minimum that any overlay needs: a VXLAN device, a bridge and a veth on each host.
 fn plain_vxlan(ends: [(&Host, u64); 2]) -> Result<()> {
     let [(one, _), (two, _)] = ends;
     for ((host, pid), other, own) in [(ends[0], two, VXLAN[0]), (ends[1], one, VXLAN[1])] {
-        // Docker's engine makes bridged frames go through its own filter, which drops these.
+        // dockerd sends bridged frames through its iptables rules, which would drop these.
         let add = format!(
             "echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables && ip link add plain type vxlan id {VXLAN_ID} remote {} dstport \
              {VXLAN_PORT} dev eth0 && ip link add plainbr type bridge && ip link add plain0 type veth peer name plain1 netns {pid} && \
@@ -207,7 +207,7 @@ fn plain_vxlan(ends: [(&Host, u64); 2]) -> Result<()> {
     Ok(())
 }
 
-/// Leads a client outside over the first host to the second one's end of the plain VXLAN, with nothing but routes.
+/// Routes an outside client through the first host to the second host's end of the plain VXLAN.
 fn route_plain_vxlan(bed: &Bed, by: &Host, (to, pid): (&Host, u64)) -> Result<()> {
     let outside = format!("ip addr add {ROUTED}/32 dev lo && ip route add {}/32 via {} src {ROUTED}", VXLAN[1], by.ip());
     let status = bed.outside_command("sh").args(["-c", &outside]).status()?;
@@ -227,7 +227,7 @@ struct Task {
     ip: Ipv4Addr,
 }
 
-/// A task on the network whose figures are taken.
+/// Starts a task on the measured network.
 fn task(cluster: &Cluster, name: &str, host: u8, endpoint: &Value) -> Result<Task> {
     let task = started(cluster, name, host, &["bench"], endpoint)?;
     let id = task["Status"]["ContainerStatus"]["ContainerID"].as_str().context("no container")?;
@@ -238,7 +238,7 @@ fn task(cluster: &Cluster, name: &str, host: u8, endpoint: &Value) -> Result<Tas
     Ok(Task { pid: container["State"]["Pid"].as_u64().context("no process")?, ip: address(&own["Addresses"][0])? })
 }
 
-/// The address in `10.0.1.2/24`.
+/// Parses the address in a string such as `10.0.1.2/24`.
 fn address(text: &Value) -> Result<Ipv4Addr> {
     let text = text.as_str().context("no address")?;
     text.split('/').next().unwrap_or(text).parse().with_context(|| format!("strange address {text}"))

@@ -1,4 +1,4 @@
-//! 100,000 tasks placed on 1,000 nodes by the planner alone: a program of its own, run beside us.
+//! Runs the `place` binary, in which the planner alone places 100,000 tasks on 1,000 nodes.
 
 use super::{Options, Row};
 use crate::report::Line;
@@ -8,7 +8,7 @@ use std::process::Command;
 pub(super) const ROW: Row = Row { name: "place", title: "100,000 tasks placed on 1,000 nodes, planner alone", run };
 
 const SECONDS_MAX: f64 = 0.5;
-/// The same by SwarmKit's own benchmark on this kind of machine. It is not run again: it needs Go and SwarmKit's source.
+/// The result of SwarmKit's own benchmark on this kind of machine. It is a constant, because a run needs Go and SwarmKit's source.
 const SWARMKIT_SECONDS: f64 = 51.0;
 
 fn run(_: Options) -> Result<Vec<Line>> {
@@ -31,7 +31,7 @@ fn run(_: Options) -> Result<Vec<Line>> {
     }])
 }
 
-/// A time as Rust prints it.
+/// Parses the `Debug` form of a `Duration`.
 fn seconds_of(text: &str) -> Option<f64> {
     match text.strip_suffix("ms") {
         Some(number) => number.parse::<f64>().ok().map(|n| n / 1000.0),

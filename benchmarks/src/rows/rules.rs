@@ -1,5 +1,4 @@
-//! What a change costs a node that carries a network with many services: everything that its agent does in the kernel, and
-//! the look at all that others may have changed.
+//! Measures the cost of one endpoint change in the data plane of a node whose network has many services.
 
 use super::{Options, Row, median, worst};
 use crate::{report::Line, usage::Usage};
@@ -19,7 +18,7 @@ const CHANGES: usize = 50;
 const CHANGES_QUICK: usize = 10;
 const CHANGE_MAX: Duration = Duration::from_millis(10);
 
-/// A host without a way out, which goes with it.
+/// A data plane in an isolated network namespace, which is removed on drop.
 struct Alone {
     name: String,
     plane: Dataplane,
@@ -29,7 +28,7 @@ impl Alone {
     fn new() -> Result<Self> {
         let name = format!("bench-rules-{}", std::process::id());
         let (host, _) = Netns::ensure(&name)?;
-        // Nothing is sealed here.
+        // No network is encrypted here.
         let none = std::path::PathBuf::new;
         let sealer = Sealer { program: none(), args: vec![], socket: none(), log: none() };
         Ok(Self { plane: Dataplane::new(Prefix::of(&name), host, sealer), name })
@@ -64,7 +63,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
     let shown = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
     Ok(vec![Line {
         what: format!("{SERVICES} services of {TASKS} tasks; a task leaves one of them or comes back, {} times", took.len()),
-        // The rest is the kernel, which waits until nobody uses the old rules any more; nobody waits for that.
+        // For the rest of the wall time the kernel waits until the old rules are unused. Traffic does not wait for that.
         ours: format!("processor time {}; from start to end median {}, worst {}", shown(worked), shown(median(&took)), shown(worst(&took))),
         target: format!("≤ {} processor time", shown(CHANGE_MAX)),
         reached: Some(worked <= CHANGE_MAX),
@@ -72,7 +71,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
     }])
 }
 
-/// All services with all tasks, but for one if `without`.
+/// Describes all services with all their tasks. `without` omits one task.
 fn desired(without: bool) -> Result<Desired> {
     let address = |number: u32| IpAddr::V4(Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 64, 0, 0)) + number));
     let tasks = |service: u32| (0..TASKS).map(move |task| address(10_000 + service * TASKS + task));

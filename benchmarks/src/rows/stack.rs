@@ -1,4 +1,4 @@
-//! A stack of 50 services, deployed by the client: the time of the control plane, so without tasks.
+//! Measures `stack deploy` of 50 services. They have no tasks, so that only the control plane counts.
 
 use super::{Options, Row, seconds};
 use crate::{docker_swarm, report::Line};

@@ -1,5 +1,6 @@
-//! What two networks add to a task's start, from its birth until it runs, on the machine's own engine and on a newer one: most of
-//! it is the engine's.
+//! Measures how much two networks add to the time from a task's creation until it runs.
+//!
+//! The engine spends most of that time, so the benchmark runs on the machine's engine and on a newer one.
 
 use super::{Options, Row, median, millis};
 use crate::report::Line;
@@ -14,7 +15,7 @@ use swarm_types::Timestamp;
 
 pub(super) const ROW: Row = Row { name: "start", title: "A task's start without networks and with two", run };
 
-/// Tasks started without networks and with two, in turn.
+/// The number of starts without networks and with two. The two kinds alternate.
 const STARTS: usize = 15;
 const STARTS_QUICK: usize = 3;
 const NETWORKS: [&str; 2] = ["first", "second"];
@@ -30,11 +31,11 @@ fn run(options: Options) -> Result<Vec<Line>> {
     for name in ["own-1", "own-2"] {
         cluster.host(2).docker_api(&Request::post("/networks/create", &json!({"Name": name, "Driver": "bridge"})))?.ok()?;
     }
-    // With the first task on a network a node makes what the others find.
+    // The first task makes the node create the networks, so that the measured tasks find them.
     started(&cluster, "there", 2, &NETWORKS, &json!({}))?;
     let mut lines = vec![two_networks(&cluster, starts)?];
 
-    // Where the tests have it.
+    // The cluster tests cache the engine in the same directory.
     let programs = bin_dir()?.join("../tmp/newer-engine");
     let mut fetch = Command::new("sh");
     fetch.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&programs);
@@ -47,7 +48,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
     Ok(lines)
 }
 
-/// What two networks add to a task's start.
+/// Measures the time that two networks add to a task's start.
 fn two_networks(cluster: &Cluster, starts: usize) -> Result<Line> {
     let version = cluster.host(2).docker_api(&Request::get("/version"))?.json()?["Version"].as_str().unwrap_or_default().to_owned();
     let engine = engine_networks(cluster.host(2), starts)?;
@@ -59,7 +60,7 @@ fn two_networks(cluster: &Cluster, starts: usize) -> Result<Line> {
             let at = |text: &Value| Timestamp::parse(text.as_str().unwrap_or_default()).map_err(|e| anyhow!(e));
             took.push(at(&task["Status"]["Timestamp"])?.since(at(&task["CreatedAt"])?));
             cluster.api(1, &Request::new("DELETE", &format!("/services/{name}")))?.ok()?;
-            // The engine would share its time between this one's end and the next one's start.
+            // Removing this container would slow down the start of the next.
             swarm_testkit::until("no container of it", DEADLINE, || {
                 let filters = json!({"label": [format!("com.docker.swarm.service.name={name}")]}).to_string();
                 let left = cluster.host(2).docker_api(&Request::get("/containers/json").query("all", "1").query("filters", &filters))?;
@@ -80,7 +81,7 @@ fn two_networks(cluster: &Cluster, starts: usize) -> Result<Line> {
     })
 }
 
-/// What two bridge networks of the engine add to a container's start, without anything of ours.
+/// Measures the time that two bridge networks add to a container's start on the engine alone.
 fn engine_networks(host: &Host, starts: usize) -> Result<Duration> {
     let start = |networks: &[&str]| -> Result<Duration> {
         let begun = Instant::now();
@@ -103,7 +104,7 @@ fn engine_networks(host: &Host, starts: usize) -> Result<Duration> {
     Ok(median(&two).saturating_sub(median(&none)))
 }
 
-/// Starts a task of a service of its own on one host, on these networks.
+/// Creates a service with one task on `host` and `networks`, and returns the running task.
 pub(super) fn started(cluster: &Cluster, name: &str, host: u8, networks: &[&str], endpoint: &Value) -> Result<Value> {
     let networks: Vec<_> = networks.iter().map(|network| json!({"Target": network})).collect();
     let spec = json!({

@@ -1,7 +1,6 @@
-//! A task's change on a large cluster network: how long until the tables of every node have it.
+//! Measures the time until a new task on a large network is in the endpoint table of every node.
 //!
-//! The nodes are hollow, so this is the control plane's share: sessions, workers and tables are the product's, the kernel is not
-//! touched.
+//! The nodes are hollow, so only the control plane counts. Sessions, workers and tables are real; the kernel is not configured.
 
 use super::{Options, Row, millis};
 use crate::{api::Api, hollow::HollowNodes, managers::Managers, report::Line, usage::Usage};
@@ -34,7 +33,7 @@ const DEADLINE: Duration = Duration::from_secs(900);
 
 fn run(options: Options) -> Result<Vec<Line>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    // A single manager has nobody to lose its office to on a busy machine.
+    // A single manager cannot lose its leadership on a busy machine.
     let (managers, endpoints, changes) = if options.quick { (1, ENDPOINTS_QUICK, CHANGES_QUICK) } else { (3, ENDPOINTS, CHANGES) };
     runtime.block_on(measure(managers, endpoints, changes))
 }
@@ -49,8 +48,7 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Li
     api.post("/networks/create", &network).await?;
     api.post("/services/create", &service("many", count)).await?;
     until_running(&leader, "many", count).await?;
-    // On a machine that is too small for all of this some may have been silent for too long, and have lost their tasks to others:
-    // such a node needs no tables.
+    // On an overloaded machine some nodes may miss heartbeats and lose their tasks. Such nodes receive no tables.
     let with_tasks = nodes_with_tasks(&mut api).await?;
     let has_tasks = |told: &watch::Receiver<Told>| told.borrow().member().is_some_and(|member| with_tasks.contains(member.node.as_str()));
     let nodes: Vec<_> = hollow.told().into_iter().filter(has_tasks).collect();
@@ -103,7 +101,7 @@ fn service(name: &str, replicas: usize) -> Value {
     })
 }
 
-/// The tasks on the network, as a node knows them.
+/// One node's view of the tasks on the network.
 type Endpoints = OrdMap<TaskId, Arc<NetworkEndpoint>>;
 
 fn endpoints(told: &Told) -> Endpoints {
@@ -111,8 +109,8 @@ fn endpoints(told: &Told) -> Endpoints {
     table.map(|table| table.endpoints.clone()).unwrap_or_default()
 }
 
-/// Waits until so many tasks of a service are in service that were not `before`. What stayed the same is not looked at, as it
-/// would cost more than what is measured.
+/// Waits until `count` tasks of a service that are not in `before` are in service. It checks only the differences, because a full scan
+/// would cost more than the measured work.
 async fn wait(mut told: watch::Receiver<Told>, mut before: Endpoints, service: &str, count: usize) -> Result<()> {
     let serves = |endpoint: &Arc<NetworkEndpoint>| endpoint.in_service && endpoint.service_name == service;
     let mut found = BTreeSet::new();
@@ -141,7 +139,7 @@ async fn until_running(socket: &Path, name: &str, count: usize) -> Result<()> {
     let mut api = Api::connect(socket).await?;
     let begun = Instant::now();
     loop {
-        // On a machine that is too small for all of this the managers may be looking for a leader.
+        // On an overloaded machine the managers may be in an election.
         let services = api.get("/v1.41/services?status=true").await;
         let status = services
             .map(|services| services.as_array().and_then(|s| s.iter().find(|s| s["Spec"]["Name"] == name)?.get("ServiceStatus").cloned()));

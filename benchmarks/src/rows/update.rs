@@ -1,5 +1,5 @@
-//! A rolling update: 20 replicas on three hosts, two at a time, the new task before the old one; beside what the engines alone
-//! need for the same starts and stops, and Docker Swarm on the same engines.
+//! Measures a start-first rolling update of 20 replicas on three hosts, two at a time. Compares this project with Docker Swarm and with the
+//! same starts and stops on the engines alone.
 
 use super::{Options, Row, millis};
 use crate::{docker_swarm, report::Line};
@@ -17,9 +17,9 @@ pub(super) const ROW: Row = Row { name: "update", title: "Rolling update of 20 r
 const HOSTS: u8 = 3;
 const REPLICAS: usize = 20;
 const PARALLEL: usize = 2;
-/// What is wanted, times the engines alone.
+/// The target, as a multiple of the time of the engines alone.
 const RATIO_MAX: f64 = 1.15;
-/// The shortest that Docker takes, so that the wait after each task is not what is measured.
+/// The shortest monitor period that Docker accepts, so that the wait after each task does not count.
 const MONITOR: Duration = Duration::from_millis(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -55,7 +55,7 @@ fn spec(version: &str) -> Value {
     })
 }
 
-/// Creates the service, updates it, and removes it. How long the update took.
+/// Creates, updates and removes the service. Returns the duration of the update.
 fn update(cluster: &Cluster, api: Api<'_>) -> Result<Duration> {
     api(&Request::post("/services/create", &spec("1"))).and_then(|r| r.ok())?;
     until("the replicas", DEADLINE, || {
@@ -89,7 +89,7 @@ fn update(cluster: &Cluster, api: Api<'_>) -> Result<Duration> {
     Ok(took)
 }
 
-/// The same containers by the engines' API: two workers, each starting a new one and then stopping the one it replaces.
+/// Replaces the containers through the engines' API. Each of two threads starts a new container and then stops an old one.
 fn engines_alone(cluster: &Cluster) -> Result<Duration> {
     let hosts = cluster.bed().hosts();
     let host = |number: usize| &hosts[number % hosts.len()];

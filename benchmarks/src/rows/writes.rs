@@ -1,8 +1,8 @@
-//! Acknowledged writes per second to three managers: configs of 300 bytes by 1, 32 and 256 clients.
+//! Measures acknowledged writes per second to three managers: configs of 300 bytes from 1, 32 and 256 clients.
 //!
-//! Ours is written to through the leader's own socket, where etcd and dockerd take their clients' writes too, and in the whole
-//! run also through the agent, which is the way of a user. All write to the same disk, in turn. "CPU" is the processor time of
-//! all servers of a side, per write: on a machine where everything shares the cores, it bounds the rate.
+//! Clients write directly to the leader, as they do with etcd and dockerd. A full run also writes through the agent, as users do. All
+//! systems write to the same disk, in turn. "CPU" is the CPU time per write of all servers of one system. It limits the rate when they
+//! share the cores of one machine.
 
 use super::{Options, Row, runtime};
 use crate::{
@@ -22,10 +22,10 @@ pub(super) const ROW: Row = Row { name: "writes", title: "Acknowledged writes/s,
 const CLIENTS: [usize; 3] = [1, 32, 256];
 const ROUNDS: usize = 3;
 const ROUNDS_QUICK: usize = 2;
-/// How long each is written to, each time.
+/// The duration of one round for one system.
 const SPAN: Duration = Duration::from_secs(3);
 
-/// What is wanted with so many clients: times Docker's, times etcd's.
+/// Returns the target rate as multiples of Docker's rate and of etcd's rate.
 fn wanted(clients: usize) -> (f64, f64) {
     match clients {
         1 => (1.0, 1.0),
@@ -34,7 +34,6 @@ fn wanted(clients: usize) -> (f64, f64) {
     }
 }
 
-/// Who is compared.
 struct Sides {
     docker: Option<Side>,
     etcd: Option<Side>,
@@ -42,7 +41,7 @@ struct Sides {
     ours: Side,
 }
 
-/// Who is written to, and the processes that do the work.
+/// The endpoint of one system and the PIDs of its servers.
 struct Side {
     target: Target,
     servers: Vec<u32>,
@@ -64,7 +63,7 @@ impl Side {
 fn run(options: Options) -> Result<Vec<Line>> {
     let runtime = runtime()?;
     runtime.block_on(async {
-        // Before the clients' loops begin, so that it does not matter that this blocks.
+        // This call blocks, which is harmless because no client runs yet.
         let cluster = if options.quick { None } else { Some(Cluster::formed(3, 0)?) };
         let managers = Managers::start(3).await?;
         let etcd = if Etcd::is_installed() { Some(Etcd::start().await?) } else { None };
@@ -117,7 +116,7 @@ fn leading_agent(cluster: &Cluster) -> Result<std::path::PathBuf> {
     Ok(leads.context("no manager leads")?.socket())
 }
 
-/// All sides in turn, several times; the median of each.
+/// Measures all systems in turn, several times, and reports the median of each.
 async fn measure(sides: &Sides, clients: usize, rounds: usize) -> Result<Vec<Line>> {
     let (mut docker, mut etcd, mut agent, mut ours) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for round in 0..rounds {

@@ -1,4 +1,4 @@
-//! A swarm-agent on a host.
+//! Starts, stops and calls a `swarm-agent` on a test host.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -17,14 +17,11 @@ use crate::output::{Output, run};
 use crate::process::{self, Process};
 use crate::wait;
 
-/// How long an agent may take to answer after its start, and to stop after SIGTERM.
+/// How long an agent may take to respond after its start, and to exit after SIGTERM.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// The folder with `swarm`, `swarm-agent` and `swarm-manager`: the one that `SWARM_BIN_DIR` names, else
-/// the build folder that the running program is in.
-///
-/// # Errors
-/// When the programs are not there: they were not built.
+/// Returns the directory with `swarm`, `swarm-agent` and `swarm-manager`: `SWARM_BIN_DIR`, or else the build directory of the running
+/// binary. Fails if they are not built.
 pub fn bin_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("SWARM_BIN_DIR") {
         return Ok(dir.into());
@@ -38,18 +35,16 @@ pub fn bin_dir() -> Result<PathBuf> {
         .context("swarm-agent is not built: `cargo build --workspace`")
 }
 
-/// How an agent is started. [`Default`] is one agent for the whole host.
+/// The settings of an agent. The defaults suit a host with one agent.
 #[derive(Debug, Clone)]
 pub struct AgentOptions {
-    /// Tells the agents of one host apart: names its state folder, socket and log. Default `swarm`.
+    /// Names the state directory, socket and log, so that one host can run several agents. The default is `swarm`.
     pub name: String,
-    /// The hostname that the node reports; default the host's own.
+    /// The hostname that the node reports. The default is the host's.
     pub hostname: Option<String>,
     /// Engine labels, as `key=value`.
     pub labels: Vec<String>,
-    /// More flags, at the end.
     pub extra_args: Vec<String>,
-    /// More environment.
     pub env: Vec<(String, String)>,
 }
 
@@ -59,9 +54,9 @@ impl Default for AgentOptions {
     }
 }
 
-/// An agent on a host, running or stopped. Its folder stays between the two.
+/// A running or stopped agent. Its state directory survives restarts.
 ///
-/// Dropping it kills the agent; its manager and containers end with the bed.
+/// Dropping it kills the agent. Its manager and containers run until the testbed is removed.
 #[derive(Debug)]
 pub struct AgentProc {
     host: Arc<Host>,
@@ -72,56 +67,48 @@ pub struct AgentProc {
 
 #[derive(Debug)]
 struct Running {
-    /// The program that entered the host; it ends as the agent does.
+    /// The `nsenter` process, which exits with the agent.
     child: Child,
     process: Process,
 }
 
 impl AgentProc {
-    /// Starts an agent and waits until its socket answers.
-    ///
-    /// # Errors
-    /// When it does not start: the end of its log is in the text.
+    /// Starts an agent and waits until its socket responds. The error includes the end of its log.
     pub fn start(host: &Arc<Host>, options: AgentOptions) -> Result<Self> {
         let agent = Self { host: Arc::clone(host), options, running: Mutex::new(None), kept: false };
         agent.start_again()?;
         Ok(agent)
     }
 
-    /// The host it is on.
     #[must_use]
     pub fn host(&self) -> &Arc<Host> {
         &self.host
     }
 
-    /// Its state folder.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
         self.host.dir().join(&self.options.name)
     }
 
-    /// Its socket, by a path that is good inside and outside the host.
+    /// The path of the API socket, valid inside and outside the host.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.host.run_dir().join(format!("{}.sock", self.options.name))
     }
 
-    /// Its socket as docker clients take it.
+    /// The socket as a `DOCKER_HOST` value.
     #[must_use]
     pub fn url(&self) -> String {
         format!("unix://{}", self.socket().display())
     }
 
-    /// Its log file; what its manager prints is there too when the agent passes it on.
+    /// The agent's log file. It includes the manager output that the agent forwards.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.host.dir().join(format!("{}.log", self.options.name))
     }
 
-    /// The command that starts it, for tests that want to see it fail.
-    ///
-    /// # Errors
-    /// When our programs are not built.
+    /// Returns the command that starts the agent, for tests that expect it to fail.
     pub fn command(&self) -> Result<Command> {
         let bin_dir = bin_dir()?;
         let mut command = self.host.command(bin_dir.join("swarm-agent"));
@@ -141,13 +128,10 @@ impl AgentProc {
         Ok(command)
     }
 
-    /// Starts a stopped agent again on its old state and waits until its socket answers.
-    ///
-    /// # Errors
-    /// When it runs already or does not start.
+    /// Starts a stopped agent on its existing state and waits until its socket responds.
     pub fn start_again(&self) -> Result<()> {
         ensure!(self.process().is_none(), "the agent of {} runs", self.host.name());
-        // One that ended by itself or with its host.
+        // Reaps an agent that exited by itself or with its host.
         if let Some(mut ended) = self.running().take() {
             ended.child.wait()?;
         }
@@ -174,18 +158,12 @@ impl AgentProc {
         Ok(())
     }
 
-    /// Stops the agent with SIGTERM and checks that it ends with exit code 0.
-    ///
-    /// # Errors
-    /// When it does not run, does not end in time or ends otherwise.
+    /// Stops the agent with SIGTERM and checks that it exits with code 0.
     pub fn stop(&self) -> Result<()> {
         self.stop_with(Signal::SIGTERM)
     }
 
-    /// As [`AgentProc::stop`], with another signal.
-    ///
-    /// # Errors
-    /// As [`AgentProc::stop`].
+    /// Like [`AgentProc::stop`], with another signal.
     pub fn stop_with(&self, signal: Signal) -> Result<()> {
         let mut running = self.take()?;
         running.process.signal(signal)?;
@@ -200,10 +178,7 @@ impl AgentProc {
         Ok(())
     }
 
-    /// Kills the agent with SIGKILL. Its manager and containers run on.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Kills the agent with SIGKILL. Its manager and containers keep running.
     pub fn kill(&self) -> Result<()> {
         let mut running = self.take()?;
         running.process.kill()?;
@@ -211,10 +186,6 @@ impl AgentProc {
         Ok(())
     }
 
-    /// Stops the agent in order and starts it again.
-    ///
-    /// # Errors
-    /// As [`AgentProc::stop`] and [`AgentProc::start_again`].
     pub fn restart(&self) -> Result<()> {
         self.stop()?;
         self.start_again()
@@ -228,13 +199,11 @@ impl AgentProc {
         process.filter(Process::alive)
     }
 
-    /// The manager process of this agent; `None` when there is none.
-    ///
-    /// It is looked for by program and state folder, so it is also found after its agent's end.
+    /// Finds this agent's manager process by binary name and state directory. This also works after the agent has exited.
     #[must_use]
     pub fn manager(&self) -> Option<Process> {
         let state_dir = self.state_dir().display().to_string();
-        // As a flag's value or a path below the folder, but not that of an agent with a longer name.
+        // Matches the directory and paths below it, but not the directory of an agent with a longer name.
         let names_it = |word: &String| word.split_once(&state_dir).is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'));
         self.host
             .processes()
@@ -242,28 +211,18 @@ impl AgentProc {
             .find(|process| process.program() == "swarm-manager" && !process.zombie && process.args.iter().any(names_it))
     }
 
-    /// Sends a request to the agent's socket.
-    ///
-    /// # Errors
-    /// When no whole answer comes.
     pub fn api(&self, request: &Request) -> Result<Response> {
         self.host.unix_request(&self.socket(), request)
     }
 
-    /// A command of our own client on the host, for this agent.
-    ///
-    /// # Errors
-    /// When our programs are not built.
+    /// Returns a `swarm` command that runs on the host against this agent.
     pub fn swarm_command(&self) -> Result<Command> {
         let mut command = self.host.command(bin_dir()?.join("swarm"));
         command.env("DOCKER_HOST", self.url());
         Ok(command)
     }
 
-    /// Runs our own client against this agent.
-    ///
-    /// # Errors
-    /// When it cannot be started or hangs. Whether it succeeded is in the answer.
+    /// Runs `swarm` against this agent. A non-zero exit code is not an error here.
     pub fn swarm(&self, args: &[&str]) -> Result<Output> {
         let mut command = self.swarm_command()?;
         command.args(args);
@@ -271,31 +230,24 @@ impl AgentProc {
     }
 
     /// Runs the machine's oldest docker client against this agent.
-    ///
-    /// # Errors
-    /// As [`AgentProc::swarm`].
     pub fn docker(&self, args: &[&str]) -> Result<Output> {
         let client = oldest_docker_client().context("no docker client: run scripts/setup.sh")?;
         self.docker_with(client, args)
     }
 
-    /// Runs a docker client of a certain version against this agent.
-    ///
-    /// # Errors
-    /// As [`AgentProc::swarm`].
+    /// Runs the given docker client against this agent.
     pub fn docker_with(&self, client: &DockerClient, args: &[&str]) -> Result<Output> {
         let mut command = self.host.docker_command(client, &self.url());
         command.args(args);
         run(command)
     }
 
-    /// The last lines of the agent's log.
     #[must_use]
     pub fn log_tail(&self, lines: usize) -> String {
         tail(&self.log(), lines)
     }
 
-    /// Lets the agent run on when this value is dropped.
+    /// Keeps the agent running when this value is dropped.
     pub(crate) fn keep(&mut self) {
         self.kept = true;
     }
@@ -316,7 +268,7 @@ impl Drop for AgentProc {
             return;
         }
         if let Some(mut running) = self.running().take() {
-            // It may have ended by itself: the wait tells nothing that matters any more.
+            // The agent may have exited already, and its exit status no longer matters.
             process::kill_tree(running.child.id());
             drop(running.child.wait());
         }

@@ -1,4 +1,4 @@
-//! Writing images in the form that `docker load` reads.
+//! Writes images in the format that `docker load` reads.
 
 use std::io::Write;
 
@@ -37,13 +37,13 @@ impl Layer {
     }
 }
 
-/// An image: a name and what `docker inspect` shows under `Config`.
+/// The name of an image and its `Config` as `docker inspect` shows it.
 pub(crate) struct Image {
     pub(crate) reference: &'static str,
     pub(crate) config: Value,
 }
 
-/// The archive of images that share one layer.
+/// Builds an archive of images that share one layer.
 pub(crate) fn write_archive(layer: &[u8], images: &[Image]) -> Result<Vec<u8>> {
     let digest = hex(&Sha256::digest(layer));
     let layer_path = format!("{digest}/layer.tar");
@@ -54,7 +54,7 @@ pub(crate) fn write_archive(layer: &[u8], images: &[Image]) -> Result<Vec<u8>> {
         let config = json!({
             "architecture": architecture(),
             "os": "linux",
-            // Fixed, so that an image has the same id on every host and in every run.
+            // The time is fixed, so that an image has the same id on every host and in every run.
             "created": "2024-01-01T00:00:00Z",
             "config": image.config,
             "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{digest}")]},
@@ -84,7 +84,7 @@ fn header(kind: tar::EntryType, mode: u32, size: usize) -> tar::Header {
     header
 }
 
-/// The machine's architecture by Docker's name.
+/// Returns Docker's name for the machine's architecture.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -1,4 +1,4 @@
-//! A bed: hosts on a switch, swept when it is dropped.
+//! Creates and removes testbeds: groups of hosts on one switch.
 
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,107 +17,90 @@ use crate::images;
 use crate::output::run;
 use crate::switch::{Switch, connect_from, netns_path};
 
-/// How many beds a machine can hold at once: the number is the third byte of their addresses.
+/// The number of a testbed is the third byte of its addresses.
 const BEDS_MAX: u8 = 250;
-/// How many hosts a bed can have: what its /24 has room for, rounded down.
+/// The capacity of a testbed's /24, rounded down.
 const HOSTS_MAX: u8 = 200;
-/// What all names of beds begin with.
+/// The prefix of all testbed names.
 const PREFIX: &str = "swb";
 
-/// Hosts on a switch of their own, each with its own dockerd that has the [test images](crate::WEB_1).
+/// Hosts on a private switch. Each host has its own dockerd with the [test images](crate::WEB_1).
 ///
-/// Dropping it removes all of it and waits until that is done.
+/// Dropping it removes the hosts and waits until they are gone.
 #[derive(Debug)]
 pub struct Bed {
     name: String,
     dir: PathBuf,
     switch: Arc<Switch>,
     hosts: Vec<Arc<Host>>,
-    /// `None` for a bed that is to stay.
+    /// `None` for a persistent testbed.
     guard: Option<Guard>,
 }
 
 impl Bed {
-    /// Makes a bed of `hosts` hosts and waits until every dockerd answers and has the images.
+    /// Creates `hosts` hosts and waits until every dockerd responds and has the images.
     ///
-    /// # Errors
-    /// When the machine lacks something (`scripts/setup.sh` installs it) or a dockerd does not start.
-    /// What was made by then is removed.
+    /// The machine needs the packages that `scripts/setup.sh` installs. On failure the partial testbed is removed.
     pub fn up(hosts: u8) -> Result<Self> {
         let bed = Self::new(hosts, false)?;
         bed.start()?;
         Ok(bed)
     }
 
-    /// As [`Bed::up`], for a bed that stays when this process ends; [`KeptBed::remove`] removes it.
-    ///
-    /// # Errors
-    /// As [`Bed::up`], but what was made by then stays until it is removed.
+    /// Like [`Bed::up`], but the testbed outlives this process, even on failure. [`KeptBed::remove`] removes it.
     pub fn up_kept(hosts: u8) -> Result<Self> {
         let bed = Self::new(hosts, true)?;
         bed.start()?;
         Ok(bed)
     }
 
-    /// The bed's name, which the names of its namespaces begin with.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The bed's folder.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// A host by its number, from 1.
-    ///
-    /// # Panics
-    /// When there is no such host.
+    /// Returns a host by its number, counted from 1. Panics if there is no such host.
     #[must_use]
     pub fn host(&self, number: u8) -> &Arc<Host> {
         let index = usize::from(number).checked_sub(1);
         index.and_then(|index| self.hosts.get(index)).unwrap_or_else(|| panic!("{} has no host {number}", self.name))
     }
 
-    /// All hosts, in the order of their numbers.
     #[must_use]
     pub fn hosts(&self) -> &[Arc<Host>] {
         &self.hosts
     }
 
-    /// Address of the switch: the client of [`Bed::http_get_from_outside`].
+    /// The address of the switch, from which [`Bed::http_get_from_outside`] connects.
     #[must_use]
     pub fn outside_address(&self) -> Ipv4Addr {
         self.switch.outside_address()
     }
 
-    /// Gives the hosts and the switch IPv6 addresses beside the others. A host that is booted again has none.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// Adds IPv6 addresses to the hosts and the switch. A host loses its address when it reboots.
     pub fn add_ipv6(&self) -> Result<()> {
         self.switch.add_ipv6(self.hosts.iter().map(|host| host.number()))
     }
 
-    /// IPv6 address of the switch, if the bed has such.
+    /// The IPv6 address of the switch after [`Bed::add_ipv6`].
     #[must_use]
     pub fn outside_ipv6(&self) -> Ipv6Addr {
         self.switch.outside_ipv6()
     }
 
-    /// A command on a machine that is no host of the cluster but knows the hosts' names. It fails while all hosts are off.
+    /// Returns a command that runs outside the cluster but resolves the hosts' names. It fails while all hosts are off.
     #[must_use]
     pub fn outside_command(&self, program: &str) -> Command {
         let on = self.hosts.iter().find(|host| host.is_on());
         on.unwrap_or_else(|| self.host(1)).outside_command(program)
     }
 
-    /// GETs `path` from a web server on a host, as a client that is no host of the cluster.
-    ///
-    /// # Errors
-    /// When no whole answer comes.
+    /// Sends a GET request to a host from outside the cluster.
     pub fn http_get_from_outside(&self, to: impl Into<SocketAddr>, path: &str) -> Result<Response> {
         let to = to.into();
         let netns = netns_path(&self.switch.netns());
@@ -126,10 +109,7 @@ impl Bed {
         Request::get(path).send(stream, &to.to_string())
     }
 
-    /// Sees everything that passes the switch from now on.
-    ///
-    /// # Errors
-    /// When the kernel does not let it.
+    /// Starts capturing all frames on the switch.
     pub fn capture(&self) -> Result<Capture> {
         Capture::new(&netns_path(&self.switch.netns()))
     }
@@ -162,7 +142,7 @@ impl Bed {
 
     fn start(&self) -> Result<()> {
         fs::create_dir(self.dir.join("home"))?;
-        // TEST-NET-1: never a real server, and there is no route to it.
+        // The address is in TEST-NET-1: no real server has it, and the hosts have no route to it.
         fs::write(self.dir.join("resolv.conf"), "nameserver 192.0.2.53\n")?;
         let mut names = "127.0.0.1 localhost\n".to_owned();
         for host in &self.hosts {
@@ -170,7 +150,7 @@ impl Bed {
         }
         fs::write(self.dir.join("hosts"), names)?;
         self.switch.create()?;
-        // Plugging is short and serial; what takes time is dockerd.
+        // Hosts boot quickly, one at a time. The slow dockerd starts run in parallel.
         thread::scope(|scope| {
             let archive = scope.spawn(images::build);
             let mut starting = Vec::new();
@@ -200,7 +180,7 @@ impl Drop for Bed {
     }
 }
 
-/// A bed that was made to stay.
+/// A testbed that outlives the process that created it.
 #[derive(Debug)]
 pub struct KeptBed {
     dir: PathBuf,
@@ -208,10 +188,7 @@ pub struct KeptBed {
 }
 
 impl KeptBed {
-    /// All kept beds of this machine, oldest number first.
-    ///
-    /// # Errors
-    /// When the beds' folder cannot be read.
+    /// Returns all persistent testbeds of this machine, ordered by number.
     pub fn all() -> Result<Vec<Self>> {
         let mut found = Vec::new();
         for dir in bed_dirs()? {
@@ -223,22 +200,17 @@ impl KeptBed {
         Ok(found)
     }
 
-    /// The bed's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The bed's folder.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// A command inside host `number`, with the caller's environment.
-    ///
-    /// # Errors
-    /// When the bed has no such host, or it does not run.
+    /// Returns a command that runs inside host `number` with the caller's environment.
     pub fn command(&self, number: u8, program: &str) -> Result<Command> {
         let file = self.dir.join(format!("h{number}/init.pid"));
         let init = fs::read_to_string(&file).with_context(|| format!("{} has no host {number}", self.name))?;
@@ -251,21 +223,14 @@ impl KeptBed {
         Ok(command)
     }
 
-    /// Removes the bed.
-    ///
-    /// # Errors
-    /// When something of it cannot be removed, and when called from within a host of the bed.
+    /// Removes the testbed. Fails when called from inside a test host.
     pub fn remove(self) -> Result<()> {
         ensure!(std::env::var_os(MARK).is_none(), "this shell is in a host of the bed: leave it first");
         guard::sweep(&self.dir)
     }
 }
 
-/// Removes beds whose test is gone without having swept them, and tells their names. Beds in use and
-/// kept ones stay.
-///
-/// # Errors
-/// When something cannot be removed.
+/// Removes the testbeds that crashed tests left behind, and returns their names. Active and persistent testbeds stay.
 pub fn sweep_leftovers() -> Result<Vec<String>> {
     let base = guard::base();
     let _lock = guard::lock_base(&base)?;
@@ -277,7 +242,7 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
             swept.push(dir.display().to_string());
         }
     }
-    // Namespaces whose folder is gone, as after a cleaning of the temporary folder.
+    // Namespaces can outlive their directory, for example when the temporary directory is cleaned.
     let list = fs::read_dir("/run/netns")
         .map(|entries| entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect::<Vec<_>>());
     for netns in list.unwrap_or_default() {
@@ -293,7 +258,7 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
     Ok(swept)
 }
 
-/// The folders of all beds, by number.
+/// Returns the directories of all testbeds, ordered by number.
 fn bed_dirs() -> Result<Vec<PathBuf>> {
     let base = guard::base();
     let Ok(entries) = fs::read_dir(&base) else {
@@ -305,14 +270,14 @@ fn bed_dirs() -> Result<Vec<PathBuf>> {
     Ok(numbers.into_iter().map(dir).collect())
 }
 
-/// The number in a namespace's name such as `swb3-h1`.
+/// Extracts the testbed number from a namespace name such as `swb3-h1`.
 fn bed_number(netns: &str) -> Option<&str> {
     let (number, kind) = netns.strip_prefix(PREFIX)?.split_once('-')?;
     let ours = kind == "sw" || kind.strip_prefix('h')?.parse::<u8>().is_ok();
     (ours && number.parse::<u8>().is_ok()).then_some(number)
 }
 
-/// Mounts the cgroup file systems when the machine has none, as one without an init system.
+/// Mounts the cgroup file systems if they are missing, as on a machine without an init system.
 fn ensure_cgroups() -> Result<()> {
     let mounted = |path: &str| Path::new("/sys/fs/cgroup").join(path).exists();
     if mounted("cgroup.controllers") || mounted("pids/tasks") {

@@ -1,4 +1,4 @@
-//! What somebody on the wire sees.
+//! Captures Ethernet frames, to check what an eavesdropper would see.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::Path;
@@ -9,16 +9,15 @@ use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
 
-/// Bytes of frames that may wait between two looks.
+/// The buffer holds the frames between two calls of [`Capture::frames`].
 const WAITING_BYTES: usize = 64 << 20;
-/// Bytes of the largest frame.
 const FRAME_MAX: usize = 1 << 16;
 
-/// Every frame that crosses the devices of one network namespace, from when it was made.
+/// A packet socket that receives every frame on the devices of one network namespace.
 #[derive(Debug)]
 pub struct Capture(OwnedFd);
 
-/// A frame, from its Ethernet header on.
+/// A frame, including its Ethernet header.
 #[derive(Debug, Clone)]
 pub struct Frame(Vec<u8>);
 
@@ -31,15 +30,12 @@ impl Capture {
             setsockopt(&all, sockopt::RcvBufForce, &WAITING_BYTES)?;
             Ok::<_, Errno>(all)
         };
-        // A thread of its own, because entering a namespace changes the thread for good.
+        // Entering a namespace changes a thread permanently, so this runs on its own thread.
         let opened = thread::scope(|scope| scope.spawn(open).join());
         Ok(Self(opened.map_err(|_| anyhow!("the capturing thread panicked"))?.context("could not capture")?))
     }
 
-    /// The frames since it was asked last.
-    ///
-    /// # Errors
-    /// When the kernel gives them not.
+    /// Returns the frames captured since the previous call.
     pub fn frames(&self) -> Result<Vec<Frame>> {
         let mut buffer = vec![0; FRAME_MAX];
         let mut frames = Vec::new();
@@ -47,7 +43,7 @@ impl Capture {
             match recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
                 Ok(length) => frames.push(Frame(buffer[..length].to_vec())),
                 Err(Errno::EAGAIN) => return Ok(frames),
-                // A device that went down says so once.
+                // A device that goes down causes one ENETDOWN.
                 Err(Errno::ENETDOWN | Errno::EINTR) => {}
                 Err(error) => return Err(error).context("could not read captured frames"),
             }
@@ -56,13 +52,13 @@ impl Capture {
 }
 
 impl Frame {
-    /// Whether these bytes are in it one after the other.
+    /// Whether the frame contains this byte sequence.
     #[must_use]
     pub fn contains(&self, bytes: &[u8]) -> bool {
         self.0.windows(bytes.len()).any(|window| window == bytes)
     }
 
-    /// Destination port and payload, if it is UDP over IPv4.
+    /// Returns the destination port and payload of a UDP packet over IPv4.
     #[must_use]
     pub fn udp(&self) -> Option<(u16, &[u8])> {
         let ip = self.0.get(14..).filter(|_| self.0[12..14] == [8, 0])?;
@@ -71,7 +67,7 @@ impl Frame {
         Some((u16::from_be_bytes([*udp.get(2)?, *udp.get(3)?]), udp.get(8..)?))
     }
 
-    /// The network identifier, if it is a VXLAN packet to this port.
+    /// Returns the VNI of a VXLAN packet to `port`.
     #[must_use]
     pub fn vni(&self, port: u16) -> Option<u32> {
         let (to, payload) = self.udp()?;

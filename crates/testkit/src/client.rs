@@ -1,4 +1,4 @@
-//! The docker command-line clients that the machine has.
+//! Finds the docker command-line clients that are installed on the machine.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -6,25 +6,22 @@ use std::sync::OnceLock;
 
 use crate::output;
 
-/// A docker client program.
 #[derive(Debug, Clone)]
 pub struct DockerClient {
-    /// The program file.
     pub path: PathBuf,
-    /// Its version, such as `(20, 10)`.
+    /// Major and minor version, such as `(20, 10)`.
     pub version: (u32, u32),
 }
 
-/// The machine's docker client of a major version, such as 20 or 28; `None` when it has none.
+/// Returns the docker client with this major version, if it is installed.
 ///
-/// Debian 12 brings version 20; what else there is depends on the machine, so a test that wants another
-/// one leaves it out where it is missing.
+/// Debian 12 ships version 20. Tests that need another version are skipped where it is missing.
 #[must_use]
 pub fn docker_client(major: u32) -> Option<&'static DockerClient> {
     clients().iter().find(|client| client.version.0 == major)
 }
 
-/// The client that helpers use unless told otherwise: the oldest, as the least forgiving one.
+/// Returns the default client. The oldest client is the least tolerant of API differences.
 pub(crate) fn oldest_docker_client() -> Option<&'static DockerClient> {
     clients().iter().min_by_key(|client| client.version)
 }

@@ -1,4 +1,4 @@
-//! A bed with an agent on each host, formed into a cluster.
+//! Runs an agent on each host of a testbed, forms a swarm and queries it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,56 +16,43 @@ use crate::http::{Request, Response};
 use crate::output::Output;
 use crate::wait;
 
-/// How long forming a cluster may take, for each node.
+/// How long the nodes may take to become ready.
 const JOIN_DEADLINE: Duration = Duration::from_secs(180);
-/// How much of each log a failure text shows.
+/// The number of lines of each log in a failure message.
 const LOG_LINES: usize = 25;
-/// Names a folder to which the logs of every cluster are copied at its end.
+/// If set, names a directory to which a cluster copies its logs when it is dropped.
 const LOGS_VARIABLE: &str = "SWARM_TEST_LOGS";
 
-/// What a node joins as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Runs tasks.
     Worker,
-    /// Runs tasks and takes part in the control plane.
     Manager,
 }
 
-/// A bed with one agent on each host.
+/// A testbed with one agent on each host.
 ///
-/// Hosts are named by number, from 1. A failed [`Cluster::until`] shows the end of every daemon's log;
-/// a panic prints them.
+/// Hosts are numbered from 1. A failed [`Cluster::until`] and a panic both show the end of every daemon's log.
 #[derive(Debug)]
 pub struct Cluster {
-    // Dropped before the bed: the order of these fields matters.
+    // The order of the fields matters: the agents are dropped before the testbed.
     agents: Vec<AgentProc>,
     injectors: Vec<FaultInjector>,
     bed: Bed,
 }
 
 impl Cluster {
-    /// Makes a bed of `hosts` hosts with an agent on each. No node is in a swarm.
-    ///
-    /// # Errors
-    /// As [`Bed::up`], and when an agent does not start.
+    /// Creates `hosts` hosts with an agent on each. No node is in a swarm.
     pub fn up(hosts: u8) -> Result<Self> {
         Self::on(Bed::up(hosts)?)
     }
 
-    /// Starts an agent on each host of a bed.
-    ///
-    /// # Errors
-    /// When one does not start.
+    /// Starts an agent on each host of a testbed.
     pub fn on(bed: Bed) -> Result<Self> {
         let agents = bed.hosts().iter().map(|host| AgentProc::start(host, AgentOptions::default())).collect::<Result<_>>()?;
         Ok(Self { agents, injectors: Vec::new(), bed })
     }
 
-    /// As [`Cluster::on`], with agents and managers that take [faults](Cluster::faults).
-    ///
-    /// # Errors
-    /// As [`Cluster::on`] and [`FaultInjector::new`].
+    /// Like [`Cluster::on`], but [faults](Cluster::faults) can be injected into the agents and managers.
     pub fn with_faults(bed: Bed) -> Result<Self> {
         let injectors: Vec<_> = bed.hosts().iter().map(|host| FaultInjector::new(host.dir())).collect::<Result<_>>()?;
         let start =
@@ -74,28 +61,18 @@ impl Cluster {
         Ok(Self { agents, injectors, bed })
     }
 
-    /// The clock and the disk of a host's agent and manager.
-    ///
-    /// # Panics
-    /// When the cluster was not made by [`Cluster::with_faults`].
+    /// Returns the fault injector of a host's agent and manager. Panics unless the cluster comes from [`Cluster::with_faults`].
     #[must_use]
     pub fn faults(&self, number: u8) -> &FaultInjector {
         &self.injectors[usize::from(number) - 1]
     }
 
-    /// Makes a cluster: the first `managers` hosts are managers, `workers` more are workers. All nodes
-    /// are ready when it is returned.
-    ///
-    /// # Errors
-    /// As [`Cluster::up`], and when a node does not join.
+    /// Creates a swarm and waits until all nodes are ready. The first `managers` hosts are managers, the others are workers.
     pub fn formed(managers: u8, workers: u8) -> Result<Self> {
         Self::up(managers + workers)?.form(managers, workers)
     }
 
-    /// As [`Cluster::formed`], of hosts that are up.
-    ///
-    /// # Errors
-    /// When a node does not join.
+    /// Like [`Cluster::formed`], on existing hosts.
     pub fn form(self, managers: u8, workers: u8) -> Result<Self> {
         ensure!(managers > 0, "a cluster needs a manager");
         self.init(1)?;
@@ -107,51 +84,37 @@ impl Cluster {
         Ok(self)
     }
 
-    /// The bed.
     #[must_use]
     pub fn bed(&self) -> &Bed {
         &self.bed
     }
 
-    /// A host by its number, from 1.
-    ///
-    /// # Panics
-    /// When there is no such host.
+    /// Returns a host by its number, counted from 1. Panics if there is no such host.
     #[must_use]
     pub fn host(&self, number: u8) -> &Arc<Host> {
         self.bed.host(number)
     }
 
-    /// The agent of a host.
-    ///
-    /// # Panics
-    /// When there is no such host.
+    /// Returns the agent of a host. Panics if there is no such host.
     #[must_use]
     pub fn agent(&self, number: u8) -> &AgentProc {
         let found = self.agents.iter().find(|agent| agent.host().number() == number);
         found.unwrap_or_else(|| panic!("{} has no host {number}", self.bed.name()))
     }
 
-    /// All agents, in the order of their hosts.
     #[must_use]
     pub fn agents(&self) -> &[AgentProc] {
         &self.agents
     }
 
-    /// Starts a new swarm on a host, with its address on the switch.
-    ///
-    /// # Errors
-    /// When `swarm init` fails.
+    /// Runs `swarm init` on a host, advertising its address on the switch.
     pub fn init(&self, number: u8) -> Result<()> {
         let address = self.host(number).ip().to_string();
         self.swarm(number, &["init", "--advertise-addr", &address])?.ok()?;
         Ok(())
     }
 
-    /// Lets a host join the swarm of the first host that is a manager of one.
-    ///
-    /// # Errors
-    /// When there is none, or `swarm join` fails.
+    /// Joins a host to the swarm of the first host that is a manager.
     pub fn join(&self, number: u8, role: Role) -> Result<()> {
         let (manager, token) = self.join_token(role)?;
         let address = self.host(number).ip().to_string();
@@ -161,10 +124,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The number of a host that is a manager, and the token for a role.
-    ///
-    /// # Errors
-    /// When no host is a manager.
+    /// Returns the number of the first host that is a manager, and its join token for `role`.
     pub fn join_token(&self, role: Role) -> Result<(u8, String)> {
         let field = match role {
             Role::Worker => "Worker",
@@ -183,10 +143,7 @@ impl Cluster {
         bail!("no host is a manager\n{}", self.logs())
     }
 
-    /// Waits until all nodes are ready and all managers reachable, as any manager tells it.
-    ///
-    /// # Errors
-    /// When they are not in time.
+    /// Waits until a manager reports all nodes ready and all managers reachable.
     pub fn wait_ready(&self, managers: u8, workers: u8) -> Result<()> {
         let wanted = usize::from(managers) + usize::from(workers);
         self.until("all nodes ready", JOIN_DEADLINE, || {
@@ -200,35 +157,21 @@ impl Cluster {
         })
     }
 
-    /// Runs our own client on a host, against its agent.
-    ///
-    /// # Errors
-    /// As [`AgentProc::swarm`].
+    /// Runs `swarm` on a host, against its agent.
     pub fn swarm(&self, number: u8, args: &[&str]) -> Result<Output> {
         self.agent(number).swarm(args)
     }
 
     /// Runs the machine's oldest docker client on a host, against its agent.
-    ///
-    /// # Errors
-    /// As [`AgentProc::docker`].
     pub fn docker(&self, number: u8, args: &[&str]) -> Result<Output> {
         self.agent(number).docker(args)
     }
 
-    /// Sends a request to the agent of a host.
-    ///
-    /// # Errors
-    /// When no whole answer comes.
     pub fn api(&self, number: u8, request: &Request) -> Result<Response> {
         self.agent(number).api(request)
     }
 
-    /// Sends a GET request to the agents in turn and gives the first answer below 300, as JSON: what the
-    /// cluster says, whichever of its managers are there.
-    ///
-    /// # Errors
-    /// When no agent answers so.
+    /// Sends a request to each agent in turn and returns the first successful response as JSON. Any available manager may serve it.
     pub fn ask(&self, request: &Request) -> Result<Value> {
         let mut refusals = String::new();
         for agent in &self.agents {
@@ -240,18 +183,12 @@ impl Cluster {
         bail!("no agent answers {request:?}:{refusals}")
     }
 
-    /// All nodes, as `GET /nodes` gives them.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
+    /// Returns the result of `GET /nodes`.
     pub fn nodes(&self) -> Result<Vec<Value>> {
         list(self.ask(&Request::get("/nodes"))?)
     }
 
-    /// The node on a host, found by the host's name.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`], and when there is none.
+    /// Finds the node of a host by its hostname.
     pub fn node(&self, number: u8) -> Result<Value> {
         let hostname = self.host(number).hostname();
         let nodes = self.nodes()?;
@@ -259,30 +196,20 @@ impl Cluster {
         found.with_context(|| format!("no node is named {hostname}"))
     }
 
-    /// All tasks of a service, as `GET /tasks` gives them, old ones too.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
+    /// Returns all tasks of a service, including its history.
     pub fn tasks(&self, service: &str) -> Result<Vec<Value>> {
         let filters = json!({"service": [service]}).to_string();
         list(self.ask(&Request::get("/tasks").query("filters", &filters))?)
     }
 
-    /// The tasks of a service that run and are meant to.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
+    /// Returns the tasks of a service whose observed and desired states are running.
     pub fn running_tasks(&self, service: &str) -> Result<Vec<Value>> {
         let mut tasks = self.tasks(service)?;
         tasks.retain(|task| task["DesiredState"] == "running" && task["Status"]["State"] == "running");
         Ok(tasks)
     }
 
-    /// Waits until exactly `count` tasks of a service run, and dockerd runs exactly as many containers
-    /// of it on the hosts that are on. Gives the tasks.
-    ///
-    /// # Errors
-    /// When they do not in time.
+    /// Waits until a service has exactly `count` running tasks and `count` running containers, and returns the tasks.
     pub fn wait_running(&self, service: &str, count: usize, deadline: Duration) -> Result<Vec<Value>> {
         self.until(&format!("{count} tasks of {service}"), deadline, || {
             let tasks = self.running_tasks(service)?;
@@ -296,11 +223,7 @@ impl Cluster {
         })
     }
 
-    /// The running containers of a service, asked from the dockerd of every host that has one running:
-    /// number of the host, and id.
-    ///
-    /// # Errors
-    /// When a dockerd does not answer.
+    /// Returns the host number and id of each running container of a service. Skips hosts whose dockerd is down.
     pub fn containers(&self, service: &str) -> Result<Vec<(u8, String)>> {
         let label = format!("com.docker.swarm.service.name={service}");
         let filters = json!({"label": [label]}).to_string();
@@ -315,16 +238,13 @@ impl Cluster {
         Ok(found)
     }
 
-    /// As [`until`](crate::until); the failure text has the end of every daemon's log.
-    ///
-    /// # Errors
-    /// After `deadline`.
+    /// Like [`until`](crate::until), but the error includes the end of every daemon's log.
     pub fn until<T>(&self, what: &str, deadline: Duration, probe: impl FnMut() -> Result<T>) -> Result<T> {
-        // The reason first: it is what the reader looks for.
+        // The reason comes before the logs, where it is easy to find.
         wait::until(what, deadline, probe).map_err(|error| anyhow!("{error:#}\n{}", self.logs()))
     }
 
-    /// The end of every daemon's log, for failure texts.
+    /// Returns the end of every daemon's log, for failure messages.
     #[must_use]
     pub fn logs(&self) -> String {
         let mut text = String::new();
@@ -338,14 +258,14 @@ impl Cluster {
         text
     }
 
-    /// Lets the agents run on when this process ends, on a bed that was [made to stay](Bed::up_kept).
+    /// Keeps the agents of a [persistent testbed](Bed::up_kept) running after this process exits.
     pub fn keep(mut self) {
         for agent in &mut self.agents {
             agent.keep();
         }
     }
 
-    /// The logs of dockerd and agent in each host's folder, and the manager's in the agent's folder.
+    /// Lists the dockerd and agent logs in each host's directory, and the manager log in each state directory.
     fn log_files(&self) -> Vec<PathBuf> {
         let hosts = self.bed.hosts().iter().map(|host| host.dir().to_owned());
         let states = self.agents.iter().map(AgentProc::state_dir);
@@ -391,7 +311,7 @@ fn list(value: Value) -> Result<Vec<Value>> {
     }
 }
 
-/// A task on one line.
+/// Formats a task as one line.
 fn task_text(task: &Value) -> String {
     let field = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     format!(

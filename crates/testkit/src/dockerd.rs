@@ -1,4 +1,4 @@
-//! The dockerd of one host.
+//! Starts and stops the dockerd of one host.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -15,29 +15,29 @@ use crate::http::Request;
 use crate::process::{self, Process};
 use crate::wait;
 
-/// How long a dockerd may take to answer, or to stop with all its containers.
+/// How long dockerd may take to respond after its start, or to stop with all its containers.
 const DEADLINE: Duration = Duration::from_secs(180);
 
 /// A running dockerd, with the containerd that it starts for itself.
 #[derive(Debug)]
 pub(crate) struct Dockerd {
-    /// The program that entered the host; it ends as dockerd does.
+    /// The `nsenter` process, which exits with dockerd.
     child: Child,
     pub(crate) process: Process,
 }
 
 impl Dockerd {
-    /// Starts dockerd on a host and waits until it answers. `programs` has those of another engine than the machine's.
+    /// Starts dockerd on a host and waits until it responds. `programs` is a directory with the binaries of another engine version.
     pub(crate) fn start(host: &Host, programs: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
         let dir = host.dir();
         let config = dir.join("daemon.json");
         fs::write(&config, "{}")?;
-        // Left behind by a kill; its number may by now be that of another process.
+        // A killed dockerd leaves its PID file behind, and another process may have that PID by now.
         drop(fs::remove_file(dir.join("run/docker.pid")));
 
         let mut command = host.command("dockerd");
         if let Some(programs) = programs {
-            // It finds its own containerd and proxy there.
+            // dockerd finds its containerd and docker-proxy through `PATH`.
             command.env("PATH", format!("{}:{}", programs.display(), Host::path()));
         }
         command
@@ -51,7 +51,7 @@ impl Dockerd {
             .args(["--cgroup-parent", &format!("/swarm-bed-{}", host.name().replace("-h", "/h"))])
             .args(["--iptables=true", "--log-level=info"])
             .args(["--default-address-pool", "base=172.30.0.0/16,size=24"])
-            // A registry of a test speaks plain HTTP on its host's address.
+            // Test registries serve plain HTTP on their host's address.
             .args(["--insecure-registry", "10.77.0.0/16"])
             .args(extra_args);
         let mut child = spawn_daemon(command, &host.docker_log())?;
@@ -80,27 +80,27 @@ impl Dockerd {
         Ok(())
     }
 
-    /// Kills dockerd; its containers run on.
+    /// Kills dockerd. Its containers keep running.
     pub(crate) fn kill(mut self) -> Result<()> {
         self.process.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Collects a dockerd that ended with its host.
+    /// Reaps a dockerd that exited with its host.
     pub(crate) fn collect(mut self) {
         drop(self.child.wait());
     }
 }
 
-/// The process that a host command became: the child of the program that entered the host.
+/// Finds the process that `nsenter` started inside a host.
 pub(crate) fn entered(child: &Child, program: &OsStr) -> Result<Process> {
     let children = process::children(child.id());
     let found = children.iter().find(|process| OsStr::new(process.program()) == program);
     found.cloned().with_context(|| format!("no {program:?} among {children:?}"))
 }
 
-/// overlay2 where the kernel has it; the folder of the beds is on an ordinary file system.
+/// Chooses overlay2 if the kernel supports it and the testbed directory is not on overlayfs itself.
 fn storage_driver() -> &'static str {
     let known = fs::read_to_string("/proc/filesystems").unwrap_or_default();
     let on_overlay =

@@ -1,4 +1,4 @@
-//! Gives running programs a wrong clock or a disk that is slow or fails.
+//! Injects a wrong clock, slow syncs or failing syncs into running processes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -13,19 +13,16 @@ use crate::output::run;
 const LIBRARY: &str = "faults.so";
 const SETTINGS: &str = "faults.settings";
 
-/// Injects faults into all programs that were started with [`FaultInjector::env`], and into their children.
+/// Injects faults into all processes that were started with [`FaultInjector::env`], and into their children.
 #[derive(Debug)]
 pub struct FaultInjector {
     dir: PathBuf,
-    /// The programs have this file mapped, so it is written in place.
+    /// The processes have this file mapped, so it is written in place.
     settings: File,
 }
 
 impl FaultInjector {
-    /// Builds the library that the programs load, in `dir`. No fault is set.
-    ///
-    /// # Errors
-    /// When there is no C compiler, or `dir` cannot be written.
+    /// Compiles the preload library in `dir`, which needs a C compiler. No fault is active at first.
     pub fn new(dir: &Path) -> Result<Self> {
         fs::write(dir.join("faults.c"), include_str!("faults.c"))?;
         let mut compile = Command::new("cc");
@@ -36,7 +33,7 @@ impl FaultInjector {
         Ok(Self { dir: dir.to_owned(), settings })
     }
 
-    /// The environment variables to start a program with.
+    /// Returns the environment variables that enable fault injection in a process.
     #[must_use]
     pub fn env(&self) -> Vec<(String, String)> {
         let variable = |name: &str, file| (name.to_owned(), self.dir.join(file).display().to_string());
@@ -44,25 +41,16 @@ impl FaultInjector {
     }
 
     /// Sets the wall clock ahead of the real one, or behind it if `seconds` is negative.
-    ///
-    /// # Errors
-    /// When the settings cannot be written.
     pub fn set_clock_offset(&self, seconds: i64) -> Result<()> {
         Ok(self.settings.write_all_at(&seconds.to_ne_bytes(), 0)?)
     }
 
-    /// Makes each `fsync` and `fdatasync` take this much longer.
-    ///
-    /// # Errors
-    /// When the settings cannot be written.
+    /// Delays each `fsync` and `fdatasync`.
     pub fn set_sync_delay(&self, delay: Duration) -> Result<()> {
         Ok(self.settings.write_all_at(&i64::try_from(delay.as_millis())?.to_ne_bytes(), 8)?)
     }
 
     /// Makes each sync fail with `EIO`, or work again.
-    ///
-    /// # Errors
-    /// When the settings cannot be written.
     pub fn set_syncs_fail(&self, fail: bool) -> Result<()> {
         Ok(self.settings.write_all_at(&i64::from(fail).to_ne_bytes(), 16)?)
     }

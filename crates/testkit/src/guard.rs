@@ -1,4 +1,4 @@
-//! Cleaning up after a bed, also when its test cannot do it any more.
+//! Removes a testbed, even if its test was killed.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -14,23 +14,23 @@ use crate::output::run;
 const SWEEP_SCRIPT: &str = include_str!("scripts/sweep.sh");
 const GUARD_SCRIPT: &str = include_str!("scripts/guard.sh");
 
-/// Set for every process that is started for a bed, with the bed's folder: what is swept by it.
+/// Every process of a testbed has this variable, set to the testbed's directory. The sweep finds the processes by it.
 pub(crate) const MARK: &str = "SWARM_BED";
-/// Present in a bed's folder when the bed was asked to stay.
+/// This file marks the directory of a persistent testbed.
 pub(crate) const KEPT: &str = "kept";
 
-/// A process that sweeps the bed when this value is dropped or its process ends.
+/// A process that removes the testbed when this value is dropped or the test process exits.
 #[derive(Debug)]
 pub(crate) struct Guard(Child);
 
 impl Guard {
-    /// Starts the guard and waits until it holds the bed's lock.
+    /// Starts the guard and waits until it holds the testbed's lock.
     pub(crate) fn start(bed_dir: &Path) -> Result<Self> {
         fs::write(bed_dir.join("sweep.sh"), SWEEP_SCRIPT)?;
         let script = bed_dir.join("guard.sh");
         fs::write(&script, GUARD_SCRIPT)?;
-        // In a process group of its own, so that it survives what is sent to the test's group. Its
-        // working folder keeps no other folder busy.
+        // The guard has its own process group, so that it survives signals to the test's group. It runs in `/`, so that it keeps no
+        // directory busy.
         let mut child = Command::new("sh")
             .process_group(0)
             .arg(&script)
@@ -59,9 +59,9 @@ impl Drop for Guard {
     }
 }
 
-/// Removes a bed that has no guard.
+/// Removes a testbed that has no guard.
 pub(crate) fn sweep(bed_dir: &Path) -> Result<()> {
-    // From a copy outside the bed, which the script removes.
+    // The script is passed inline, because it deletes the testbed's directory.
     let mut command = Command::new("sh");
     command.args(["-c", SWEEP_SCRIPT, "sweep"]).arg(bed_dir).env_remove(MARK);
     run(command)?.ok()?;
@@ -69,7 +69,7 @@ pub(crate) fn sweep(bed_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether a running guard holds the bed.
+/// Whether a running guard holds the testbed's lock.
 pub(crate) fn is_guarded(bed_dir: &Path) -> bool {
     let Ok(file) = File::open(bed_dir.join("lock")) else {
         return false;
@@ -77,7 +77,7 @@ pub(crate) fn is_guarded(bed_dir: &Path) -> bool {
     Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err()
 }
 
-/// Waits until a guard that is sweeping the bed is done.
+/// Waits for a guard that has started to remove the testbed.
 pub(crate) fn wait_if_ending(bed_dir: &Path) -> Result<()> {
     if let Ok(file) = File::open(bed_dir.join("lock"))
         && bed_dir.join("ending").exists()
@@ -87,7 +87,7 @@ pub(crate) fn wait_if_ending(bed_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Held while beds are numbered or looked through, so that half-made ones are not seen.
+/// Takes the lock for numbering and listing testbeds, which hides partly created ones.
 pub(crate) fn lock_base(base: &Path) -> Result<Flock<File>> {
     fs::create_dir_all(base).with_context(|| format!("could not make {}", base.display()))?;
     let path = base.join("lock");
@@ -95,7 +95,7 @@ pub(crate) fn lock_base(base: &Path) -> Result<Flock<File>> {
     Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error).with_context(|| format!("could not lock {}", path.display()))
 }
 
-/// The folder of all beds of this machine.
+/// Returns the directory that holds all testbeds of this machine.
 pub(crate) fn base() -> PathBuf {
     std::env::temp_dir().join("swarm-bed")
 }

@@ -1,4 +1,4 @@
-//! One host of a bed.
+//! Boots a test host, runs commands in it, and cuts its network or power.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -25,13 +25,12 @@ use crate::{images, wait};
 
 const INIT_SCRIPT: &str = include_str!("scripts/host_init.sh");
 
-/// How long the helpers wait for a connection and for each part of an HTTP answer.
+/// The timeout for connecting and for each read of an HTTP response.
 pub const HTTP_DEADLINE: Duration = Duration::from_secs(60);
 
-/// A host: namespaces of its own, an address on the bed's switch, a private `/run`, a dockerd.
+/// A host with its own namespaces, `/run`, dockerd and address on the switch.
 ///
-/// Folders under [`Host::dir`] have the same path inside and outside the host; `/run` of the host is
-/// [`Host::run_dir`] outside. Its disk survives [`Host::power_off`], its `/run` does not.
+/// Paths under [`Host::dir`] are the same inside and outside the host. [`Host::power_off`] preserves the disk but not `/run`.
 #[derive(Debug)]
 pub struct Host {
     number: u8,
@@ -43,12 +42,12 @@ pub struct Host {
     power: Mutex<Option<Power>>,
 }
 
-/// What there is of a host only while it is on.
+/// The processes of a host that is powered on.
 #[derive(Debug)]
 struct Power {
-    /// The program that made the namespaces and waits for their first process.
+    /// The `unshare` process, which created the namespaces and waits for their init process.
     child: Child,
-    /// The first process; all others of the host end with it.
+    /// The init process. All other processes of the host exit with it.
     init: u32,
     pid_namespace: u64,
     dockerd: Option<Dockerd>,
@@ -74,70 +73,67 @@ impl Host {
         self.number
     }
 
-    /// Name of its network namespace, such as `swb3-h1`.
+    /// The name of the network namespace, such as `swb3-h1`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its hostname, `h1` and so on. The hosts of a bed know each other's names.
+    /// `h1`, `h2` and so on. The hosts of a testbed resolve each other's names.
     #[must_use]
     pub fn hostname(&self) -> &str {
         &self.hostname
     }
 
-    /// Its address on the switch.
+    /// The host's address on the switch.
     #[must_use]
     pub fn ip(&self) -> Ipv4Addr {
         self.switch.address(self.number)
     }
 
-    /// Its IPv6 address on the switch, if the bed has such ([`crate::Bed::add_ipv6`]).
+    /// The host's IPv6 address after [`crate::Bed::add_ipv6`].
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
         self.switch.ipv6(self.number)
     }
 
-    /// Its folder: logs, dockerd's data and whatever a test puts there.
+    /// The directory for logs, dockerd's data and the files of tests.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What is `/run` inside the host.
+    /// The directory that is mounted at `/run` inside the host.
     #[must_use]
     pub fn run_dir(&self) -> PathBuf {
         self.dir.join("run")
     }
 
-    /// dockerd's data folder.
     #[must_use]
     pub fn docker_data(&self) -> PathBuf {
         self.dir.join("docker")
     }
 
-    /// dockerd's socket, by a path that is good inside and outside the host.
+    /// The path of dockerd's socket, valid inside and outside the host.
     #[must_use]
     pub fn docker_socket(&self) -> PathBuf {
         self.run_dir().join("docker.sock")
     }
 
-    /// dockerd's socket as docker clients take it.
+    /// dockerd's socket as a `DOCKER_HOST` value.
     #[must_use]
     pub fn docker_url(&self) -> String {
         format!("unix://{}", self.docker_socket().display())
     }
 
-    /// dockerd's log file.
     #[must_use]
     pub fn docker_log(&self) -> PathBuf {
         self.dir.join("dockerd.log")
     }
 
-    /// A command that will run inside the host, as root in `/`, with a small environment: the folder of
-    /// our programs is first in `PATH`, and no setting of the machine's user is seen.
+    /// Returns a command that runs inside the host, as root in `/`. The command fails if the host is off.
     ///
-    /// When the host is off the command fails.
+    /// Our binaries are first in `PATH`. The user's environment is not inherited.
     #[must_use]
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let init = self.power().as_ref().map_or(0, |power| power.init);
@@ -147,7 +143,7 @@ impl Host {
         command
     }
 
-    /// A command in the network of the switch, as on a machine that is no host of the cluster but knows their names.
+    /// Returns a command that runs in the network namespace of the switch and resolves the hosts' names.
     #[must_use]
     pub(crate) fn outside_command(&self, program: impl AsRef<OsStr>) -> Command {
         let init = self.power().as_ref().map_or(0, |power| power.init);
@@ -158,25 +154,19 @@ impl Host {
         command
     }
 
-    /// Runs a program inside the host to its end.
-    ///
-    /// # Errors
-    /// When it cannot be started or hangs. Whether it succeeded is in the answer.
+    /// Runs a program inside the host and waits for it. A non-zero exit code is not an error here.
     pub fn exec<S: AsRef<OsStr>>(&self, program: &str, args: &[S]) -> Result<Output> {
         let mut command = self.command(program);
         command.args(args);
         run(command)
     }
 
-    /// Runs a shell script inside the host to its end.
-    ///
-    /// # Errors
-    /// As [`Host::exec`].
+    /// Like [`Host::exec`], for a shell script.
     pub fn sh(&self, script: &str) -> Result<Output> {
         self.exec("sh", &["-c", script])
     }
 
-    /// A docker command to be run inside the host, for the daemon or agent behind `url`.
+    /// Returns a docker command that runs inside the host against the daemon or agent at `url`.
     #[must_use]
     pub fn docker_command(&self, client: &DockerClient, url: &str) -> Command {
         let mut command = self.command(&client.path);
@@ -185,9 +175,6 @@ impl Host {
     }
 
     /// Runs the machine's oldest docker client against the host's dockerd.
-    ///
-    /// # Errors
-    /// As [`Host::exec`], and when the machine has no docker client.
     pub fn docker(&self, args: &[&str]) -> Result<Output> {
         let client = oldest_docker_client().context("no docker client: run scripts/setup.sh")?;
         let mut command = self.docker_command(client, &self.docker_url());
@@ -195,18 +182,11 @@ impl Host {
         run(command)
     }
 
-    /// Sends a request to the host's dockerd.
-    ///
-    /// # Errors
-    /// When no whole answer comes.
     pub fn docker_api(&self, request: &Request) -> Result<Response> {
         self.unix_request(&self.docker_socket(), request)
     }
 
-    /// Sends a request to a unix socket, whose path is one of the outside.
-    ///
-    /// # Errors
-    /// When no whole answer comes.
+    /// Sends a request to a unix socket. The path is resolved outside the host.
     pub fn unix_request(&self, socket: &Path, request: &Request) -> Result<Response> {
         let stream = UnixStream::connect(socket).with_context(|| format!("could not connect to {}", socket.display()))?;
         stream.set_read_timeout(Some(HTTP_DEADLINE))?;
@@ -214,18 +194,12 @@ impl Host {
         request.send(stream, "docker")
     }
 
-    /// Connects from the host to an address, within `deadline`.
-    ///
-    /// # Errors
-    /// When it is refused, unreachable or silent.
+    /// Opens a TCP connection from this host.
     pub fn connect(&self, to: impl Into<SocketAddr>, deadline: Duration) -> Result<TcpStream> {
         connect_from(&netns_path(&self.name), to.into(), deadline).with_context(|| format!("from {}", self.name))
     }
 
-    /// GETs `path` from a web server at `to`, as a client on this host.
-    ///
-    /// # Errors
-    /// When no whole answer comes.
+    /// Sends a GET request from this host.
     pub fn http_get(&self, to: impl Into<SocketAddr>, path: &str) -> Result<Response> {
         let to = to.into();
         let stream = self.connect(to, HTTP_DEADLINE)?;
@@ -234,7 +208,7 @@ impl Host {
         Request::get(path).send(stream, &to.to_string())
     }
 
-    /// All processes of the host, without those in containers.
+    /// Returns the processes of the host, except those in containers.
     #[must_use]
     pub fn processes(&self) -> Vec<Process> {
         let namespace = self.power().as_ref().map(|power| power.pid_namespace);
@@ -243,26 +217,17 @@ impl Host {
         found
     }
 
-    /// Starts dockerd and waits until it answers.
-    ///
-    /// # Errors
-    /// When it runs already, does not start, or the host is off.
+    /// Starts dockerd and waits until it responds. Fails if it already runs or the host is off.
     pub fn start_dockerd(&self) -> Result<()> {
         self.start_dockerd_with(&[])
     }
 
-    /// As [`Host::start_dockerd`], with more flags for dockerd, such as `--live-restore`.
-    ///
-    /// # Errors
-    /// As [`Host::start_dockerd`].
+    /// Like [`Host::start_dockerd`], with extra flags such as `--live-restore`.
     pub fn start_dockerd_with(&self, extra_args: &[&str]) -> Result<()> {
         self.start_dockerd_from(None, extra_args)
     }
 
-    /// As [`Host::start_dockerd_with`], with another engine whose programs are in this folder.
-    ///
-    /// # Errors
-    /// As [`Host::start_dockerd`].
+    /// Like [`Host::start_dockerd_with`], with the engine binaries in `programs`.
     pub fn start_dockerd_from(&self, programs: Option<&Path>, extra_args: &[&str]) -> Result<()> {
         ensure!(self.dockerd().is_none(), "dockerd of {} runs", self.name);
         if let Ok(ended) = self.take_dockerd() {
@@ -275,18 +240,12 @@ impl Host {
         Ok(())
     }
 
-    /// Stops dockerd in order, and with it the host's containers.
-    ///
-    /// # Errors
-    /// When it does not run or does not stop.
+    /// Stops dockerd gracefully, which also stops the host's containers.
     pub fn stop_dockerd(&self) -> Result<()> {
         self.take_dockerd()?.stop()
     }
 
-    /// Kills dockerd and its containerd with SIGKILL. Its containers run on.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Kills dockerd and its containerd with SIGKILL. The containers keep running.
     pub fn kill_dockerd(&self) -> Result<()> {
         self.take_dockerd()?.kill()
     }
@@ -299,53 +258,36 @@ impl Host {
         Some(dockerd.process.clone()).filter(Process::alive)
     }
 
-    /// Cuts the host off the network, both directions, without a word to anybody.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// Disconnects the host from the switch. Its peers see only silence.
     pub fn cut(&self) -> Result<()> {
         self.switch.set_link(self.number, false)
     }
 
     /// Undoes [`Host::cut`].
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn heal(&self) -> Result<()> {
         self.switch.set_link(self.number, true)
     }
 
-    /// Drops what this host sends to `to`; the other direction is not touched.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// Drops the frames from this host to `to`. The other direction still works.
     pub fn block_to(&self, to: &Host) -> Result<()> {
         self.switch.set_blocked(self.number, to.number, true)
     }
 
     /// Undoes [`Host::block_to`].
-    ///
-    /// # Errors
-    /// When it was not blocked.
     pub fn unblock_to(&self, to: &Host) -> Result<()> {
         self.switch.set_blocked(self.number, to.number, false)
     }
 
-    /// Whether it was booted and not switched off since.
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.power().is_some()
     }
 
-    /// Kills every process of the host at once, containers included. Its connections are closed by the
-    /// kernel, so peers hear of it. The host is off afterwards.
-    ///
-    /// # Errors
-    /// When it is off already.
+    /// Kills every process of the host, including containers, and leaves it off. The kernel closes its connections, so peers notice.
     pub fn kill_all(&self) -> Result<()> {
         let power = self.power().take();
         let mut power = power.with_context(|| format!("{} is off", self.name))?;
-        // The kernel ends all processes of the namespace before it lets its first one go.
+        // The kernel kills all processes of a PID namespace before its init process exits.
         process::send(power.init, Signal::SIGKILL)?;
         power.child.wait()?;
         if let Some(dockerd) = power.dockerd {
@@ -354,36 +296,26 @@ impl Host {
         Ok(())
     }
 
-    /// Pulls the plug: the host is silent at once and everything on it ends. Its disk is kept.
-    ///
-    /// # Errors
-    /// When it is off already.
+    /// Simulates a power cut: all processes die, and peers see only silence. The disk is preserved.
     pub fn power_off(&self) -> Result<()> {
         self.cut()?;
         self.kill_all()
     }
 
-    /// Boots the host again after [`Host::power_off`] or [`Host::kill_all`]: an empty `/run`, fresh
-    /// network, dockerd running. Agents are to be started by the test.
-    ///
-    /// # Errors
-    /// When it is on, or something does not start.
+    /// Boots a host that is off, with an empty `/run`, a new network namespace and dockerd. The test must start the agents.
     pub fn power_on(&self) -> Result<()> {
         self.power_on_without_dockerd()?;
         self.start_dockerd()
     }
 
-    /// As [`Host::power_on`], leaving out dockerd.
-    ///
-    /// # Errors
-    /// As [`Host::power_on`].
+    /// Like [`Host::power_on`], but does not start dockerd.
     pub fn power_on_without_dockerd(&self) -> Result<()> {
         ensure!(self.power().is_none(), "{} is on", self.name);
         self.switch.unplug(self.number)?;
         self.boot()
     }
 
-    /// Makes the host's namespaces, with nothing running in them.
+    /// Creates the host's namespaces and starts their init process.
     pub(crate) fn boot(&self) -> Result<()> {
         self.switch.plug(self.number)?;
         let run_dir = self.run_dir();
@@ -424,17 +356,17 @@ impl Host {
         Ok(())
     }
 
-    /// Gives the images of the bed to dockerd.
+    /// Loads the test images into dockerd.
     pub(crate) fn load_images(&self, archive: &[u8]) -> Result<()> {
         let request = Request::new("POST", "/images/load?quiet=1").raw_body("application/x-tar", archive.to_vec());
         let answer = self.docker_api(&request)?.ok()?;
-        // A failure while loading comes in the body, after the status.
+        // dockerd reports load errors in the body, after a success status.
         ensure!(!answer.contains("errorDetail"), "{answer}");
         ensure!(answer.contains(images::WEB_1), "{answer}");
         Ok(())
     }
 
-    /// Collects the ended programs of a host that was swept, so that no zombies stay.
+    /// Reaps the processes of a removed host, so that no zombies stay.
     pub(crate) fn collect(&self) {
         if let Some(mut power) = self.power().take() {
             drop(power.child.wait());
@@ -444,7 +376,7 @@ impl Host {
         }
     }
 
-    /// Where commands look for programs.
+    /// Returns the `PATH` of commands on a host.
     pub(crate) fn path() -> String {
         let system = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         match bin_dir() {
@@ -462,7 +394,7 @@ impl Host {
             .env("PATH", Self::path())
             .env("RUST_BACKTRACE", "1")
             .env("TERM", "xterm");
-        // The coverage and log settings of whoever runs the tests reach our programs.
+        // Our binaries inherit the log and coverage settings of the test run.
         for name in ["RUST_LOG", "LLVM_PROFILE_FILE"] {
             if let Some(value) = std::env::var_os(name) {
                 command.env(name, value);
@@ -481,18 +413,18 @@ impl Host {
     }
 }
 
-/// Starts a program that runs on: no input, output appended to a log, out of reach of the terminal.
+/// Starts a background process in its own process group, with no input and its output appended to `log`.
 pub(crate) fn spawn_daemon(mut command: Command, log: &Path) -> Result<Child> {
     let file = OpenOptions::new().create(true).append(true).open(log).with_context(|| format!("could not open {}", log.display()))?;
     command.process_group(0).stdin(Stdio::null()).stdout(File::try_clone(&file)?).stderr(file);
     command.spawn().with_context(|| format!("could not start {:?}", command.get_program()))
 }
 
-/// The last lines of a file, for failure texts.
+/// Returns the last lines of a log, for failure messages.
 pub(crate) fn tail(path: &Path, lines: usize) -> String {
     let bytes = fs::read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    // dockerd tells of every state of its connection to containerd.
+    // dockerd logs every state change of its connection to containerd, which is noise here.
     let told = |line: &&str| !line.contains("msg=\"[core] ");
     let all: Vec<_> = text.lines().filter(told).collect();
     all[all.len().saturating_sub(lines)..].join("\n")

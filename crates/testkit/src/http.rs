@@ -1,6 +1,6 @@
-//! A small HTTP/1.1 client over any stream: one request, one whole answer, connection closed.
+//! A small HTTP/1.1 client over any stream. It sends one request per connection and reads the whole response.
 //!
-//! Tests use it instead of the product's own client, so that a fault there cannot hide itself.
+//! Tests use it instead of the product's client, so that a bug in that client cannot hide itself.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -18,14 +18,12 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request without a body. `path` is sent as it is: percent-encode what needs it, see
-    /// [`Request::query`].
+    /// Creates a request without a body. `path` is not percent-encoded; see [`Request::query`].
     #[must_use]
     pub fn new(method: &str, path: &str) -> Self {
         Self { method: method.to_owned(), path: path.to_owned(), headers: Vec::new(), body: Vec::new() }
     }
 
-    /// A GET request.
     #[must_use]
     pub fn get(path: &str) -> Self {
         Self::new("GET", path)
@@ -53,7 +51,6 @@ impl Request {
         self
     }
 
-    /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
@@ -66,17 +63,13 @@ impl Request {
         self.raw_body("application/json", body.to_string().into_bytes())
     }
 
-    /// Sets a body of any kind.
     #[must_use]
     pub fn raw_body(mut self, content_type: &str, body: Vec<u8>) -> Self {
         self.body = body;
         self.header("Content-Type", content_type)
     }
 
-    /// Sends the request over `stream` and reads the answer to its end.
-    ///
-    /// # Errors
-    /// When the connection breaks before a whole answer came, or what came is not HTTP.
+    /// Sends the request over `stream` and reads the whole response.
     pub fn send(&self, mut stream: impl Read + Write, host: &str) -> Result<Response> {
         let context = || format!("{} {}", self.method, self.path);
         let mut head = format!(
@@ -89,8 +82,7 @@ impl Request {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         head.push_str("\r\n");
-        // A server that refuses a large body answers and closes while it is still being written: the
-        // answer counts then, not the broken write.
+        // A server that rejects a large body responds and closes during the write. The response takes precedence over the write error.
         let written = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&self.body)).and_then(|()| stream.flush());
         let mut bytes = Vec::new();
         let read = stream.read_to_end(&mut bytes);
@@ -105,19 +97,17 @@ impl Request {
     }
 }
 
-/// An answer.
 #[derive(Debug, Clone)]
 pub struct Response {
-    /// The status code.
     pub status: u16,
     /// Header names in lower case, and values.
     pub headers: Vec<(String, String)>,
-    /// The body, freed from its transfer encoding.
+    /// The body after transfer decoding.
     pub body: Vec<u8>,
 }
 
 impl Response {
-    /// The first header of that name, which is given in lower case.
+    /// Returns the first header with this lower-case name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(have, _)| have == name).map(|(_, value)| value.as_str())
@@ -129,28 +119,19 @@ impl Response {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON, when the status is below 300.
-    ///
-    /// # Errors
-    /// When the status is another one or the body is not JSON.
+    /// Parses the body as JSON. Fails unless the status is below 300.
     pub fn json(&self) -> Result<Value> {
         ensure!(self.status < 300, "{self}");
         serde_json::from_slice(&self.body).with_context(|| format!("not JSON: {self}"))
     }
 
-    /// The body as text without white space at its end, when the status is below 300.
-    ///
-    /// # Errors
-    /// When the status is another one.
+    /// Returns the body without trailing white space. Fails unless the status is below 300.
     pub fn ok(&self) -> Result<String> {
         ensure!(self.status < 300, "{self}");
         Ok(self.text().trim_end().to_owned())
     }
 
-    /// Checks that the request was refused with `status` and that `text` is in the answer.
-    ///
-    /// # Errors
-    /// When it was answered otherwise.
+    /// Checks that the response has this status and contains `text`.
     pub fn refused_with(&self, status: u16, text: &str) -> Result<()> {
         ensure!(self.status == status && self.text().contains(text), "should have answered {status} with {text:?}: {self}");
         Ok(())
@@ -169,7 +150,7 @@ impl Response {
                 .and_then(|line| line.split(' ').nth(1))
                 .and_then(|code| code.parse().ok())
                 .with_context(|| format!("not an HTTP answer: {head}"))?;
-            // "100 Continue" and its like precede the answer.
+            // Informational responses such as "100 Continue" precede the final one.
             if status < 200 {
                 continue;
             }

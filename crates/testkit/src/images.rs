@@ -1,4 +1,4 @@
-//! The images that every test host has, made from the machine's busybox: no registry is needed.
+//! Builds the test images from the machine's busybox, so that no registry is needed.
 
 use std::fs;
 use std::process::Command;
@@ -9,24 +9,22 @@ use serde_json::json;
 use crate::archive::{Image, Layer, write_archive};
 use crate::output;
 
-/// A shell and the usual small programs. It runs `sh`; process 1 of any other command given to it ignores
-/// SIGTERM, as process 1 does by default, which makes it a container that only stops by SIGKILL. User
-/// `app` (1000:1000) is known, and the group `extra` (2000).
+/// Plain busybox with `sh` as its command. Other commands ignore SIGTERM as PID 1, so only SIGKILL stops them. The image has the user `app`
+/// (1000:1000) and the group `extra` (2000).
 pub const BUSYBOX: &str = "swarm-test/busybox:latest";
-/// A web server on port `$PORT` (8080). `/` answers its hostname and `$VERSION` (here `1`) on one line,
-/// `/cgi-bin/env` its environment, `/cgi-bin/client` the address of who asks. It ends at once on SIGTERM.
+/// A web server on port `$PORT` (8080) that exits at once on SIGTERM. `/` returns its hostname and `$VERSION` (here `1`), `/cgi-bin/env`
+/// its environment, and `/cgi-bin/client` the client's address.
 pub const WEB_1: &str = "swarm-test/web:1";
-/// As [`WEB_1`], with `VERSION=2`.
+/// Like [`WEB_1`], with `VERSION=2`.
 pub const WEB_2: &str = "swarm-test/web:2";
-/// Does nothing, for ever. On TERM, INT, HUP, QUIT, USR1 or USR2 it prints `stopped by NAME` and ends
-/// with code 0.
+/// Sleeps forever. On TERM, INT, HUP, QUIT, USR1 or USR2 it prints `stopped by NAME` and exits with code 0.
 pub const SLEEP: &str = "swarm-test/sleep:latest";
 /// [`WEB_1`] with a healthcheck (every second, two tries): healthy while `/tmp/sick` does not exist.
 pub const HEALTH: &str = "swarm-test/health:latest";
-/// Ends by itself: the arguments are the seconds to wait and the exit code (default `0 1`).
+/// Exits by itself. The arguments are the seconds to wait and the exit code (default `0 1`).
 pub const EXIT: &str = "swarm-test/exit:latest";
 
-// As process 1 the shell gets no signal that it does not trap, and `wait` is what a trap interrupts.
+// As PID 1 the shell receives only the signals that it traps. The scripts use `wait` because a trap interrupts it.
 const WEB_SCRIPT: &str = "#!/bin/sh
 trap 'exit 0' TERM INT QUIT
 httpd -f -p \"${PORT:-8080}\" -h /www &
@@ -58,7 +56,7 @@ const CLIENT_CGI: &str = "#!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n%s\\n' \"$REMOTE_ADDR\"
 ";
 
-/// Builds the archive of all images, for `docker load`. The same bytes every time.
+/// Builds the archive of all images for `docker load`. The result is reproducible.
 pub(crate) fn build() -> Result<Vec<u8>> {
     write_archive(&layer()?, &images())
 }

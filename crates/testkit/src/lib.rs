@@ -1,14 +1,12 @@
-//! Test hosts on one machine, and Swarm clusters on them.
+//! Creates test hosts on one machine, and Swarm clusters on them.
 //!
-//! A [`Bed`] is a handful of hosts that are as separate as the kernel can make them: each has its own
-//! network, process, mount and hostname namespace, its own address on a common switch, its own `/run`
-//! and its own dockerd. A [`Cluster`] adds one agent to each.
+//! A [`Bed`] is a group of hosts on a common switch. Each host has its own network, PID, mount and UTS namespaces, its own `/run` and its
+//! own dockerd. A [`Cluster`] adds one agent to each host.
 //!
-//! What always holds: nothing of a bed outlives it. A guard process holds a pipe to the test and removes
-//! hosts, containers and folders when the pipe closes, be it by a normal end, a panic or `kill -9`.
-//! Nothing is reached outside the bed: its hosts have no route out.
+//! A testbed leaves nothing behind. A guard process holds a pipe to the test and removes hosts, containers and directories when the pipe
+//! closes, even after a panic or `kill -9`. The hosts have no route out of the testbed.
 //!
-//! Root is needed, and the programs that `scripts/setup.sh` installs.
+//! The crate needs root and the packages that `scripts/setup.sh` installs.
 
 mod agent;
 mod archive;

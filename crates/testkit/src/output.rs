@@ -1,4 +1,4 @@
-//! Running a command to its end, with a deadline.
+//! Runs a command with a timeout and collects its output.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -11,15 +11,14 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::process;
 
-/// How long [`run`] lets a command take. Generous: it is there to turn a hang into a clear failure.
+/// The timeout of [`run`]. It is generous, because it only turns a hang into a clear failure.
 pub const COMMAND_DEADLINE: Duration = Duration::from_secs(120);
 
-/// What a finished command left.
+/// The result of a finished command.
 #[derive(Debug, Clone)]
 pub struct Output {
-    /// The command line, for failure texts.
+    /// The command line, for failure messages.
     pub command: String,
-    /// How it ended.
     pub status: ExitStatus,
     /// Standard output, invalid UTF-8 replaced.
     pub stdout: String,
@@ -34,10 +33,7 @@ impl Output {
         self.status.code()
     }
 
-    /// Standard output without white space at its end, when the command succeeded.
-    ///
-    /// # Errors
-    /// When it failed: both outputs are in the text.
+    /// Returns standard output without trailing white space. If the command failed, the error includes both outputs.
     pub fn ok(self) -> Result<String> {
         if !self.status.success() {
             bail!("{self}");
@@ -45,27 +41,18 @@ impl Output {
         Ok(self.stdout.trim_end().to_owned())
     }
 
-    /// Standard output lines, when the command succeeded.
-    ///
-    /// # Errors
-    /// As [`Output::ok`].
+    /// Like [`Output::ok`], split into lines.
     pub fn lines(self) -> Result<Vec<String>> {
         Ok(self.ok()?.lines().map(str::to_owned).collect())
     }
 
-    /// Standard output read as one JSON value, when the command succeeded.
-    ///
-    /// # Errors
-    /// As [`Output::ok`], and when the output is not JSON.
+    /// Like [`Output::ok`], parsed as JSON.
     pub fn json(self) -> Result<serde_json::Value> {
         let text = self.ok()?;
         serde_json::from_str(&text).with_context(|| format!("not JSON: {text}"))
     }
 
-    /// Checks that the command failed and that `text` is in what it said on standard error.
-    ///
-    /// # Errors
-    /// When it succeeded or said something else.
+    /// Checks that the command failed and that standard error contains `text`.
     pub fn fails_with(&self, text: &str) -> Result<()> {
         ensure!(!self.status.success(), "should have failed: {self}");
         ensure!(self.stderr.contains(text), "should have said {text:?}: {self}");
@@ -86,27 +73,17 @@ impl fmt::Display for Output {
     }
 }
 
-/// Runs a command to its end within [`COMMAND_DEADLINE`], with no standard input.
-///
-/// # Errors
-/// When it cannot be started or does not end in time. A failing command is not an error here.
+/// Runs a command without input. Fails if it cannot start or exceeds [`COMMAND_DEADLINE`], but not on a non-zero exit code.
 pub fn run(command: Command) -> Result<Output> {
     run_within(command, COMMAND_DEADLINE, None)
 }
 
-/// As [`run`], with `input` as standard input.
-///
-/// # Errors
-/// As [`run`].
+/// Like [`run`], with `input` as standard input.
 pub fn run_with_input(command: Command, input: &[u8]) -> Result<Output> {
     run_within(command, COMMAND_DEADLINE, Some(input))
 }
 
-/// As [`run`], with a deadline of its own and maybe standard input. On a missed deadline the command and
-/// all its descendants are killed.
-///
-/// # Errors
-/// As [`run`].
+/// Like [`run`], with a custom timeout and optional input. A timeout kills the command and all its descendants.
 pub fn run_within(mut command: Command, deadline: Duration, input: Option<&[u8]>) -> Result<Output> {
     let text = command_text(&command);
     let mut child = command
@@ -121,7 +98,7 @@ pub fn run_within(mut command: Command, deadline: Duration, input: Option<&[u8]>
     let stderr = collect(child.stderr.take().expect("standard error is piped"));
     let writer = child.stdin.take().map(|mut pipe| {
         let input = input.unwrap_or_default().to_vec();
-        // A command that ends without reading its input is judged by its exit code, not by this write.
+        // A command may exit without reading its input. Only its exit code counts.
         thread::spawn(move || drop(pipe.write_all(&input)))
     });
     let (ended, end) = mpsc::channel();
@@ -143,7 +120,7 @@ pub fn run_within(mut command: Command, deadline: Duration, input: Option<&[u8]>
     bail!("`{text}` did not end within {deadline:?}\nstdout: {}\nstderr: {}", join(stdout), join(stderr));
 }
 
-/// The command line without the words that only enter a host.
+/// Returns the command line without the `nsenter` prefix.
 fn command_text(command: &Command) -> String {
     let mut words: Vec<_> =
         std::iter::once(command.get_program()).chain(command.get_args()).map(|word| word.to_string_lossy().into_owned()).collect();
@@ -158,7 +135,7 @@ fn command_text(command: &Command) -> String {
 fn collect(mut from: impl Read + Send + 'static) -> thread::JoinHandle<String> {
     thread::spawn(move || {
         let mut bytes = Vec::new();
-        // A read error ends the text early; the exit code still tells how the command ended.
+        // A read error only truncates the output. The exit code is still reported.
         drop(from.read_to_end(&mut bytes));
         String::from_utf8_lossy(&bytes).into_owned()
     })

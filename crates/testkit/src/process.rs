@@ -1,4 +1,4 @@
-//! Processes of the machine, as /proc tells them.
+//! Starts, finds and kills processes. /proc is the source of all process data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,42 +10,34 @@ use nix::unistd::Pid;
 
 use crate::wait;
 
-/// A process, by its id outside the hosts.
+/// A process as seen from outside the hosts.
 #[derive(Debug, Clone)]
 pub struct Process {
     /// Process id in the machine's own namespace.
     pub pid: u32,
-    /// The parent's id, 0 when it is outside what can be seen.
+    /// The parent's id, or 0 if the parent is outside this PID namespace.
     pub parent: u32,
-    /// The program file; `None` for kernel threads and for processes that are just ending.
+    /// The executable; `None` for kernel threads and exiting processes.
     pub exe: Option<PathBuf>,
-    /// The command line, its first word being the program's name as it was called.
+    /// The command line, including `argv[0]`.
     pub args: Vec<String>,
-    /// Whether the process has ended and only waits to be collected.
     pub zombie: bool,
-    /// Inode number of its process namespace, which tells the hosts apart. Containers have their own.
+    /// The inode number of the PID namespace, which identifies the host. Containers have their own.
     pub(crate) pid_namespace: Option<u64>,
 }
 
 impl Process {
-    /// File name of the program, without its folder.
+    /// The file name of the executable.
     #[must_use]
     pub fn program(&self) -> &str {
         self.exe.as_deref().and_then(Path::file_name).and_then(|name| name.to_str()).unwrap_or_default()
     }
 
-    /// Sends a signal.
-    ///
-    /// # Errors
-    /// When there is no such process any more.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         send(self.pid, signal)
     }
 
-    /// Sends SIGKILL and waits until the process is gone. One that has ended by itself meanwhile is gone too.
-    ///
-    /// # Errors
-    /// When it may not be killed, or is still there after ten seconds.
+    /// Sends SIGKILL and waits up to ten seconds until the process is gone. Succeeds if it has already exited.
     pub fn kill(&self) -> Result<()> {
         match kill(to_pid(self.pid), Signal::SIGKILL) {
             Ok(()) | Err(nix::errno::Errno::ESRCH) => {}
@@ -65,7 +57,7 @@ pub(crate) fn send(pid: u32, signal: Signal) -> Result<()> {
     kill(to_pid(pid), signal).with_context(|| format!("could not send {signal} to process {pid}"))
 }
 
-/// Waits until a process has ended (it may still be a zombie).
+/// Waits until a process has exited. It may still be a zombie.
 pub(crate) fn wait_gone(pid: u32, deadline: Duration) -> Result<()> {
     wait::until(&format!("end of process {pid}"), deadline, || {
         let left = read(pid).filter(|process| !process.zombie);
@@ -74,7 +66,7 @@ pub(crate) fn wait_gone(pid: u32, deadline: Duration) -> Result<()> {
     })
 }
 
-/// All processes of the machine. One that ends while this looks may be missing.
+/// Lists all processes of the machine. A process that exits during the scan may be missing.
 pub(crate) fn all() -> Vec<Process> {
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
@@ -82,14 +74,13 @@ pub(crate) fn all() -> Vec<Process> {
     entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter_map(read).collect()
 }
 
-/// The processes whose parent is `pid`.
 pub(crate) fn children(pid: u32) -> Vec<Process> {
     let mut found = all();
     found.retain(|process| process.parent == pid);
     found
 }
 
-/// Kills a process and its descendants. Those that end by themselves meanwhile are no failure.
+/// Kills a process and its descendants, ignoring those that have already exited.
 pub(crate) fn kill_tree(pid: u32) {
     for child in children(pid) {
         kill_tree(child.pid);
@@ -106,7 +97,7 @@ pub(crate) fn pid_namespace(pid: u32) -> Option<u64> {
 
 fn read(pid: u32) -> Option<Process> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The program's name stands in parentheses and may hold spaces and parentheses itself.
+    // The process name is in parentheses and may itself contain spaces and parentheses.
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;

@@ -1,6 +1,6 @@
-//! The network between the hosts: one bridge in a network namespace of its own.
+//! Connects the hosts with a bridge in a separate network namespace.
 //!
-//! Of its own, because a dockerd in the machine's namespace would make bridged frames pass its firewall.
+//! In the machine's own namespace, a dockerd there would send bridged frames through its firewall.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::output::{run, run_with_input};
 
-/// The switch of one bed and the address plan of its hosts.
+/// The switch of one testbed and the address plan of its hosts.
 #[derive(Debug)]
 pub(crate) struct Switch {
-    /// The bed's name, which all its namespaces begin with.
+    /// The testbed's name, which is the prefix of all its namespaces.
     bed: String,
-    /// The bed's number: third byte of all addresses.
+    /// The testbed's number, which is the third byte of all its addresses.
     number: u8,
 }
 
-/// Last byte of the address that the switch itself has: an outsider for the hosts.
+/// The last byte of the switch's own address, from which external clients connect.
 const OUTSIDE: u8 = 254;
 
 impl Switch {
@@ -30,7 +30,6 @@ impl Switch {
         Self { bed: bed.to_owned(), number }
     }
 
-    /// Address of host `number`, or of the switch.
     pub(crate) fn address(&self, host: u8) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, self.number, host)
     }
@@ -39,7 +38,6 @@ impl Switch {
         self.address(OUTSIDE)
     }
 
-    /// IPv6 address of host `number`, or of the switch, once it has one.
     pub(crate) fn ipv6(&self, host: u8) -> Ipv6Addr {
         Ipv6Addr::new(0xfd77, 0, 0, self.number.into(), 0, 0, 0, host.into())
     }
@@ -48,7 +46,7 @@ impl Switch {
         self.ipv6(OUTSIDE)
     }
 
-    /// Gives these hosts and the switch IPv6 addresses, which can be used at once.
+    /// Adds IPv6 addresses to these hosts and the switch. They skip duplicate address detection, so they are usable at once.
     pub(crate) fn add_ipv6(&self, hosts: impl Iterator<Item = u8>) -> Result<()> {
         let hosts = hosts.map(|host| (self.host_netns(host), "eth0", self.ipv6(host)));
         for (netns, device, address) in hosts.chain([(self.netns(), "br0", self.outside_ipv6())]) {
@@ -65,7 +63,7 @@ impl Switch {
         format!("{}-sw", self.bed)
     }
 
-    /// Makes the namespace and the bridge in it.
+    /// Creates the namespace and the bridge.
     pub(crate) fn create(&self) -> Result<()> {
         let netns = self.netns();
         ip(&["netns", "add", &netns])?;
@@ -85,15 +83,15 @@ impl Switch {
         )
     }
 
-    /// Makes a host's namespace and links it to the switch. The host can reach its bed and nothing else:
-    /// its default route answers at once that there is no way.
+    /// Creates a host's namespace and links it to the switch. The default route is `unreachable`, so connections out of the testbed fail at
+    /// once.
     pub(crate) fn plug(&self, host: u8) -> Result<()> {
         let (netns, switch, port) = (self.host_netns(host), self.netns(), port(host));
         ip(&["netns", "add", &netns])?;
         ip(&["-n", &netns, "link", "set", "lo", "up"])?;
         ip(&["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;
         ip(&["-n", &switch, "link", "set", &port, "master", "br0", "up"])?;
-        // The same card after a reboot: the neighbours' tables stay right.
+        // The MAC address is stable across reboots, so that neighbour caches stay valid.
         let mac = format!("02:77:00:00:{:02x}:{host:02x}", self.number);
         ip(&["-n", &netns, "link", "set", "eth0", "address", &mac])?;
         let address = format!("{}/24", self.address(host));
@@ -104,18 +102,18 @@ impl Switch {
 
     /// Removes a host's namespace and its link.
     pub(crate) fn unplug(&self, host: u8) -> Result<()> {
-        // Its other end goes with it. Without this the link lives on while something holds the namespace.
+        // This deletes both ends. Otherwise the veth would exist for as long as a process holds the namespace.
         ip(&["-n", &self.netns(), "link", "del", &port(host)])?;
         ip(&["netns", "del", &self.host_netns(host)])
     }
 
-    /// Takes a host's link down or up. A frame already on its way may still arrive.
+    /// Sets a host's link down or up. A frame in flight may still arrive.
     pub(crate) fn set_link(&self, host: u8, up: bool) -> Result<()> {
         let state = if up { "up" } else { "down" };
         ip(&["-n", &self.netns(), "link", "set", &port(host), state])
     }
 
-    /// Drops everything that `from` sends to `to`, or stops doing so. The other direction is not touched.
+    /// Starts or stops dropping the frames from `from` to `to`. The other direction is not affected.
     pub(crate) fn set_blocked(&self, from: u8, to: u8, blocked: bool) -> Result<()> {
         let verb = if blocked { "add" } else { "delete" };
         let pair = format!("\"{}\" . \"{}\"", port(from), port(to));
@@ -130,7 +128,6 @@ impl Switch {
     }
 }
 
-/// Where a network namespace of that name can be opened.
 pub(crate) fn netns_path(name: &str) -> PathBuf {
     Path::new("/run/netns").join(name)
 }
@@ -138,7 +135,7 @@ pub(crate) fn netns_path(name: &str) -> PathBuf {
 /// Connects from within a network namespace. The stream stays in it.
 pub(crate) fn connect_from(netns: &Path, address: SocketAddr, deadline: Duration) -> Result<TcpStream> {
     let file = std::fs::File::open(netns).with_context(|| format!("could not open {}", netns.display()))?;
-    // A thread of its own, because entering a namespace changes the thread for good.
+    // Entering a namespace changes a thread permanently, so this runs on its own thread.
     let connected = thread::scope(|scope| {
         scope
             .spawn(|| {

@@ -1,20 +1,15 @@
-//! Waiting for a condition with a deadline.
+//! Polls a condition until it holds or a timeout expires.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 
-/// Pause between two probes. Short against everything that tests wait for, long enough to leave the
-/// processor to the daemons that are being waited for.
+/// The pause is short compared with what tests wait for, and long enough to leave the CPU to the daemons.
 const PROBE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Calls `probe` until it answers `Ok`, and returns its value.
+/// Calls `probe` until it returns `Ok`, and returns its value. The probe runs at least once.
 ///
-/// An `Err` from the probe means "not yet" and tells why: `anyhow::ensure!` in the closure gives a good
-/// text. The probe is called at least once, however short the deadline.
-///
-/// # Errors
-/// After `deadline`: names `what` was waited for and the last reason of the probe.
+/// An `Err` from the probe means "not yet". After `deadline` the error names `what` and includes the probe's last error.
 pub fn until<T>(what: &str, deadline: Duration, mut probe: impl FnMut() -> Result<T>) -> Result<T> {
     let start = Instant::now();
     loop {

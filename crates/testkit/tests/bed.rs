@@ -1,4 +1,4 @@
-//! The test bed itself: what cluster tests rely on.
+//! Tests the properties of the testbed that cluster tests rely on.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("power", a_host_can_lose_its_power),
 ];
 
-/// Everything that three hosts are expected to do, on one bed: making one takes seconds.
+/// All checks share one testbed, because creating it takes seconds.
 #[test]
 fn three_hosts_with_a_dockerd_each() -> Result<()> {
     let start = Instant::now();
@@ -48,10 +48,10 @@ fn hosts_are_separate_and_reach_each_other(bed: &Bed) -> Result<()> {
         for other in bed.hosts() {
             host.exec("busybox", &["ping", "-c1", "-W2", other.hostname()])?.ok()?;
         }
-        // There is no way out.
+        // The hosts have no route out.
         host.docker(&["pull", "example.invalid/none"])?.fails_with("lookup")?;
     }
-    // Orphans are collected by the host.
+    // The host's init process reaps orphans.
     let host = bed.host(1);
     host.sh("(sh -c 'exit 0' & sh -c 'sleep 0.1' &) & exit 0")?.ok()?;
     until("no zombies", SOON, || {
@@ -126,7 +126,7 @@ fn images_do_what_they_promise(bed: &Bed) -> Result<()> {
 
 fn ends_by_itself(bed: &Bed, container: &str) -> Result<()> {
     bed.host(1).docker(&["stop", container])?.ok()?;
-    // Docker kills after ten seconds what does not end by itself.
+    // Docker kills a container that has not exited after ten seconds.
     let code = bed.host(1).docker(&["inspect", "--format", "{{.State.ExitCode}}", container])?.ok()?;
     ensure!(code != "137", "{container} was killed");
     Ok(())
@@ -144,7 +144,7 @@ fn links_can_be_cut(bed: &Bed) -> Result<()> {
     until("the healed link", SOON, || asks(two))?;
     until("the healed link", SOON, || asks(three))?;
 
-    // What host 2 says does not reach host 1; host 3 is not touched, and no other direction.
+    // Only traffic from host 2 to host 1 is dropped.
     two.block_to(one)?;
     ensure!(asks(two).is_err());
     ensure!(asks(three).is_ok());
@@ -194,7 +194,7 @@ fn a_host_can_lose_its_power(bed: &Bed) -> Result<()> {
     Ok(())
 }
 
-/// A test that is killed leaves nothing either: its guard sees to that.
+/// The guard removes the testbed of a killed test.
 #[test]
 fn a_killed_test_is_cleaned_up_after() -> Result<()> {
     let own = std::env::current_exe()?;
@@ -211,7 +211,7 @@ fn a_killed_test_is_cleaned_up_after() -> Result<()> {
     until("the sweep", SOON, || nothing_is_left(&name, Path::new(&dir)))
 }
 
-/// Not a test by itself: the one above starts it in a process of its own and kills it.
+/// A helper that the previous test starts in a separate process and kills.
 #[test]
 #[ignore = "waits to be killed"]
 fn holds_a_bed() -> Result<()> {

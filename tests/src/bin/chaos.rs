@@ -1,5 +1,4 @@
-//! Random faults under writers: `make chaos MINUTES=15 SEED=1`. The exit code tells whether everything that was
-//! acknowledged is there and the containers are as desired.
+//! Runs the chaos test: `make chaos MINUTES=15 SEED=1`. It fails if an acknowledged write is lost or the wrong containers run.
 
 use anyhow::{Context, Result};
 use clap::Parser;
@@ -9,10 +8,10 @@ use swarm_tests::chaos;
 /// Breaks processes, links, disks and clocks of five hosts at random, heals them and checks that nothing was lost.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How long to break things.
+    /// How long to inject faults.
     #[arg(long, default_value_t = 15.0)]
     minutes: f64,
-    /// Chooses the faults; without it the clock does. It is printed.
+    /// Chooses the faults. The default is the current time. The seed is printed.
     #[arg(long)]
     seed: Option<u64>,
 }

@@ -1,22 +1,21 @@
-//! What is broken, and chance that a seed repeats.
+//! Draws faults from a seed, injects them into hosts and undoes them.
 
 use anyhow::Result;
 use nix::sys::signal::Signal;
 use std::{fmt, time::Duration};
 use swarm_testkit::{Cluster, Process};
 
-/// Numbers that follow from a seed alone, whatever the version of any library: SplitMix64.
+/// SplitMix64. Its output depends only on the seed, not on the version of a library.
 #[derive(Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// Those of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A number below `bound`, which is small: the bias does not matter.
+    /// Returns a number below `bound`. Bounds are small, so the modulo bias does not matter.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -25,39 +24,37 @@ impl Dice {
         (z ^ (z >> 31)) % bound.max(1)
     }
 
-    /// One of the items.
     pub fn choose<T: Copy>(&mut self, items: &[T]) -> T {
         items[usize::try_from(self.below(items.len() as u64)).expect("is below a length")]
     }
 
-    /// A time between two bounds in milliseconds.
+    /// Returns a duration between two bounds in milliseconds.
     pub fn span(&mut self, (least, most): (u64, u64)) -> Duration {
         Duration::from_millis(least + self.below(most - least + 1))
     }
 }
 
-/// What happens to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// kill -9 of the manager; the agent starts it again.
+    /// SIGKILL to the manager. The agent restarts it.
     ManagerKilled,
-    /// kill -9 of the agent, started again at the end. Containers and manager run on.
+    /// SIGKILL to the agent, which is restarted when the fault ends. Its containers and manager keep running.
     AgentKilled,
-    /// kill -9 of both, agent first, so that nobody starts the manager meanwhile.
+    /// SIGKILL to the agent and then to the manager, so that the agent cannot restart it.
     BothKilled,
-    /// The manager stands still until the end.
+    /// SIGSTOP to the manager.
     ManagerStopped,
-    /// No packet comes or goes until the end.
+    /// The host is disconnected from the switch.
     Cut,
-    /// SIGTERM to the agent, as in an upgrade. It is started again at the end.
+    /// SIGTERM to the agent, as in an upgrade. The agent is restarted when the fault ends.
     AgentTerminated,
-    /// SIGTERM to the manager, which its agent starts again.
+    /// SIGTERM to the manager. The agent restarts it.
     ManagerTerminated,
-    /// No byte is free on the disk of the state folder.
+    /// The disk of the state directory is full.
     DiskFull,
     /// Each sync of the agent and the manager takes this much longer.
     DiskSlow(Duration),
-    /// The wall clock is off by so many seconds.
+    /// The wall clock is off by this many seconds.
     ClockWrong(i64),
 }
 
@@ -65,10 +62,9 @@ pub(super) enum Kind {
 const OF_MANAGERS: [Kind; 4] = [Kind::ManagerKilled, Kind::ManagerTerminated, Kind::BothKilled, Kind::ManagerStopped];
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
-/// A wrong time zone, close to the end of the certificates, after it, and decades before their begin.
+/// A wrong time zone, shortly before the certificates expire, after they expire, and decades before they are valid.
 const CLOCK_OFFSETS: [i64; 5] = [-2 * HOUR, 2 * HOUR, 80 * DAY, 365 * DAY, -50 * 365 * DAY];
 
-/// One fault of one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fault {
     host: u8,
@@ -94,7 +90,7 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
-    /// A fault that this host can have.
+    /// Draws a fault that applies to this host.
     pub(super) fn draw(dice: &mut Dice, host: u8, managers: u8) -> Self {
         let (slow, wrong) = (Kind::DiskSlow(dice.span((130, 2_000))), Kind::ClockWrong(dice.choose(&CLOCK_OFFSETS)));
         let mut kinds = vec![Kind::AgentKilled, Kind::AgentTerminated, Kind::Cut, Kind::DiskFull, slow, wrong];
@@ -104,7 +100,7 @@ impl Fault {
         Self { host, kind: dice.choose(&kinds) }
     }
 
-    /// Begins it. Gives the process that stands still, if one does.
+    /// Injects the fault. Returns the paused process, if any.
     pub(super) fn begin(self, cluster: &Cluster) -> Result<Option<Process>> {
         let agent = cluster.agent(self.host);
         // There may be no manager yet after the last fault.
@@ -114,7 +110,7 @@ impl Fault {
             Kind::AgentKilled => agent.kill()?,
             Kind::BothKilled => {
                 agent.kill()?;
-                // It may have been started only now.
+                // The agent may have started a manager in the meantime.
                 agent.manager().map_or(Ok(()), |manager| manager.kill())?;
             }
             Kind::ManagerStopped => {
@@ -134,12 +130,12 @@ impl Fault {
         Ok(None)
     }
 
-    /// Undoes it; `stopped` is what [`Fault::begin`] gave.
+    /// Undoes the fault. `stopped` is the result of [`Fault::begin`].
     pub(super) fn end(self, cluster: &Cluster, stopped: Option<Process>) -> Result<()> {
         match self.kind {
             Kind::ManagerKilled | Kind::ManagerTerminated => Ok(()),
             Kind::AgentKilled | Kind::BothKilled | Kind::AgentTerminated => cluster.agent(self.host).start_again(),
-            // Its agent may have lost patience with it.
+            // The agent may have killed the unresponsive manager.
             Kind::ManagerStopped => stopped.filter(Process::alive).map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
             Kind::Cut => cluster.host(self.host).heal(),
             Kind::DiskFull => self.in_state_dir(cluster, "rm filler"),

@@ -1,5 +1,6 @@
-//! Five hosts, writers, a service, and random faults of processes, links, disks and clocks. In the end all faults are undone. Then
-//! every acknowledged write is there on every manager, and the containers are what was asked for.
+//! Injects random process, link, disk and clock faults into five hosts while clients write and a service runs.
+//!
+//! After all faults are undone, every manager must have every acknowledged write, and exactly the desired containers must run.
 
 mod faults;
 mod writer;
@@ -19,23 +20,19 @@ pub use faults::Dice;
 use faults::Fault;
 use writer::Written;
 
-/// Managers come first.
+/// The first hosts are the managers.
 const MANAGERS: u8 = 3;
 const WORKERS: u8 = 2;
 const HOSTS: u8 = MANAGERS + WORKERS;
-/// Of the service whose containers are counted.
 const REPLICAS: usize = 10;
 const SERVICE: &str = "chaos";
-/// How long the cluster may take to be whole again after the last fault.
+/// How long the cluster may take to recover after the last fault.
 const HEALED_WITHIN: Duration = Duration::from_secs(120);
-/// Milliseconds that a fault lasts, and that are between two: at least, at most.
+/// The minimum and maximum duration of a fault, and of the pause between two faults.
 const LASTS_MS: (u64, u64) = (1_000, 10_000);
 const PAUSE_MS: (u64, u64) = (500, 4_000);
 
-/// Runs for `span` from `seed` and checks. `progress` is told what happens.
-///
-/// # Errors
-/// When something was lost, or does not come back.
+/// Injects faults for `span`, then checks that the cluster recovers and has lost nothing. `progress` receives status lines.
 pub fn run(span: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
     let cluster = form_cluster(span)?;
     let spec = json!({
@@ -66,10 +63,10 @@ pub fn run(span: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
     checked.map_err(|error| anyhow::anyhow!("{error:#}\n{}", cluster.logs()))
 }
 
-/// Makes hosts whose state folders are on disks of their own, which can be filled.
+/// Creates hosts that each have their state directory on a separate tmpfs, which a fault can fill.
 fn form_cluster(span: Duration) -> Result<Cluster> {
     let bed = Bed::up(HOSTS)?;
-    // Several times what the writers add.
+    // The size is several times the data that the writers add.
     let disk_mb = 512 + span.as_secs() / 2;
     for host in bed.hosts() {
         let dir = host.dir().join(AgentOptions::default().name);
@@ -78,13 +75,13 @@ fn form_cluster(span: Duration) -> Result<Cluster> {
     Cluster::with_faults(bed)?.form(MANAGERS, WORKERS)
 }
 
-/// Faults until the time is over; how many. All are undone when it returns without an error.
+/// Injects faults for `span` and returns their number. On success all of them have been undone.
 fn break_things(cluster: &Cluster, span: Duration, seed: u64, progress: &impl Fn(&str)) -> Result<usize> {
     let mut dice = Dice::new(seed);
     let begun = Instant::now();
     let mut count = 0;
     while begun.elapsed() < span {
-        // One host mostly, two at times: two managers at once cost the majority, and writes stop until one is back.
+        // One round in four hits two hosts. Two failed managers cost the quorum, and writes stop until one is back.
         let mut hosts: Vec<u8> = (1..=HOSTS).collect();
         let mut broken = Vec::new();
         for _ in 0..=usize::from(dice.below(4) == 0) {
@@ -120,7 +117,7 @@ fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -
     }
     let tasks = cluster.wait_running(SERVICE, REPLICAS, HEALED_WITHIN)?;
     progress(&format!("whole again {:.1?} after the last fault", begun.elapsed()));
-    // Each runs in the container that the cluster knows, and no other runs.
+    // Each task runs in the container that the cluster reports, and no other task container runs.
     let known: BTreeSet<&str> = tasks.iter().filter_map(|t| t["Status"]["ContainerStatus"]["ContainerID"].as_str()).collect();
     let mut found = BTreeSet::new();
     for number in 1..=HOSTS {

@@ -1,4 +1,4 @@
-//! Writers that write one config after the other, whatever happens, and remember what was acknowledged.
+//! Creates configs continuously during the faults and records the acknowledged ones.
 
 use serde_json::json;
 use std::{
@@ -11,12 +11,12 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request};
 
-/// Between two writes of one writer: what is tested is not speed.
+/// The pause between two writes of one writer. The test does not measure speed.
 const PAUSE: Duration = Duration::from_millis(50);
-/// One config in so many is large, so that snapshots are made and the log is purged during the faults.
+/// Some configs are large, so that the managers take snapshots and purge the log during the faults.
 const LARGE_EVERY: u64 = 400;
 
-/// The content of a writer's config of this number, in base64: 6 bytes, or 960 KB.
+/// Returns the content of config `number` in base64: 6 bytes or 960 KB.
 fn content(number: u64) -> String {
     format!("{number:08}").repeat(if number.is_multiple_of(LARGE_EVERY) { 160_000 } else { 1 })
 }
@@ -26,7 +26,6 @@ pub(super) fn is_intact(name: &str, data: &str) -> bool {
     name.split_once('-').and_then(|(_, number)| number.parse().ok()).is_some_and(|number| content(number) == data)
 }
 
-/// What came of it, for all writers.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     acknowledged: Mutex<Vec<(Instant, String)>>,
@@ -34,7 +33,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    /// Writes through one manager until it is over.
+    /// Writes through one manager until `over` is set.
     pub(super) fn write(&self, cluster: &Cluster, through: u8, over: &AtomicBool) {
         for number in 0_u64.. {
             if over.load(Ordering::Relaxed) {
@@ -52,12 +51,12 @@ impl Written {
         }
     }
 
-    /// Names that were answered with 201.
+    /// Returns the names of the configs whose creation returned 201.
     pub(super) fn acknowledged(&self) -> Vec<String> {
         self.acknowledged.lock().expect("no writer panics").iter().map(|(_, name)| name.clone()).collect()
     }
 
-    /// Writes that were refused or not answered: they may be stored or not.
+    /// Counts the writes that were rejected or got no response. They may or may not be stored.
     pub(super) fn unknown(&self) -> usize {
         self.unknown.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Test hosts for humans: a small cluster on this machine to try things on.
+//! Creates test hosts on this machine for manual experiments.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
