@@ -1,4 +1,4 @@
-//! Agents that stop, die and come back, and what they are told at their start.
+//! Tests agents that stop, die and restart, and the agent's settings.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,7 @@ use swarm_testkit::{AgentOptions, AgentProc, Cluster, Output, Request, Role, SLE
 use swarm_tests::scenario::{Order, Scenario};
 use swarm_tests::{Life, SOON, create_service, node_id, service_spec, task_containers, text_at, texts_at};
 
-/// Tasks of the service that must not notice anything.
+/// The replicas of the service that must stay undisturbed.
 const TASKS: usize = 4;
 const STEADY: &str = "steady";
 
@@ -50,7 +50,7 @@ fn with_steady_tasks() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Tasks and containers at a moment.
+/// The tasks and containers at one point in time.
 #[derive(Debug, PartialEq)]
 struct Moment {
     /// Container of each task.
@@ -61,7 +61,7 @@ struct Moment {
 
 fn moment(cluster: &Cluster) -> Result<Moment> {
     let running = cluster.wait_running(STEADY, TASKS, SOON)?;
-    // No task was replaced: there is none but those that run.
+    // No task was replaced, so the running tasks are the only ones.
     let all = cluster.tasks(STEADY)?;
     ensure!(all.len() == TASKS, "more tasks than expected: {all:?}");
     let container = |task: &Value| task["Status"]["ContainerStatus"]["ContainerID"].clone();
@@ -74,14 +74,14 @@ fn moment(cluster: &Cluster) -> Result<Moment> {
     Ok(Moment { tasks, containers })
 }
 
-/// Checks that what is done between has no effect on tasks and containers.
+/// Checks that `between` has no effect on tasks and containers.
 fn unnoticed(cluster: &Cluster, between: impl FnOnce() -> Result<()>) -> Result<()> {
     let before = moment(cluster)?;
     between()?;
     cluster.wait_ready(1, 1)?;
     let after = moment(cluster)?;
     ensure!(before == after, "before: {before:?}\nafter: {after:?}");
-    // What is asked for later reaches the agent, and only that: it has taken up its work.
+    // The agent has resumed its work: it applies later changes, and only those.
     cluster.swarm(1, &["service", "update", "--detach", "--label-add", "touched=1", STEADY])?.ok()?;
     cluster.swarm(1, &["service", "scale", "--detach", &format!("{STEADY}={}", TASKS + 2)])?.ok()?;
     cluster.wait_running(STEADY, TASKS + 2, SOON)?;
@@ -123,7 +123,7 @@ fn a_manager_outlives_its_agent(cluster: &Cluster) -> Result<()> {
         agent.kill()?;
         ensure!(manager.alive(), "the manager died with its agent");
         agent.start_again()?;
-        // The agent answers for the cluster again as soon as it has found the manager.
+        // The agent serves cluster requests again as soon as it has found the manager.
         cluster.until("the manager behind the agent", SOON, || agent.api(&Request::get("/nodes"))?.json())?;
         Ok(())
     })?;
@@ -164,7 +164,7 @@ fn a_second_agent_is_refused(cluster: &Cluster) -> Result<()> {
     let output = second(&first.state_dir(), &socket)?;
     output.fails_with(&first.state_dir().display().to_string())?;
     ensure!(output.code() == Some(1) && !socket.exists(), "{output}");
-    // Nor does it take the socket of one that runs.
+    // A second agent does not take over the socket of a running one either.
     let output = second(&first.host().dir().join("elsewhere"), &first.socket())?;
     output.fails_with(&first.socket().display().to_string())?;
     ensure!(output.code() == Some(1), "{output}");
@@ -252,7 +252,7 @@ fn wrong_settings_are_refused_by_name(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A further agent on the second host, with settings from both.
+/// Starts another agent on the second host, with settings from flags and from a file.
 fn settings_come_from_flags_and_file(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     let file = host.dir().join("third.toml");

@@ -1,4 +1,4 @@
-//! What is wrong gets one clear error each and changes nothing.
+//! Tests that each invalid input gets one clear error and changes nothing.
 
 mod bodies;
 mod later;
@@ -16,7 +16,7 @@ use swarm_tests::{SOON, create_service, service_spec, text_at};
 /// The service that every cluster of these tests has, with one replica.
 const WEB: &str = "web";
 
-/// A manager and a worker with one service, and what they look like when nothing has been changed.
+/// A manager and a worker with one service.
 struct Scene {
     cluster: Cluster,
 }
@@ -35,12 +35,12 @@ impl Scene {
         Ok(Self { cluster })
     }
 
-    /// Everything in the cluster that a request could change.
+    /// Returns everything in the cluster that a request could change.
     fn contents(&self) -> Result<Value> {
         let get = |path: &str| self.cluster.api(1, &Request::get(path))?.json();
         let (mut nodes, mut tasks) = (get("/nodes")?, get("/tasks")?);
         for object in nodes.as_array_mut().into_iter().chain(tasks.as_array_mut()).flatten() {
-            // They change by themselves too.
+            // These fields also change without a request.
             for field in ["Status", "Version", "UpdatedAt"] {
                 object.as_object_mut().and_then(|object| object.remove(field));
             }
@@ -48,7 +48,7 @@ impl Scene {
         Ok(json!({"swarm": get("/swarm")?, "nodes": nodes, "services": get("/services")?, "tasks": tasks}))
     }
 
-    /// Checks that what is done has no effect on the cluster, whatever it answers.
+    /// Checks that the closure has no effect on the cluster.
     fn nothing_changes(&self, done: impl FnOnce() -> Result<()>) -> Result<()> {
         let before = self.contents()?;
         done()?;
@@ -65,7 +65,7 @@ impl Scene {
         self.cluster.api(1, &Request::post(path, body))
     }
 
-    /// An object and its `version=` parameter.
+    /// Returns an object and its `version=` parameter.
     fn versioned(&self, path: &str) -> Result<(Value, String)> {
         let object = self.get(path)?.json()?;
         let version = format!("version={}", object["Version"]["Index"]);

@@ -1,4 +1,4 @@
-//! Hosts whose clock is wrong: they say so, and they take part again when it is set.
+//! Tests that hosts with a wrong clock report it, and recover when the clock is corrected.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -81,7 +81,7 @@ fn wait_for_clock_warning(cluster: &Cluster, number: u8) -> Result<()> {
     cluster.until("the clock in docker info", SOON, || names_clock(&cluster.docker(number, &["info"])?.to_string()))
 }
 
-/// Sets the clock right. The warning must end, and both nodes must run new tasks.
+/// Corrects the clock. The warning must disappear, and both nodes must run new tasks.
 fn set_right(cluster: &Cluster, number: u8) -> Result<()> {
     cluster.faults(number).set_clock_offset(0)?;
     cluster.until("the end of the warning", LATER, || {

@@ -1,7 +1,7 @@
-//! The same requests and docker commands to Docker Swarm and to us, in the same run: what a client sees has to be the same.
+//! Sends the same requests and docker commands to Docker Swarm and to our agent, and compares what the client sees.
 //!
-//! Cases are scripts in `cases/`; `script.rs` tells their form. A case is there because Docker does what it says, so each is
-//! also a test of what we believe of Docker. Ids, times and the like are made equal first (`normal.rs`).
+//! The cases are scripts in `cases/`, and `script.rs` describes their format. Docker must pass each case, so the cases also test our
+//! assumptions about Docker. `normalize.rs` first replaces ids, times and other variable values.
 
 mod compare;
 mod help;
@@ -43,7 +43,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// Docker Swarm and our agent, each on a host of its own.
+/// Docker Swarm and our agent, each on its own host.
 struct Scene {
     agent: AgentProc,
     ours: Side,

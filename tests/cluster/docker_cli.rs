@@ -1,4 +1,4 @@
-//! The unmodified docker command line at our socket: the one of Debian 12 and, where the machine has it, a newer one.
+//! Tests the unmodified docker CLI against our socket: Debian 12's version, and a newer one if it is installed.
 
 mod nodes;
 mod passed_through;
@@ -14,7 +14,7 @@ use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, DockerClient, Output, docker_client, run, run_with_input};
 use swarm_tests::scenario::{Check, Order, Scenario, Subject, Unavailable};
 
-/// Hosts of which none is in a swarm yet, and a client.
+/// A docker client and hosts that are not yet in a swarm.
 struct Scene {
     cluster: Cluster,
     client: &'static DockerClient,
@@ -37,7 +37,7 @@ impl Scene {
         self.cluster.agent(number).docker_with(self.client, args)
     }
 
-    /// As [`Scene::docker`], with standard input.
+    /// Like [`Scene::docker`], with standard input.
     fn docker_with_input(&self, number: u8, args: &[&str], input: &[u8]) -> Result<Output> {
         let mut command = self.cluster.host(number).docker_command(self.client, &self.cluster.agent(number).url());
         command.args(args);
@@ -51,7 +51,7 @@ impl Scene {
         run(command)
     }
 
-    /// Checks that the client failed because the daemon knows no such object: older clients use words of their own.
+    /// Checks that the client failed because the object does not exist. Older clients print their own message.
     fn finds_no(&self, output: &Output, kind: &str, name: &str) -> Result<()> {
         ensure!(output.code() == Some(1), "{output}");
         if self.client.version.0 <= 20 {
@@ -112,7 +112,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// The columns of a table's lines, which at least two spaces tell apart.
+/// Splits a table into cells. At least two spaces separate the columns.
 fn table(text: &str) -> Vec<Vec<&str>> {
     text.lines().map(|line| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()).collect()
 }

@@ -1,4 +1,4 @@
-//! docker-py, from its registry and unmodified, drives a cluster through the agent's socket.
+//! Tests that the unmodified docker-py from PyPI drives a cluster through the agent's socket.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -29,13 +29,13 @@ fn a_program_drives_a_cluster() -> Result<()> {
     Ok(())
 }
 
-/// The interpreter of an environment with the package, which later runs find as it is.
+/// Returns the interpreter of a virtual environment with docker-py. Later runs reuse it.
 fn environment() -> Result<PathBuf> {
     let folder = swarm_tests::cache_dir()?.join("docker-py");
     let python = folder.join("bin/python");
     let mark = folder.join(PACKAGE);
     if !mark.exists() {
-        // Debian's own, for which scripts/setup.sh installs what makes environments.
+        // scripts/setup.sh installs the venv module for Debian's own Python.
         let mut make = Command::new("/usr/bin/python3");
         make.args(["-m", "venv", "--clear"]).arg(&folder);
         run_within(make, INSTALLED_WITHIN, None)?.ok().context("run scripts/setup.sh")?;

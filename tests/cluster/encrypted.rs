@@ -1,4 +1,4 @@
-//! Encrypted networks between hosts: they work like others, and nobody on the wire learns anything of them.
+//! Tests that encrypted networks work like other networks and send no plaintext between hosts.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -11,11 +11,11 @@ use swarm_tests::{
     text_at,
 };
 
-/// Port of the web image, and of the packets between hosts: plain, and sealed.
+/// The port of the web image.
 const PORT: u16 = 8080;
 const VXLAN: u16 = 4789;
 const SEALED: u16 = 51_820;
-/// What nobody on the wire may read.
+/// A marker that must never appear on the wire.
 const MARK: &str = "what-only-the-two-may-know";
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -44,7 +44,7 @@ fn set_up() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// One task on each host.
+/// Returns the spec of a global service.
 fn spec(name: &str, network: &str, constraints: &[&str]) -> Value {
     json!({
         "Name": name,
@@ -72,7 +72,7 @@ fn address(place: &Live) -> Result<String> {
     Ok(address.split('/').next().unwrap_or_default().to_owned())
 }
 
-/// Asks a web server with the mark in the question, and gives what it saw the client as.
+/// Sends a request that contains the marker. The response contains the client address that the server saw.
 fn ask(cluster: &Cluster, from: &Live, to: &str) -> Result<String> {
     let script = format!("printf 'GET /cgi-bin/client?{MARK} HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {to} {PORT}");
     let answer = from.exec(cluster, &["sh", "-c", &script])?;
@@ -80,7 +80,7 @@ fn ask(cluster: &Cluster, from: &Live, to: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// Asks from either host the task on the other one.
+/// Sends a request from the task on each host to the task on the other host.
 fn across(cluster: &Cluster, service: &str) -> Result<()> {
     across_pair(cluster, &pair(cluster, service)?)
 }
@@ -99,7 +99,7 @@ fn vni(cluster: &Cluster, network: &str) -> Result<u32> {
     Ok(list.parse()?)
 }
 
-/// What the wire showed since it was asked last: plain packets of a network, sealed packets, and packets with the mark.
+/// Counts packets since the previous call: plain VXLAN packets of `network`, WireGuard packets, and packets with the marker.
 fn seen(cluster: &Cluster, wire: &Capture, network: &str) -> Result<(usize, usize, usize)> {
     let (frames, vni) = (wire.frames()?, vni(cluster, network)?);
     let count = |is: &dyn Fn(&swarm_testkit::Frame) -> bool| frames.iter().filter(|frame| is(frame)).count();
@@ -137,14 +137,14 @@ fn nothing_is_seen(cluster: &Cluster) -> Result<()> {
     across(cluster, "on-sealed")?;
     let (plain, sealed, marked) = seen(cluster, &wire, "sealed")?;
     ensure!(plain == 0 && marked == 0 && sealed > 0, "{plain} plain, {marked} with the mark, {sealed} sealed");
-    // The same eyes do see what is not sealed.
+    // As a control, the capture does see unencrypted traffic.
     across(cluster, "on-plain")?;
     let (plain, _, marked) = seen(cluster, &wire, "plain")?;
     ensure!(plain > 0 && marked > 0, "{plain} plain, {marked} with the mark");
     Ok(())
 }
 
-/// Packets go on while agents are killed, stopped and started again: not one of them is lost.
+/// No packet is lost while agents are killed, stopped and restarted.
 fn agents_come_and_go(cluster: &Cluster) -> Result<()> {
     let wire = cluster.bed().capture()?;
     let (one, two) = pair(cluster, "on-sealed")?;
@@ -169,7 +169,7 @@ fn agents_come_and_go(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The process that seals on a host, if the kernel does not.
+/// Returns the userspace WireGuard process of a host. There is none if the kernel has WireGuard.
 fn sealer(cluster: &Cluster, number: u8) -> Option<Process> {
     let is_it = |process: &Process| process.args.get(1).is_some_and(|word| word == "tunnel") && !process.zombie;
     cluster.host(number).processes().into_iter().find(is_it)
@@ -183,7 +183,7 @@ fn who_seals_dies(cluster: &Cluster) -> Result<()> {
     let wire = cluster.bed().capture()?;
     let (one, two) = pair(cluster, "on-sealed")?;
     let beside = pair(cluster, "on-plain")?;
-    // With its agent, or that would start another at once.
+    // The agent dies too, because it would restart the process at once.
     cluster.agent(2).kill()?;
     process.kill()?;
     ensure!(ask(cluster, &one, &address(&two)?).is_err(), "an answer came though nobody unseals");
@@ -201,7 +201,7 @@ fn who_seals_dies(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Where WireGuard is in neither kernel nor program, a task is rejected with the reason, and nothing is carried plain.
+/// A node without kernel or userspace WireGuard rejects the task with the reason and sends no plaintext.
 fn no_way_no_task(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     let has_kernels = host.sh("ip link add probe type wireguard && ip link del probe")?;
@@ -239,7 +239,7 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
     for host in cluster.bed().hosts() {
         cluster.until(&format!("{} is clean", host.name()), LATER, || {
             let namespaces = host.sh("ls /run/netns")?.lines()?;
-            // The mesh's own network stays, on every node.
+            // The ingress network stays on every node.
             ensure!(namespaces.len() == 1, "namespaces: {namespaces:?}");
             Ok(())
         })?;

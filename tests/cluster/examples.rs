@@ -1,4 +1,4 @@
-//! The examples, each as its README says.
+//! Runs the walkthrough in each example's README.
 
 use anyhow::Result;
 use swarm_testkit::Cluster;

@@ -1,4 +1,4 @@
-//! Certificates of nodes from a CA outside the cluster: one of our own that speaks cfssl's JSON, and cfssl itself.
+//! Tests node certificates from an external CA: a small server with cfssl's API, and cfssl itself.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ fn set_up() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// A running authority on the first host. It ends with the value.
+/// An external CA on the first host. Dropping it kills the server.
 struct Authority {
     host: Arc<Host>,
     folder: PathBuf,
@@ -48,11 +48,11 @@ struct Authority {
 
 impl Drop for Authority {
     fn drop(&mut self) {
-        // What was started is only the way into the host: the server is a process of its own there.
+        // The child is only `nsenter`. The server is a separate process inside the host.
         let folder = self.folder.display().to_string();
         for process in self.host.processes() {
             if process.args.iter().any(|word| word.contains(&folder)) {
-                // Ended already is just as well.
+                // The process may have exited already.
                 drop(process.kill());
             }
         }
@@ -62,8 +62,8 @@ impl Drop for Authority {
 }
 
 impl Authority {
-    /// A new root with an HTTPS server for it, which `words` start, given its folder. `clients` is whom it lets in besides those
-    /// with a certificate of its own, PEM.
+    /// Creates a root and starts an HTTPS server for it. `words` builds the server's command line from its directory. `clients` holds
+    /// additional PEM roots whose client certificates the server accepts.
     fn start(cluster: &Cluster, name: &str, clients: &str, words: impl Fn(&str) -> Vec<String>) -> Result<Self> {
         let host = cluster.host(1);
         let folder = host.dir().join(name);
@@ -94,7 +94,7 @@ impl Authority {
         Ok(authority)
     }
 
-    /// As `--external-ca` takes it.
+    /// Returns the value for `--external-ca`.
     fn flag(&self) -> String {
         format!("protocol=cfssl,url={},cacert={}", self.url, self.folder.join("ca.pem").display())
     }
@@ -112,7 +112,7 @@ fn nobody_is_there(cluster: &Cluster) -> Result<()> {
     says(&cluster.docker(1, &["swarm", "update", "--external-ca", &nowhere])?, 1, told)
 }
 
-/// Every node is ready with a certificate of this root, trusts it, and no change is under way.
+/// Waits until no rotation is in progress and every node is ready, trusts `root` and has a certificate from it.
 fn is_in_force(cluster: &Cluster, root: &str, nodes: usize) -> Result<()> {
     cluster.until("the root on every node", LATER, || {
         let swarm = cluster.ask(&swarm_testkit::Request::get("/swarm"))?;
@@ -144,7 +144,7 @@ fn there_and_back(cluster: &Cluster) -> Result<()> {
     let said = authority.said()?;
     ensure!(said.lines().filter(|line| *line == "signs node for swarm-manager").count() >= 3, "{said}");
 
-    // The key of the present root is not in the cluster, so its authority vouches for the next one.
+    // The cluster does not have the key of the current root, so the external CA cross-signs the next root.
     let own = cluster.swarm(1, &["ca", "--rotate", "--quiet"])?.ok()?;
     is_in_force(cluster, &own, 3)?;
     ensure!(authority.said()?.contains("signs CA for swarm-manager"), "{}", authority.said()?);
@@ -176,7 +176,7 @@ fn cfssl_from_the_beginning(cluster: &Cluster) -> Result<()> {
     ensure!(shown.contains("Is Manager: false"), "{shown}");
     let shown = cluster.docker(1, &["info"])?.ok()?;
     ensure!(shown.contains(&format!("cfssl: {}", authority.url)), "{shown}");
-    // Without the authority nobody gets in (whoever tries goes on trying, as with Docker), and those who are in go on.
+    // Without the CA no node can join, and existing nodes keep working. The joining node keeps retrying, as with Docker.
     drop(authority);
     let (_, token) = cluster.join_token(Role::Worker)?;
     let refused = cluster.swarm(3, &["join", "--token", &token, &format!("{address}:2377")])?;

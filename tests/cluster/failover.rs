@@ -1,5 +1,6 @@
-//! Five hosts, three of them managers: the leader dies or is cut off, or the majority is lost, under writes. Nothing that was
-//! acknowledged is lost, nothing that was refused comes back, and no container is touched as long as its host is there.
+//! Tests a killed leader, a partitioned leader and a lost quorum under write load, on three managers and two workers.
+//!
+//! No acknowledged write is lost, no rejected write appears later, and no container on a connected host is restarted.
 
 mod cut;
 mod kills;
@@ -17,7 +18,7 @@ use swarm_tests::{Life, SOON, create_service, service_spec, task_containers, tex
 const MANAGERS: u8 = 3;
 const WORKERS: u8 = 2;
 const HOSTS: u8 = MANAGERS + WORKERS;
-/// The service whose containers must not be touched.
+/// The service whose containers must keep running.
 const STEADY: &str = "steady";
 const REPLICAS: usize = 10;
 
@@ -43,7 +44,7 @@ fn set_up() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The number of the host whose manager leads, as one of these hosts tells, and the other managers' hosts.
+/// Returns the host numbers of the leader and of the other two managers.
 fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
     let leads = cluster.until("a leader", SOON, || {
         let nodes = cluster.nodes()?;
@@ -56,7 +57,7 @@ fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
     Ok((leads, [others.next().context("no other")?, others.next().context("no other")?]))
 }
 
-/// kill -9 of the agent and the manager of a host; the agent first, so that nobody starts the manager again.
+/// Kills the agent and then the manager of a host, so that the agent cannot restart the manager.
 fn kill_both(cluster: &Cluster, number: u8) -> Result<()> {
     let manager = cluster.agent(number).manager().with_context(|| format!("h{number} has no manager"))?;
     cluster.agent(number).kill()?;
@@ -72,7 +73,7 @@ fn lives(cluster: &Cluster, numbers: impl IntoIterator<Item = u8>) -> Result<BTr
     Ok(all)
 }
 
-/// Checks that all containers of `before` run on, and were not restarted.
+/// Checks that all containers of `before` still run and were not restarted.
 fn untouched(cluster: &Cluster, before: &BTreeMap<String, Life>) -> Result<()> {
     let after = lives(cluster, 1..=HOSTS)?;
     let touched: Vec<_> = before.iter().filter(|(id, life)| after.get(*id) != Some(*life)).collect();
@@ -80,7 +81,7 @@ fn untouched(cluster: &Cluster, before: &BTreeMap<String, Life>) -> Result<()> {
     Ok(())
 }
 
-/// With whom the agents of hosts have their sessions, and how many each has had, as their logs tell. Who has none has it with "".
+/// Reads from each agent's log its current manager ("" without a session) and the number of sessions that it has opened.
 fn sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
     const OPENED: &str = "a manager accepted the session";
     let mut all = BTreeMap::new();
@@ -94,7 +95,7 @@ fn sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
     Ok(all)
 }
 
-/// As [`sessions`], once every agent has one: after a fault, some may look for a manager for a while.
+/// Like [`sessions`], but waits until every agent has a session. After a fault, agents may need time to find a manager.
 fn open_sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
     cluster.until("sessions of all agents", SOON, || {
         let all = sessions(cluster)?;
@@ -103,7 +104,7 @@ fn open_sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
     })
 }
 
-/// Checks that agents whose sessions were with other managers than that of host `gone` still have them.
+/// Checks that all sessions with managers other than the one on host `gone` are still open.
 fn sessions_unbroken(cluster: &Cluster, before: &BTreeMap<u8, (String, usize)>, gone: u8) -> Result<()> {
     let ip = cluster.host(gone).ip().to_string();
     let after = sessions(cluster)?;

@@ -1,4 +1,4 @@
-//! Hosts, daemons and connections that fail: workloads go on, move where they have to, and are never doubled.
+//! Tests failing hosts, daemons and connections. Tasks keep running or move, and are never duplicated.
 
 mod daemons;
 mod managers;
@@ -71,7 +71,7 @@ fn untouched(cluster: &Cluster, numbers: &[u8], before: &BTreeMap<String, Life>)
     Ok(())
 }
 
-/// Waits until `count` tasks of a service run and none of them is on the node, and gives the time it took since `start`.
+/// Waits until `count` tasks of a service run, none of them on `node`. Returns the time since `start`.
 fn moved_away(cluster: &Cluster, name: &str, count: usize, node: &str, start: Instant) -> Result<Duration> {
     cluster.until(&format!("{count} tasks of {name} elsewhere"), LATER, || {
         let tasks = cluster.running_tasks(name)?;
@@ -83,7 +83,7 @@ fn moved_away(cluster: &Cluster, name: &str, count: usize, node: &str, start: In
     Ok(start.elapsed())
 }
 
-/// Checks that exactly `count` tasks of a service run, none of them on the node: nothing moves back by itself.
+/// Checks that exactly `count` tasks of a service run, none of them on `node`. Tasks never move back by themselves.
 fn stays_away(cluster: &Cluster, name: &str, count: usize, node: &str) -> Result<()> {
     let tasks = cluster.wait_running(name, count, SOON)?;
     let away = tasks.iter().all(|task| task["NodeID"] != node);
@@ -99,7 +99,7 @@ fn wait_state(cluster: &Cluster, number: u8, state: &str) -> Result<()> {
     })
 }
 
-/// Waits until not even ended containers of the services are on a host.
+/// Waits until a host has no container of the services, not even an exited one.
 fn nothing_left(cluster: &Cluster, number: u8, names: &[&str]) -> Result<()> {
     cluster.until(&format!("nothing of {names:?} on h{number}"), SOON, || {
         for name in names {
@@ -116,7 +116,7 @@ fn boot(cluster: &Cluster, number: u8) -> Result<()> {
     cluster.agent(number).start_again()
 }
 
-/// Waits until all tasks of a service that run are `new`, and as many as wanted.
+/// Waits until exactly `count` tasks of a service run and all satisfy `is_new`.
 fn wait_all_new(cluster: &Cluster, name: &str, count: usize, is_new: impl Fn(&Value) -> bool) -> Result<()> {
     cluster.until(&format!("{count} new tasks of {name}"), LATER, || {
         let tasks = cluster.running_tasks(name)?;

@@ -1,4 +1,4 @@
-//! Containers that end, fail or are killed: what replaces them, when, and when nothing does.
+//! Tests whether and when tasks are replaced after their containers exit, fail or are killed.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
-/// The task that a service has had before the one of `now`, in the same slot.
+/// Returns the current state of the replaced task `before`.
 fn predecessor(cluster: &Cluster, name: &str, before: &Value) -> Result<Value> {
     let old = cluster.tasks(name)?.into_iter().find(|task| task["ID"] == before["ID"]);
     old.with_context(|| format!("the old task is gone: {}", task_lines(cluster, name).unwrap_or_default()))
@@ -54,7 +54,7 @@ fn killed_container_is_replaced(cluster: &Cluster) -> Result<()> {
     ensure!(old["Status"]["Err"] == "task: non-zero exit (137)", "{old}");
     ensure!(old["Status"]["ContainerStatus"]["ExitCode"] == 137, "{old}");
     ensure!(old["Status"]["ContainerStatus"]["ContainerID"] == victim.id()?.as_str(), "{old}");
-    // Its container stays for whoever wants to know why.
+    // The exited container stays, so that the operator can read its logs.
     let kept = cluster.host(victim.host).docker(&["logs", &victim.id()?])?.ok()?;
     ensure!(kept == "started", "{kept}");
     remove(cluster, &["killed"])
@@ -77,14 +77,14 @@ fn stopped_container_is_replaced(cluster: &Cluster) -> Result<()> {
     cluster.host(before.host).docker(&["stop", &before.id()?])?.ok()?;
     replaced(cluster, "stopped", &before)?;
     let old = predecessor(cluster, "stopped", &before.task)?;
-    // It ended well, but nobody asked for it.
+    // The container exited with code 0, but the cluster had not requested a shutdown.
     ensure!(old["Status"]["State"] == "complete" && old["Status"]["Message"] == "finished", "{old}");
     remove(cluster, &["stopped"])
 }
 
 fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name ill --restart-delay 500ms {HEALTH}"))?;
-    // It counts as running only once it is healthy.
+    // The task counts as running only once it is healthy.
     let mut early = false;
     cluster.until("a healthy task", SOON, || {
         let tasks = cluster.tasks("ill")?;
@@ -93,7 +93,7 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
             Some(_) => inspect(cluster, task)?.container["State"]["Health"]["Status"] == "healthy",
             None => false,
         };
-        // What was read first is older.
+        // The task was read before the container, so a running task must have a healthy container.
         early |= task["Status"]["State"] == "running" && !healthy;
         ensure!(task["Status"]["State"] == "running", "{}", task["Status"]);
         Ok(())
@@ -106,11 +106,11 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
     println!("an unhealthy container is replaced after {:?} (2 checks of 1 s, delay 500 ms)", start.elapsed());
     ensure!(after.container["State"]["Health"]["Status"] == "healthy", "{}", after.container["State"]);
     let old = predecessor(cluster, "ill", &before.task)?;
-    // It stopped well when it was told to; that it was unhealthy is a failure all the same.
+    // The container stopped gracefully, but the task still failed because it was unhealthy.
     ensure!(old["Status"]["State"] == "failed" && old["Status"]["Err"] == "dockerexec: unhealthy container", "{old}");
     remove(cluster, &["ill"])?;
 
-    // One that never gets healthy never runs; this one does not stop when it is told to, either.
+    // A task that never becomes healthy never runs. This one also ignores the stop signal.
     let line = format!(
         "--name never --health-cmd false --health-interval 200ms --health-retries 2
          --restart-delay 200ms --restart-max-attempts 1 --stop-grace-period 1s
@@ -128,7 +128,7 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["never"])
 }
 
-/// A time of dockerd, in nanoseconds of its day: enough to compare times of one test.
+/// Parses a dockerd timestamp as nanoseconds since midnight, which is enough to compare times within one test.
 fn nanos(container: &Value, pointer: &str) -> Result<i64> {
     let text = text_at(container, pointer).with_context(|| format!("no {pointer} in {container}"))?;
     let clock = text.split_once('T').and_then(|(_, rest)| rest.strip_suffix('Z')).context("not in UTC")?;
@@ -143,7 +143,7 @@ fn the_delay_is_kept(cluster: &Cluster) -> Result<()> {
     let before = live(cluster, "slow")?;
     let host = cluster.host(before.host);
     host.docker(&["kill", &before.id()?])?.ok()?;
-    // While it waits the successor is made ready.
+    // The replacement is prepared during the delay.
     cluster.until("a task that is ready", SOON, || {
         let tasks = cluster.tasks("slow")?;
         let is_ready = |task: &Value| task["Status"]["State"] == "ready" && task["DesiredState"] == "ready";
@@ -172,7 +172,7 @@ fn attempts_are_limited(cluster: &Cluster) -> Result<()> {
     };
     settled()?;
     shows(cluster, "service ls --format {{.Replicas}} --filter name=thrice", &["0/1"])?;
-    // That was all, whatever else happens; a new version begins anew.
+    // Unrelated changes cause no further attempt. A new spec resets the count.
     create(cluster, &format!("--name other {SLEEP}"))?;
     live(cluster, "other")?;
     remove(cluster, &["other"])?;
@@ -194,7 +194,7 @@ fn conditions(cluster: &Cluster) -> Result<()> {
         let policy = format!("--restart-delay 100ms --restart-condition {condition}");
         create(cluster, &format!("--name {name} {policy} {EXIT} 0 {code}"))?;
     }
-    // Those that come again.
+    // These services are restarted.
     for (name, state) in [("any-good", "complete"), ("on-failure-bad", "failed")] {
         cluster.until(&format!("{name} three times"), LATER, || {
             let tasks = cluster.tasks(name)?;
@@ -203,7 +203,7 @@ fn conditions(cluster: &Cluster) -> Result<()> {
             Ok(())
         })?;
     }
-    // By now the others had their time to come again as well.
+    // By now the other services would have been restarted too.
     for (name, state) in [("on-failure-good", "complete"), ("none-good", "complete"), ("none-bad", "failed")] {
         let tasks = cluster.tasks(name)?;
         let ended = tasks.len() == 1 && tasks[0]["Status"]["State"] == state;

@@ -1,5 +1,4 @@
-//! Two hosts that know each other by IPv6 alone, with networks of both kinds of addresses: tasks, names, virtual addresses and
-//! published ports.
+//! Tests dual-stack tasks, DNS, VIPs and published ports on two hosts that advertise only IPv6 addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,7 +16,7 @@ use swarm_tests::{
 
 /// Port of the web image.
 const PORT: u16 = 8080;
-/// Published by the mesh.
+/// The port that the routing mesh publishes.
 const PUBLISHED: u16 = 18_080;
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -46,7 +45,7 @@ fn set_up() -> Result<Cluster> {
     let manager = format!("[{}]:2377", address(1));
     cluster.swarm(2, &["join", "--token", &token, "--advertise-addr", &address(2), &manager])?.ok()?;
     cluster.wait_ready(1, 1)?;
-    // Five addresses in the first subnet: a virtual one and four for tasks.
+    // The first subnet has five addresses: one VIP and four for tasks.
     said(&cluster, "network create -d overlay --ipv6 --attachable --subnet 10.99.1.0/29 --subnet 10.99.2.0/24 both")?;
     let other = ["network", "create", "-d", "overlay", "--ipv6", "--subnet", "fd00:99::/64", "--opt", "encrypted", "other"];
     cluster.docker(1, &other)?.ok()?;
@@ -80,7 +79,7 @@ fn networks_are_shown(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Who is seen when one asks the other by IPv4 and by IPv6.
+/// Checks that `from` reaches `to` over IPv4 and IPv6, and that `to` sees the client's address.
 fn reach(cluster: &Cluster, from: &Place, to: &Place) -> Result<()> {
     let by =
         |address: IpAddr| get_from(cluster, from, address, PORT, "/cgi-bin/client").with_context(|| format!("from {from:?} to {to:?}"));
@@ -94,7 +93,7 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
     let subnets: BTreeSet<_> = web.iter().map(|place| place.addresses[0].octets()[2]).collect();
     let hosts: BTreeSet<_> = web.iter().map(|place| place.host).collect();
     ensure!(subnets == BTreeSet::from([1, 2]) && hosts.len() == 2, "{web:?}");
-    // In a ring, so that everybody asks and is asked.
+    // The requests form a ring, so that each task is a client and a server.
     web.iter().zip(web.iter().cycle().skip(1)).try_for_each(|(from, to)| reach(cluster, from, to))?;
     let far = |place: &&Place| place.host != web[0].host;
     let other = web.iter().find(far).context("a task on the other host")?;
@@ -102,7 +101,7 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
     reach(cluster, other, &web[0])
 }
 
-/// The virtual IPv6 address of a service.
+/// Returns the IPv6 VIP of a service.
 fn virtual_address(cluster: &Cluster, service: &str) -> Result<Ipv6Addr> {
     let shown = cluster.ask(&Request::get(&format!("/services/{service}")))?;
     let address = text_at(&shown, "/Endpoint/VirtualIPs/1/Addr").with_context(|| format!("no second virtual address: {shown}"))?;
@@ -143,7 +142,7 @@ fn networks_are_isolated(cluster: &Cluster) -> Result<()> {
 }
 
 fn sealed_tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
-    // On the ingress network, too, whose addresses come last.
+    // These tasks are also on the ingress network, whose addresses come last.
     let [one, two]: [Place; 2] = places(cluster, "mesh")?.try_into().ok().context("two tasks")?;
     ensure!(one.host != two.host, "{one:?} {two:?}");
     cluster.until("the tunnel is open", SOON, || reach(cluster, &one, &two))
@@ -151,7 +150,7 @@ fn sealed_tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
 
 fn containers_attach(cluster: &Cluster) -> Result<()> {
     let far = places(cluster, "web")?.into_iter().find(|place| place.host == 2).context("a task on host 2")?;
-    // Its first instruction.
+    // The address must work as soon as the container starts.
     let asked = ["run", "--rm", "--network", "both", BUSYBOX, "ping", "-c", "1", "-w", "5", &far.ipv6[0].to_string()];
     cluster.docker(1, &asked)?.ok().map(drop)
 }
@@ -171,7 +170,7 @@ fn the_mesh_shows_the_client(cluster: &Cluster) -> Result<()> {
             ensure!(answer.status == 200, "{answer}");
         }
     }
-    // From a container, by the address of its host.
+    // A container reaches the port through the address of its host.
     let lone = places(cluster, "lone")?.pop().context("a task")?;
     get_from(cluster, &lone, cluster.host(lone.host).ip().into(), PUBLISHED, "/").map(drop)
 }
@@ -213,7 +212,7 @@ fn one_each(cluster: &Cluster) -> Result<[Place; 2]> {
 
 fn agents_go_and_come(cluster: &Cluster) -> Result<()> {
     let [one, two] = one_each(cluster)?;
-    // One that says that it goes has ten seconds until its tasks are given up.
+    // After a graceful stop the agent has ten seconds before its tasks are rescheduled.
     cluster.agent(2).stop()?;
     reach(cluster, &one, &two)?;
     the_mesh_shows_the_client_once(cluster)?;

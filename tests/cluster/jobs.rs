@@ -1,4 +1,4 @@
-//! Jobs on three managers, by our client and the docker command line; what a leader's end changes; generic resources.
+//! Tests jobs with both clients and across a leader failover, and generic resources.
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, EXIT, Request, SLEEP};
@@ -14,7 +14,7 @@ fn both_clients_wait_until_a_job_is_complete(cluster: &Cluster) -> Result<()> {
     let ours = cluster.swarm(1, &line("ours"))?.ok()?;
     let dockers = cluster.docker(1, &line("dockers"))?.ok()?;
     for said in [ours, dockers] {
-        // Without a terminal there are no bars, and with them goes what they stand beside.
+        // Without a terminal the clients omit the progress bars and their labels.
         ensure!(
             said.ends_with("job complete") && said.contains("active tasks: 0 out of 2 tasks") && !said.contains("job progress"),
             "{said}"
@@ -37,7 +37,7 @@ fn both_clients_wait_until_a_job_is_complete(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["dockers", "ours", "spread"])
 }
 
-/// Index of the run that a service is in, and the ids of the run's tasks that are complete.
+/// Returns a job's current iteration and the ids of its completed tasks in that iteration.
 fn complete(cluster: &Cluster, name: &str) -> Result<(serde_json::Value, Vec<String>)> {
     let run = cluster.ask(&Request::get(&format!("/services/{name}")))?["JobStatus"]["JobIteration"]["Index"].take();
     let done = |task: &serde_json::Value| task["Status"]["State"] == "complete" && task["JobIteration"]["Index"] == run;

@@ -1,4 +1,4 @@
-//! Getting into a swarm, being one of several managers, and getting out again.
+//! Tests creating, joining and leaving a swarm.
 
 mod certificates;
 mod init;
@@ -14,10 +14,10 @@ use swarm_testkit::{AgentProc, Cluster};
 use swarm_tests::scenario::{Order, Scenario, Subject};
 use swarm_tests::state_files;
 
-/// Hosts of which none is in a swarm yet.
+/// Hosts that are not yet in a swarm.
 struct Scene {
     cluster: Cluster,
-    /// The files of an agent that never was in a swarm.
+    /// The files of an agent that has never been in a swarm.
     fresh: BTreeSet<String>,
 }
 

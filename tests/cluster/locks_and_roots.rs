@@ -1,4 +1,4 @@
-//! Autolock and changes of the root certificate, on hosts whose managers and agents end in the middle.
+//! Tests autolock, root rotation and `--force-new-cluster` while managers and agents are killed.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -36,7 +36,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
-/// A cluster with tasks that must outlive what the checks do.
+/// A cluster with tasks that must survive the checks.
 struct Scene {
     cluster: Cluster,
     before: BTreeMap<String, Life>,
@@ -77,14 +77,14 @@ fn kill(cluster: &Cluster, number: u8) -> Result<()> {
     manager.signal(Signal::SIGKILL)
 }
 
-/// Whether the disk of a host tells who its node is: what is in memory only is not seen from outside.
+/// Whether the node's key is unencrypted on disk. The host's tmpfs is not visible from outside.
 fn lies_open(cluster: &Cluster, number: u8) -> Result<bool> {
     let key = fs::read_to_string(cluster.agent(number).state_dir().join("certificates/swarm-node.key"))?;
     ensure!(key.contains("PRIVATE KEY"), "no key of host {number}");
     Ok(key.contains("BEGIN PRIVATE KEY"))
 }
 
-/// Who has the disk has neither the state nor the node, and the node takes part again when its manager is unlocked.
+/// The disk reveals neither the state nor the node's key. The node rejoins when its manager is unlocked.
 fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
     cluster.swarm(1, &["update", "--autolock"])?.ok()?;
     all_sealed(cluster, true)?;
@@ -103,7 +103,7 @@ fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
     ensure!(answer.status == 200, "{answer}");
     answers(cluster, 3)?;
     cluster.wait_ready(3, 1)?;
-    // With the manager goes what could open the key, and with the next one there is something new.
+    // Demotion removes the data key, so the node's key is stored in plaintext. Promotion encrypts it with a new data key.
     for (role, managers, is_open) in [("demote", 2, true), ("promote", 3, false)] {
         cluster.swarm(1, &["node", role, "h3"])?.ok()?;
         cluster.until(&format!("the node's key after it was told to {role}"), SOON, || {
@@ -150,7 +150,7 @@ fn one_manager_goes_on(cluster: &Cluster) -> Result<()> {
     })?;
     cluster.swarm(1, &["node", "promote", "h2", "h3"])?.ok()?;
     cluster.wait_ready(3, 1)?;
-    // Listed as managers already while they catch up; they answer calls once they vote.
+    // The nodes are listed as managers while they catch up. They serve requests once they are voters.
     cluster.until("the promoted managers to vote", LATER, || {
         for number in 2..=3 {
             ensure!(swarm_info(cluster.agent(number))?["ControlAvailable"] == true, "host {number} does not yet");
@@ -161,7 +161,7 @@ fn one_manager_goes_on(cluster: &Cluster) -> Result<()> {
     cluster.until("an answer of the others", LATER, || prints(cluster.swarm(2, &["config", "ls", "--format", "{{.Name}}"])?, "last"))
 }
 
-/// Hosts 1 and 4 have agents; on the others containers run on by themselves.
+/// Waits until all tasks run on hosts 1 and 4. The other hosts have no agent, so their containers keep running unmanaged.
 fn runs_on_those_left(cluster: &Cluster) -> Result<()> {
     cluster.until("the service on the hosts that are left", LATER, || {
         let running = cluster.running_tasks("steady")?;
@@ -172,7 +172,7 @@ fn runs_on_those_left(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Host 1 has been away since the check before, and the others are lost with everything since then.
+/// Host 1 has been down since the previous check. The other managers are lost, with every write since then.
 fn an_older_manager_goes_on(cluster: &Cluster) -> Result<()> {
     for n in 0..200 {
         let config = json!({"Name": format!("lost{n}"), "Data": "eA=="});
@@ -248,7 +248,7 @@ fn restart(cluster: &Cluster, number: u8) -> Result<()> {
     agent.start_again()
 }
 
-/// Starts the agent and its manager again; the manager waits to be unlocked then.
+/// Restarts the agent and its manager, and waits until the manager reports that it is locked.
 fn restart_locked(cluster: &Cluster, number: u8) -> Result<()> {
     restart(cluster, number)?;
     is_locked(cluster, number)
@@ -282,7 +282,7 @@ fn a_manager_is_locked(cluster: &Cluster) -> Result<()> {
     refused(&unlock(cluster, 2, "nonsense")?, 400, "invalid key string")?;
     let wrong = format!("SWMKEY-1-{}", "A".repeat(43));
     refused(&unlock(cluster, 2, &wrong)?, 401, "swarm could not be unlocked: invalid key provided")?;
-    // The cluster goes on meanwhile.
+    // The cluster keeps working while this manager is locked.
     cluster.until("the locked manager seen as unreachable, its node as ready", LATER, || {
         let node = cluster.node(2)?;
         ensure!(node["ManagerStatus"]["Reachability"] == "unreachable" && node["Status"]["State"] == "ready", "{node}");
@@ -297,7 +297,7 @@ fn a_manager_is_locked(cluster: &Cluster) -> Result<()> {
 fn the_key_is_rotated(cluster: &Cluster) -> Result<()> {
     let old = key(cluster)?;
     restart_locked(cluster, 3)?;
-    // One that was not there when the key was rotated opens with the key that it has seen last.
+    // A manager that missed the rotation unlocks with the previous key.
     let new = cluster.swarm(1, &["unlock-key", "--rotate", "--quiet"])?.ok()?.trim().to_owned();
     ensure!(new != old && new == key(cluster)?, "{old} {new}");
     refused(&unlock(cluster, 3, &new)?, 401, "swarm could not be unlocked: invalid key provided")?;
@@ -346,7 +346,7 @@ fn the_root_is_shown(cluster: &Cluster) -> Result<()> {
     refused(&answer, 400, &format!("rpc error: code = InvalidArgument desc = {told}"))
 }
 
-/// Every node trusts this root, has a certificate of it, and is ready.
+/// Waits until every node is ready, trusts `root` and has a certificate from it.
 fn is_trusted(cluster: &Cluster, root: &str) -> Result<()> {
     cluster.until("the new root on every node", LATER, || {
         for node in cluster.nodes()? {
@@ -390,7 +390,7 @@ fn an_own_root_survives_the_leader(cluster: &Cluster) -> Result<()> {
     fs::write(&cert, own.cert_pem())?;
     fs::write(&key, own.key_pem().as_bytes())?;
     let (cert, key) = (cert.to_str().context("a path")?, key.to_str().context("a path")?);
-    // A node that is away holds the change up.
+    // A node that is down blocks the rotation.
     cluster.agent(4).stop()?;
     cluster.docker(1, &["swarm", "ca", "--rotate", "--detach", "--ca-cert", cert, "--ca-key", key])?.ok()?;
     let shown = cluster.swarm(1, &["system", "info"])?.ok()?;
@@ -405,7 +405,7 @@ fn an_own_root_survives_the_leader(cluster: &Cluster) -> Result<()> {
     cluster.agent(4).start_again()?;
     is_trusted(cluster, own.cert_pem())?;
     prints(cluster.docker(2, &["swarm", "ca"])?, own.cert_pem().trim())?;
-    // Nothing of it comes back from the API.
+    // The API never returns the root's key.
     let swarm = cluster.ask(&Request::get("/swarm"))?;
     ensure!(!swarm.to_string().contains("PRIVATE KEY"), "the key is shown");
     ensure!(swarm["RootRotationInProgress"] == false, "{}", swarm["RootRotationInProgress"]);

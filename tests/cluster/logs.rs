@@ -1,4 +1,4 @@
-//! What tasks wrote, read on two managers and a worker by our client, the docker command line and a reader that takes its time.
+//! Tests `service logs` on two managers and a worker, with both clients and with a slow reader.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -13,22 +13,22 @@ use swarm_tests::scenario::{Check, Order, Scenario};
 use swarm_tests::services::{create, remove, swarm, update, words};
 use swarm_tests::{SOON, node_id, prints, says, text_at};
 
-/// A line of the service that writes much, and how many there are: far more than fits into all buffers on the way.
+/// The size and number of the lines of the flooding service. Together they far exceed all buffers on the path.
 const LINE_BYTES: usize = 200;
 const LINES: usize = 120_000;
-/// Tasks that start on one node at once: some times as many as it makes at a time.
+/// The number of tasks that start on one node at once: several times the node's limit of concurrent starts.
 const TOGETHER: usize = 24;
-/// What a daemon may need for a reader that has stopped reading, its own needs and the allocator's moods included.
+/// How much a daemon may grow for a stalled reader, including its other work and allocator overhead.
 const HELD_KIB_MAX: u64 = 24 << 10;
 
-/// Runs a command line by our client on the first host and by docker's on the second, whose node has its session elsewhere.
+/// Runs a command with our client on the first host and with docker on the second, whose node has its session elsewhere.
 fn by_both(cluster: &Cluster, line: &str) -> Result<[swarm_testkit::Output; 2]> {
     let words = words(line);
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     Ok([cluster.swarm(1, &words)?, cluster.docker(2, &words)?])
 }
 
-/// Lines in an order of their own: those of different tasks come as they come.
+/// Sorts the lines, because the order between tasks is undefined.
 fn sorted(text: &str) -> Vec<&str> {
     let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
@@ -36,7 +36,8 @@ fn sorted(text: &str) -> Vec<&str> {
 }
 
 fn lines_tell_their_task_and_node(cluster: &Cluster) -> Result<()> {
-    // Three of ten have a place: short numbers are followed by more spaces. The engine reads the two outputs beside each other.
+    // Only three of ten slots can run, and short slot numbers are padded. The sleep orders stdout and stderr, which the engine reads
+    // concurrently.
     let script = "for n in 1 2 3; do echo line $n; done; sleep 1; echo oops >&2; exec sleep infinity";
     create(
         cluster,
@@ -57,7 +58,7 @@ fn lines_tell_their_task_and_node(cluster: &Cluster) -> Result<()> {
         expected.extend((1..=3).map(|n| format!("talk.{slot}.{}@{host}{spaces}| line {n}", &id[..12])));
     }
     expected.sort();
-    // Just after its start a container may not have written all.
+    // A container that has just started may not have written all its lines.
     cluster.until("all lines", SOON, || {
         for output in by_both(cluster, "service logs talk")? {
             ensure!(output.status.success() && sorted(&output.stdout) == expected, "not {expected:?}: {output}");
@@ -79,7 +80,7 @@ fn one_task_is_read_alone(cluster: &Cluster) -> Result<()> {
     let task = cluster.running_tasks("talk")?.into_iter().next_back().context("no task")?;
     let id = text_at(&task, "/ID").context("a task without id")?;
     for output in by_both(cluster, &format!("service logs --raw --tail 2 {id}"))? {
-        // The last two of all that it wrote, whichever output they went to.
+        // `--tail` counts the lines of stdout and stderr together.
         ensure!((output.stdout.as_str(), output.stderr.as_str()) == ("line 3\n", "oops\n"), "{output}");
     }
     let since = text_at(&task, "/Status/Timestamp").context("a task without time")?;
@@ -110,7 +111,7 @@ fn what_cannot_be_shown_says_why(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["screen", "silent"])
 }
 
-/// A client that follows, and the files that it writes to.
+/// A running `service logs --follow` and the files that it writes to.
 struct Follower {
     child: Child,
     out: PathBuf,
@@ -118,7 +119,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// Our client on the first host and docker's on the second.
+    /// Starts our client on the first host and docker on the second.
     fn both(cluster: &Cluster, service: &str, flags: &[&str]) -> Result<[Self; 2]> {
         let follow = [&["service", "logs", "--follow"], flags, &[service]].concat();
         let mut ours = cluster.agent(1).swarm_command()?;
@@ -147,7 +148,7 @@ impl Follower {
         })
     }
 
-    /// Waits until the client ends by itself. Gives its exit code and what it had to say of that.
+    /// Waits until the client exits. Returns its exit code and standard error.
     fn ends(&mut self, cluster: &Cluster) -> Result<(Option<i32>, String)> {
         let what = format!("the end of the client that writes to {}", self.out.display());
         let status = cluster.until(&what, SOON, || self.child.try_wait()?.context("it still follows"))?;
@@ -157,7 +158,7 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        // Ended already is just as well.
+        // The process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -169,12 +170,12 @@ fn followers_see_tasks_that_move(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("{flags} {BUSYBOX} sh -c '{script}'"))?;
     cluster.wait_running("wander", 1, SOON)?;
     let mut followers = Follower::both(cluster, "wander", &["--tail", "0"])?;
-    // What was there is not wanted, what comes is: all of it.
+    // `--tail 0` skips existing lines but shows all lines of new tasks.
     update(cluster, "wander", "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3")?;
     for follower in &followers {
         follower.shows(cluster, "@h3    | here\n")?;
     }
-    // The node's agent goes away and comes back, and so does the leader's: nothing is lost or told twice.
+    // A restart of the node's agent neither loses nor repeats a line.
     cluster.agent(3).restart()?;
     update(cluster, "wander", "--constraint-rm node.hostname==h3 --constraint-add node.hostname==h1")?;
     for follower in &followers {
@@ -182,7 +183,7 @@ fn followers_see_tasks_that_move(cluster: &Cluster) -> Result<()> {
         let shown = follower.shown()?;
         ensure!(shown.lines().count() == 2, "{shown}");
     }
-    // Nothing can come any more.
+    // The stream ends when the service is removed.
     remove(cluster, &["wander"])?;
     for follower in &mut followers {
         let (code, errors) = follower.ends(cluster)?;
@@ -191,7 +192,7 @@ fn followers_see_tasks_that_move(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A node starts only some containers at a time, and the engine ends the log of one that waits for its turn.
+/// A node limits concurrent starts, and the engine ends the log stream of a container that has not started yet.
 fn followers_see_tasks_that_start_together(cluster: &Cluster) -> Result<()> {
     let script = "echo here; exec sleep infinity";
     let flags = "--name crowd --replicas 0 --constraint node.hostname==h3 --stop-grace-period 0s";
@@ -208,7 +209,7 @@ fn followers_see_tasks_that_start_together(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["crowd"])
 }
 
-/// The numbers that a task told a follower, which have to be all from the first on, each once and in order.
+/// Counts the ticks that a follower printed, and checks that they are consecutive from 1.
 fn ticks(follower: &Follower) -> Result<usize> {
     let shown = follower.shown()?;
     let whole = shown.rsplit_once('\n').map_or("", |(lines, _)| lines);
@@ -218,7 +219,7 @@ fn ticks(follower: &Follower) -> Result<usize> {
     Ok(whole.lines().count())
 }
 
-/// Who reads through the manager that dies is told so, and can ask again. Nobody else notices, whoever led.
+/// A client of the killed manager gets an error and can retry. Other clients are unaffected, whichever manager was the leader.
 fn the_end_of_a_manager_ends_only_what_it_answered(cluster: &Cluster) -> Result<()> {
     let script = "n=0; while sleep 0.1; do n=$((n+1)); echo tick $n; done";
     create(cluster, &format!("--name clock --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
@@ -271,7 +272,7 @@ fn a_slow_reader_slows_nobody_and_gets_everything(cluster: &Cluster) -> Result<(
         ensure!(text.len() + 1 == LINES * LINE_BYTES, "{} bytes", text.len());
         Ok(begun.elapsed())
     };
-    // Whole as soon as the engine has taken all.
+    // The log is complete once the engine has stored all lines.
     cluster.until("all that was written", SOON, fast)?;
     let alone = fast()?;
     let before = resident()?;
@@ -288,7 +289,7 @@ fn a_slow_reader_slows_nobody_and_gets_everything(cluster: &Cluster) -> Result<(
     for (daemon, (before, now)) in daemons.iter().zip(before.iter().zip(resident()?)) {
         ensure!(now < before + HELD_KIB_MAX, "{} grew from {before} to {now} KiB", daemon.program());
     }
-    // Slowly at first, then to the end.
+    // Reads slowly at first, then to the end.
     while read < 1 << 20 {
         std::thread::yield_now();
         read += slow.read(&mut piece[..512])?;

@@ -33,7 +33,7 @@ mod updates;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // Those that take longest come first, so that none of them is alone at the end.
+    // The longest scenarios come first, so that none of them runs alone at the end.
     let scenarios = [
         conformance::scenarios,
         locks_and_roots::scenarios,

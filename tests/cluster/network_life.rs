@@ -1,4 +1,4 @@
-//! Cluster networks while things change: under load, with hosts cut off and agents killed, and on hosts that are set up strictly.
+//! Tests cluster networks under load, during partitions and agent kills, and on hosts with strict firewalls.
 
 #[path = "network_life/cut_off.rs"]
 mod cut_off;
@@ -24,13 +24,13 @@ use swarm_tests::{
 /// Port of the web server, and the one that the mesh publishes for it.
 const PORT: u16 = 8080;
 const PUBLISHED: u16 = 18_081;
-/// Services that come and go on one network, and those of them that get a task.
+/// The number of services that are created and removed on one network. Every `TASKS_EVERY`th gets a task.
 const MANY: usize = 200;
 const TASKS_EVERY: usize = 24;
-/// Addresses of a /24 that can be given: all but the first, which is the router's, and the two ends.
+/// The allocatable addresses of a /24: all but the network, gateway and broadcast addresses.
 const ADDRESSES: usize = 253;
 
-/// A web server that answers on for a second after it is told to stop, as servers do that end what they began.
+/// A web server that keeps serving for one second after SIGTERM, like a server that finishes its open requests.
 const GRACEFUL: &str = "httpd -p 8080 -h /www; trap 'sleep 1; exit 0' TERM; while :; do sleep 1000 & wait $!; done";
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -65,7 +65,7 @@ fn set_up() -> Result<Cluster> {
     });
     create_service(&cluster, 1, &spec)?;
     let mut client = on_network("client", "front", &json!({"Image": SLEEP}), 1);
-    // It is to outlive the draining of the last host.
+    // The client must survive the drain of the last host.
     client["TaskTemplate"]["Placement"] = json!({"Constraints": [format!("node.hostname=={}", cluster.host(1).hostname())]});
     create_service(&cluster, 1, &client)?;
     create_service(&cluster, 1, &on_network("inside", "inner", &json!({"Image": WEB_1}), 2))?;
@@ -94,7 +94,7 @@ fn on_network(name: &str, network: &str, container: &Value, replicas: usize) -> 
     })
 }
 
-/// The host name of the task that answers at the published port of a host.
+/// Returns the hostname of the task that responds at the published port of a host.
 fn answer_by(cluster: &Cluster, host: u8) -> Result<String> {
     let answer = cluster.bed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED), "/")?;
     ensure!(answer.status == 200, "{answer}");
@@ -102,7 +102,7 @@ fn answer_by(cluster: &Cluster, host: u8) -> Result<String> {
     Ok(body.split_whitespace().next().context("an empty answer")?.to_owned())
 }
 
-/// The virtual address of a service on its network of that name.
+/// Returns the VIP of a service on `network`.
 fn virtual_address(cluster: &Cluster, name: &str, network: &str) -> Result<String> {
     let id = cluster.ask(&Request::get(&format!("/networks/{network}")))?["Id"].clone();
     let service = service(cluster, name)?;
@@ -118,7 +118,7 @@ fn strict_hosts(cluster: &Cluster) -> Result<()> {
     }
     let outside = cluster.bed().outside_address().to_string();
     for host in cluster.bed().hosts() {
-        // Each task once: some are on this host, others are not.
+        // Three requests reach each task once, local and remote ones.
         for _ in 0..3 {
             let answer = cluster.bed().http_get_from_outside((host.ip(), PUBLISHED), "/cgi-bin/client")?;
             let seen = String::from_utf8_lossy(&answer.body).into_owned();
@@ -128,7 +128,7 @@ fn strict_hosts(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// As the manual says it, with an answer in place of silence.
+/// Uses the rule from the documentation, with `reject` instead of `drop` so that the client fails fast.
 fn operators_rules(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     let rule =
@@ -159,7 +159,7 @@ fn internal_network(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Asks a web server from a container.
+/// Sends a GET request from a container.
 fn get(cluster: &Cluster, from: &Live, address: &str) -> Result<String> {
     let script = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {address} {PORT}");
     let answer = from.exec(cluster, &["sh", "-c", &script])?;
@@ -177,7 +177,7 @@ fn resolver_settings(cluster: &Cluster) -> Result<()> {
     let file = asker.exec(cluster, &["cat", "/etc/resolv.conf"])?;
     ensure!(file.contains("search one.test two.test") && file.contains("ndots:2") && file.contains("timeout:1"), "{file}");
     ensure!(asker.exec(cluster, &["hostname"])? == "web", "the host name is not as asked for");
-    // Without the dot its own domains are tried first, and nobody knows about those here.
+    // The lookup needs the trailing dot. Without it the resolver first tries the search domains, for which no server answers.
     let first = cluster.until("what the task did first", SOON, || {
         let first = asker.exec(cluster, &["cat", "/tmp/first"])?;
         ensure!(first.contains(" 200 "), "{first}");
@@ -206,7 +206,7 @@ fn idle_connections(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Does `work` while clients ask without a pause: from outside at every host, and from a container at the virtual address.
+/// Runs `work` under continuous requests: from outside to every host, and from a container to the VIP.
 fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let client = live(cluster, "client")?;
     let address = virtual_address(cluster, "web", "front")?;
@@ -290,7 +290,7 @@ fn remove_many<'a>(cluster: &Cluster, names: impl Iterator<Item = &'a String>) -
     Ok(())
 }
 
-/// The virtual addresses of all services on the network.
+/// Returns the VIPs of all services on the network.
 fn virtual_addresses(cluster: &Cluster, network: &str) -> Result<BTreeSet<String>> {
     let id = cluster.ask(&Request::get(&format!("/networks/{network}")))?["Id"].clone();
     let services = cluster.ask(&Request::get("/services"))?;
@@ -300,7 +300,7 @@ fn virtual_addresses(cluster: &Cluster, network: &str) -> Result<BTreeSet<String
     Ok(own.collect())
 }
 
-/// Compares the kernel of every host with what the API says.
+/// Compares the addresses in each host's kernel with the VIPs in the API.
 fn kernels_are_right(cluster: &Cluster) -> Result<()> {
     let mut wanted = virtual_addresses(cluster, "busy")?;
     wanted.insert("10.99.0.1".to_owned());
@@ -319,7 +319,7 @@ fn kernels_are_right(cluster: &Cluster) -> Result<()> {
 
 fn churn(cluster: &Cluster) -> Result<()> {
     create_network(cluster, "busy", &json!({"IPAM": {"Config": [{"Subnet": "10.99.0.0/24"}]}}))?;
-    // So that each host carries the network.
+    // A global service puts the network on every host.
     let mut anchor = on_network("anchor", "busy", &json!({"Image": SLEEP}), 0);
     anchor["Mode"] = json!({"Global": {}});
     create_service(cluster, 1, &anchor)?;
@@ -339,12 +339,12 @@ fn churn(cluster: &Cluster) -> Result<()> {
     }
     cluster.until("every kernel has the addresses of the services that are there", SOON, || kernels_are_right(cluster))?;
     remove_many(cluster, names.iter().step_by(2))?;
-    // Every address that nobody has any more can be given again.
+    // Every released address can be allocated again.
     let free = ADDRESSES - 1 - 3;
     cluster.until("the tasks of removed services are gone", LATER, || {
         let left = cluster.ask(&Request::get("/tasks"))?;
         let left = left.as_array().context("a list")?.iter().filter(|t| t["Status"]["State"] == "running").count();
-        // Those of the anchor, the web server, its client and the internal network.
+        // The tasks of `anchor`, `web`, `client` and `inside` remain.
         ensure!(left == 3 + 3 + 1 + 2, "{left} tasks run");
         Ok(())
     })?;

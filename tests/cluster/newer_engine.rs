@@ -1,5 +1,4 @@
-//! A node with the newest engine that Debian has beside one with the machine's own: what its API takes in other ways, and how
-//! it calls network drivers.
+//! Tests a node with Debian's newest engine, whose API and network driver calls differ, next to a node with the machine's engine.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,7 +17,7 @@ use swarm_tests::{
 /// Port of the web image, and the one that the mesh publishes for it.
 const PORT: u16 = 8080;
 const PUBLISHED: u16 = 18_082;
-/// Its programs are some sixty megabytes to fetch.
+/// The download is about sixty megabytes.
 const FETCH_DEADLINE: Duration = Duration::from_secs(90);
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -53,7 +52,7 @@ fn set_up() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The folder with the engine's programs, fetched the first time.
+/// Returns the directory with the engine's binaries, which the first call downloads.
 fn engine() -> Result<PathBuf> {
     let folder = swarm_tests::cache_dir()?.join("newer-engine");
     let mut command = Command::new("sh");

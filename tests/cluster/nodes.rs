@@ -1,4 +1,4 @@
-//! Nodes: what is shown of them, their availability, their labels and their removal.
+//! Tests listing, inspecting, labelling, draining and removing nodes.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("a drained node empties", drained_node_empties),
             ("a paused node gets nothing new", paused_node_gets_nothing_new),
             ("tasks of nodes", tasks_of_nodes),
-            // The last ones, since they end nodes.
+            // These checks come last, because they remove nodes.
             ("removals that are refused", refused_removals),
             ("a node that left is removed", node_that_left_is_removed),
             ("a ready node is removed by force", ready_node_is_removed_by_force),
@@ -35,7 +35,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
-/// The headings of a table, which are two blanks apart or more.
+/// Returns the headings of a table. At least two spaces separate them.
 fn headings(table: &[String]) -> Vec<&str> {
     let head = table.first().map_or("", String::as_str);
     head.split("  ").map(str::trim).filter(|word| !word.is_empty()).collect()
@@ -141,7 +141,7 @@ fn inspect(cluster: &Cluster) -> Result<()> {
 fn pretty(cluster: &Cluster) -> Result<()> {
     let text = said(cluster, "node inspect --pretty self")?;
     let ip = cluster.host(1).ip();
-    // The columns between key and value aside.
+    // The padding between key and value is ignored.
     let shown: Vec<_> =
         text.lines().map(|line| line.split_once(':').map_or((line.trim(), ""), |(key, value)| (key.trim(), value.trim()))).collect();
     for line in [
@@ -236,7 +236,7 @@ fn drained_node_empties(cluster: &Cluster) -> Result<()> {
     let why = "no suitable node (scheduling constraints not satisfied on 2 nodes; 1 node not available for new tasks)";
     waits_because(cluster, "there", 1, why)?;
 
-    // Active again it gets what has waited for it and global tasks; nothing moves back, but new ones come.
+    // The reactivated node gets pending, global and new tasks. Running tasks do not move back.
     set_availability(cluster, "h3", "active")?;
     ensure!(live(cluster, "there")?.host == 3);
     cluster.wait_running("every", 3, SOON)?;

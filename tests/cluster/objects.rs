@@ -1,4 +1,4 @@
-//! Secrets and configs by our client and the docker command line.
+//! Tests secrets and configs with both clients.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -8,7 +8,7 @@ use swarm_tests::scenario::{Check, Order, Scenario};
 use swarm_tests::services::{create, live, remove, replaced, swarm, update};
 use swarm_tests::{SOON, daemon_says, prints, says};
 
-/// Nothing else on the host says this.
+/// This string occurs nowhere else on the host.
 const SECRET: &str = "a-secret-that-nobody-may-find";
 
 /// Runs our client on the host with standard input.
@@ -46,7 +46,7 @@ fn both_clients_create_list_and_remove(cluster: &Cluster) -> Result<()> {
         let table = format!("{dockers} dockers \n{ours} ours colour=red");
         prints(cluster.swarm(1, &[&[kind, "ls"], &format[..]].concat())?, &table)?;
         prints(cluster.docker(1, &[&[kind, "ls"], &format[..]].concat())?, &table)?;
-        // Only the headings, and not how wide they are: how long ago something was may differ by the second.
+        // Only the headings are compared, because relative times and thus column widths may differ between the two calls.
         let headings = |output: Output| -> Result<Vec<String>> {
             let lines = output.lines()?;
             Ok(lines.iter().take(1).flat_map(|line| line.split_whitespace()).map(str::to_owned).collect())
@@ -132,14 +132,13 @@ fn files(cluster: &Cluster, number: u8) -> Result<Vec<String>> {
     cluster.host(number).sh(&format!("ls {} 2>/dev/null || true", folder.display()))?.lines()
 }
 
-/// Neither the log of Raft, nor the agents' records, nor what the programs print has the secret in clear. Mounts are the
-/// hosts' own, so from outside only what is on the disk is seen.
+/// Checks that the secret is in no file on disk: Raft log, agent records or logs. The hosts' tmpfs mounts are not visible from outside.
 fn nothing_lies_about(cluster: &Cluster) -> Result<()> {
     for number in [1, 2] {
         let mut grep = Command::new("grep");
         grep.args(["--recursive", "--files-with-matches", "--fixed-strings", "--no-messages", SECRET]).arg(cluster.host(number).dir());
         let found = run(grep)?;
-        // Files that vanish meanwhile are an error to it and none to us.
+        // grep exits with an error if a file vanishes during the search, which is harmless.
         ensure!(found.code() != Some(0) && found.stdout.is_empty(), "a secret lies about: {found}");
     }
     Ok(())
@@ -181,7 +180,7 @@ fn a_restarted_agent_leaves_tasks_alone_and_gets_secrets_again(cluster: &Cluster
     Ok(())
 }
 
-/// Nothing that is in memory only outlives a power cut.
+/// The files are only in memory, so a power cut loses them.
 fn tasks_regain_their_files_after_a_boot(cluster: &Cluster) -> Result<()> {
     let before = live(cluster, "uses")?;
     cluster.host(2).power_off()?;
@@ -198,7 +197,7 @@ fn files_come_and_go_by_updates(cluster: &Cluster) -> Result<()> {
     let after = replaced(cluster, "uses", &before)?;
     ensure!(after.exec(cluster, &["cat", "/moved"])? == "as it is");
     ensure!(after.run(cluster, &["cat", "/run/secrets/key"])?.code() != Some(0), "a removed secret is still there");
-    // The history keeps the old tasks, and none of their files.
+    // The history keeps the old tasks but not their files.
     cluster.until("the files of the live task only", SOON, || {
         let found = files(cluster, 2)?;
         ensure!(after.task["ID"] == found.join(" "), "{found:?}");

@@ -1,5 +1,4 @@
-//! Cluster networks on three hosts, with real containers: who reaches whom, what clients are seen as, and that nothing is
-//! lost or left when daemons die.
+//! Tests cluster networks with real containers on three hosts: reachability, client addresses, daemon failures and cleanup.
 
 #[path = "overlay/attachable.rs"]
 mod attachable;
@@ -23,7 +22,7 @@ use swarm_tests::{
 
 /// Port of the web image.
 const PORT: u16 = 8080;
-/// Published by the mesh.
+/// The port that the routing mesh publishes.
 const PUBLISHED: u16 = 18_080;
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -82,7 +81,7 @@ fn only(cluster: &Cluster, service: &str) -> Result<Place> {
     places(cluster, service)?.pop().with_context(|| format!("no task of {service}"))
 }
 
-/// What a server at `address` answers to a container.
+/// Sends a GET request from a container to the web server at `address`.
 fn ask(cluster: &Cluster, from: &Place, address: IpAddr, path: &str) -> Result<String> {
     get_from(cluster, from, address, PORT, path)
 }
@@ -92,7 +91,7 @@ fn reach(cluster: &Cluster, from: &[Place], to: &[Place]) -> Result<()> {
         let address = *b.addresses.first().context("an address")?;
         let seen = ask(cluster, a, address.into(), "/cgi-bin/client").with_context(|| format!("from {a:?} to {b:?}"))?;
         let own = a.addresses.iter().map(ToString::to_string);
-        // A task that asks itself does so without leaving its namespace.
+        // A task's request to itself does not leave its namespace.
         ensure!(own.into_iter().any(|own| seen == own), "{b:?} saw {seen}, not {a:?}");
     }
     Ok(())
@@ -118,7 +117,7 @@ fn networks_are_isolated(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The virtual address of a service on its first network.
+/// Returns the VIP of a service on its first network.
 fn virtual_address(cluster: &Cluster, service: &str) -> Result<IpAddr> {
     let shown = cluster.ask(&Request::get(&format!("/services/{service}")))?;
     let address = text_at(&shown, "/Endpoint/VirtualIPs/0/Addr").with_context(|| format!("no virtual address: {shown}"))?;
@@ -220,7 +219,7 @@ fn agents_go_and_come(cluster: &Cluster) -> Result<()> {
     cluster.agent(2).start_again()?;
     cluster.agent(3).start_again()?;
     cluster.wait_ready(1, 2)?;
-    // On a busy machine a host was missing for long enough to have its tasks replaced.
+    // On a busy machine an agent may have been down long enough for its tasks to be replaced.
     cluster.wait_running("web", web.len(), LATER)?;
     cluster.until("the tasks reach each other", SOON, || {
         let web = places(cluster, "web")?;
@@ -278,7 +277,7 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
     for host in cluster.bed().hosts() {
         cluster.until(&format!("{} is clean", host.name()), LATER, || {
             let namespaces = host.sh("ls /run/netns")?.lines()?;
-            // The mesh's own network stays, on every node.
+            // The ingress network stays on every node.
             ensure!(namespaces.len() == 1, "namespaces: {namespaces:?}");
             let links = host.sh("ip -o link | cut -d: -f2 | grep '^ *sw' || true")?.lines()?;
             let is_of_mesh = |link: &String| link.contains("up@") || link.ends_with("in");

@@ -1,4 +1,4 @@
-//! Images of a registry that asks for a password: credentials reach the nodes that need them, and nobody else.
+//! Tests a registry that requires a password. The credentials reach the nodes that need them and appear nowhere else.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,12 +11,12 @@ use swarm_tests::scenario::{Order, Scenario, Subject};
 use swarm_tests::services::{fails, fields, remove, service, swarm, words};
 use swarm_tests::{SOON, text_at};
 
-/// bcrypt of the password below, of the smallest cost.
+/// The bcrypt hash of the password below, at a low cost.
 const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0Q7I9qxG\n";
-/// base64 of `me:` and a password with what plain base64 and that for URLs write differently.
+/// `me:` and the password in base64. The password encodes differently in standard and URL-safe base64.
 const LOGIN: &str = "bWU6c2VjcmV0P34=";
 const PASSWORD: &str = "secret?~";
-/// The host that the tasks are for; the registry is on the first.
+/// The host that runs the tasks. The registry is on the first host.
 const WORKER: u8 = 2;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -57,12 +57,12 @@ impl Subject for Scene {
     }
 }
 
-/// A running registry. It ends with the value.
+/// A registry process that is killed on drop.
 struct Registry(Child);
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // Ended already is just as well.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -90,7 +90,7 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Puts two images into it, and settings with the login into the first host.
+    /// Pushes two images, and writes a client configuration with the login on the first host.
     fn fill(&self, cluster: &Cluster) -> Result<()> {
         let host = cluster.host(1);
         write_config(cluster, "login", &json!({"auths": {address(cluster): {"auth": LOGIN}}}))?;
@@ -122,7 +122,7 @@ fn write_config(cluster: &Cluster, name: &str, config: &serde_json::Value) -> Re
     Ok(fs::write(dir.join("config.json"), config.to_string())?)
 }
 
-/// Takes the image away from the worker, so that it has to be pulled.
+/// Removes the image from the worker, so that it has to be pulled.
 fn forget(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(WORKER);
     cluster.until("no image on the worker", SOON, || {
@@ -139,7 +139,7 @@ fn forget(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Our client with the login.
+/// Runs our client with the login.
 fn with_login(cluster: &Cluster, line: &str) -> Result<Output> {
     swarm(cluster, &format!("--config {} {line}", config_dir(cluster, "login").display()))
 }
@@ -172,7 +172,7 @@ fn ours(cluster: &Cluster) -> Result<()> {
         fields(&stored, &json!({"/Spec/TaskTemplate/Placement/Platforms": platform}))
     };
     is_pinned()?;
-    // What the service has is kept by those who change something else, and is enough for another image.
+    // An update without `--with-registry-auth` keeps the stored credentials, which also work for another image.
     forget(cluster)?;
     with_login(cluster, &format!("service update --detach --no-resolve-image --image {second} ours"))?.ok()?;
     cluster.until("the other image", SOON, || {
@@ -181,7 +181,7 @@ fn ours(cluster: &Cluster) -> Result<()> {
         ensure!(image.as_deref() == Some(&*second), "{image:?}");
         Ok(())
     })?;
-    // Updates too look up the digest, unless told not to.
+    // Updates also resolve the digest by default.
     with_login(cluster, &format!("service update --detach --with-registry-auth --image {first} ours"))?.ok()?;
     is_pinned()?;
     remove(cluster, &["ours"])
@@ -233,7 +233,7 @@ fn stack(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("private_web", 1, SOON)?;
     let pinned = text_at(&service(cluster, "private_web")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(pinned.contains("@sha256:"), "{pinned}");
-    // The image is the same as before, so the registry need not be asked.
+    // The image is unchanged, so the client does not contact the registry.
     with_login(cluster, &format!("stack deploy --detach --resolve-image changed --compose-file {file} private"))?.ok()?;
     let kept = text_at(&service(cluster, "private_web")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(kept == pinned, "{kept}");
@@ -242,7 +242,7 @@ fn stack(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The agent's socket and the engine's give the same answers.
+/// The agent and the engine return the same responses.
 fn distribution(cluster: &Cluster) -> Result<()> {
     let path = format!("/distribution/{}/json", image(cluster, "1"));
     let denied = cluster.api(1, &Request::get(&path))?;
@@ -256,7 +256,7 @@ fn distribution(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// No file of an agent or a manager and no answer of the API holds the password or its header.
+/// No agent file, manager file or API response contains the password or its encoded header.
 fn nothing_in_clear(cluster: &Cluster) -> Result<()> {
     let image = image(cluster, "1");
     with_login(cluster, &format!("service create --name sealed --with-registry-auth {THERE} {image}"))?.ok()?;

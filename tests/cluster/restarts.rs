@@ -1,5 +1,5 @@
-//! Agents, the manager and dockerds end and start in any order, and a host loses its power: afterwards every network is as the
-//! cluster wants it, and nothing of before is left.
+//! Stops and starts agents, the manager and dockerds in random order, and cuts a host's power. Afterwards every network must match the
+//! desired state, with no stale entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,15 +21,14 @@ const PORT: u16 = 8080;
 const PUBLISHED: u16 = 18_081;
 const HOSTS: [u8; 2] = [1, 2];
 const ROUNDS: usize = 2;
-/// Where the environment names none: an order in which links of a killed dockerd once stayed.
+/// The default seed. Its order once left the links of a killed dockerd behind.
 const SEED: u64 = 9424;
 
-/// What ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Daemon {
     Agent(u8),
     Dockerd(u8),
-    /// That of the first host. Its agent starts it again.
+    /// The manager of the first host. Its agent restarts it.
     Manager,
 }
 
@@ -46,7 +45,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 1)?;
-    // Room for two tasks and as many that are on their way out, twice: addresses that get lost are missed soon.
+    // The subnet fits two running and two stopping tasks of each service, so that leaked addresses soon exhaust it.
     let small = json!({"Name": "small", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.77.0.0/28"}]}});
     let sealed = json!({"Name": "sealed", "Driver": "overlay", "Options": {"encrypted": ""}});
     for network in [small, sealed] {
@@ -87,7 +86,7 @@ fn any_order(cluster: &Cluster) -> Result<()> {
         for daemon in &ending {
             end(cluster, *daemon, dice.below(2) == 0).with_context(|| format!("the end of {daemon:?}"))?;
         }
-        // Nobody is there who could help them.
+        // Traffic must flow without the daemons.
         reach_each_other(cluster, &kept).context("while daemons are away")?;
         for daemon in &starting {
             start(cluster, *daemon).with_context(|| format!("the start of {daemon:?}"))?;
@@ -101,7 +100,7 @@ fn power_is_lost(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     host.power_off()?;
     host.power_on_without_dockerd()?;
-    // As systemd would: the agent first, since dockerd may ask it for networks.
+    // The agent starts first, as under systemd, because dockerd may call its network driver.
     cluster.agent(2).start_again()?;
     start(cluster, Daemon::Dockerd(2))?;
     settled(cluster)
@@ -123,7 +122,7 @@ fn end(cluster: &Cluster, daemon: Daemon, in_order: bool) -> Result<()> {
         (Daemon::Agent(number), false) => cluster.agent(number).kill(),
         (Daemon::Dockerd(number), true) => cluster.host(number).stop_dockerd(),
         (Daemon::Dockerd(number), false) => cluster.host(number).kill_dockerd(),
-        // The manager may have ended already.
+        // The manager may have exited already.
         (Daemon::Manager, _) => cluster.agent(1).manager().map_or(Ok(()), |manager| manager.kill()),
     }
 }
@@ -133,7 +132,7 @@ fn start(cluster: &Cluster, daemon: Daemon) -> Result<()> {
         Daemon::Agent(number) => cluster.agent(number).start_again(),
         Daemon::Dockerd(number) => {
             let host = cluster.host(number);
-            // What it says before each pause, of 15 seconds in all, while a driver that it needs is not there.
+            // dockerd logs this before each retry while a driver is missing. The retries take 15 seconds in total.
             let pauses = || Ok::<_, anyhow::Error>(fs::read_to_string(host.docker_log())?.matches(" plugin: ").count());
             let before = pauses()?;
             host.start_dockerd()?;
@@ -162,7 +161,7 @@ fn addresses(task: &Value) -> BTreeMap<String, String> {
     attached.filter_map(pair).collect()
 }
 
-/// Each asks every other with which it shares a network, on that network.
+/// Checks that each task reaches every other task on each network that they share.
 fn reach_each_other(cluster: &Cluster, lives: &[Live]) -> Result<()> {
     for (from, to) in lives.iter().flat_map(|from| lives.iter().map(move |to| (from, to))) {
         let own = addresses(&from.task);
@@ -175,7 +174,7 @@ fn reach_each_other(cluster: &Cluster, lives: &[Live]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until everything runs, reaches each other, and every table is as it should be.
+/// Waits until all tasks run and reach each other, and every host has exactly the desired network state.
 fn settled(cluster: &Cluster) -> Result<()> {
     cluster.wait_ready(1, 1)?;
     for service in ["web", "safe"] {
@@ -198,7 +197,7 @@ fn settled(cluster: &Cluster) -> Result<()> {
 fn is_exact(cluster: &Cluster, number: u8, lives: &[Live]) -> Result<()> {
     let host = cluster.host(number);
     let ingress = text_at(&cluster.ask(&Request::get("/networks/ingress"))?, "/Id").context("the mesh's network")?;
-    // Addresses of the tasks on each network: here, and elsewhere.
+    // The local and the remote task addresses of each network.
     let mut wanted: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::from([(ingress, Default::default())]);
     for live in lives {
         for (network, address) in addresses(&live.task) {
@@ -213,7 +212,7 @@ fn is_exact(cluster: &Cluster, number: u8, lives: &[Live]) -> Result<()> {
     for (network, [here, elsewhere]) in &wanted {
         let routes = host.sh(&format!("ip -n {prefix}-{} -4 route", &network[..12]))?.lines()?;
         let to = |kind: &str| -> BTreeSet<String> {
-            // Those to nodes are for the mesh.
+            // Routes to 169.254.0.0/16 belong to the routing mesh.
             let lines = routes.iter().filter(|line| line.contains(kind) && !line.starts_with("default") && !line.starts_with("169.254."));
             lines.filter_map(|line| line.split(' ').next().map(str::to_owned)).collect()
         };
@@ -228,7 +227,7 @@ fn is_exact(cluster: &Cluster, number: u8, lives: &[Live]) -> Result<()> {
     engines_networks(cluster, host, &wanted, lives)
 }
 
-/// The engine has a network for each of the cluster's with a task here, and only the tasks are in it.
+/// Checks that the engine has one network for each cluster network with a local task, and that it contains only those tasks.
 fn engines_networks(cluster: &Cluster, host: &Host, wanted: &BTreeMap<String, [BTreeSet<String>; 2]>, lives: &[Live]) -> Result<()> {
     let mut found = BTreeMap::new();
     for id in host.docker(&["network", "ls", "--quiet", "--no-trunc", "--filter", "label=com.docker.swarm.network"])?.lines()? {

@@ -1,5 +1,4 @@
-//! Promoting and demoting nodes, the leader included, undisturbed and with kills on the way. Whatever happens, no container is
-//! touched: roles are no matter of the tasks.
+//! Tests promotion and demotion, including of the leader and with kills midway. Role changes never restart a container.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,6 @@ use swarm_tests::{
     LATER, Life, SOON, create_service, daemon_says, node_id, prints, remove_service, service_spec, swarm_info, task_containers, text_at,
 };
 
-/// Hosts of the bed.
 const HOSTS: u8 = 4;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -33,7 +31,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
-/// A cluster with tasks that must outlive what the checks do.
+/// A cluster with tasks that must survive the checks.
 struct Scene {
     cluster: Cluster,
     before: BTreeMap<String, Life>,
@@ -80,8 +78,8 @@ fn two_are_promoted(cluster: &Cluster) -> Result<()> {
     prints(cluster.swarm(3, &["node", "promote", "h2"])?, &again)
 }
 
-/// At each step of both ways: when it was only told, when the process is there, when it counts as a manager; when it was only
-/// told, and when it is out of Raft, but its agent has a manager's certificate.
+/// Kills the agent at each step of a promotion: after the request, after the manager starts, and after it joins Raft. Kills it at each step
+/// of a demotion: after the request, and after it left Raft while it still has a manager's certificate.
 fn the_agent_is_killed(cluster: &Cluster) -> Result<()> {
     let moments: [fn(&Cluster) -> Result<()>; 3] = [
         |_| Ok(()),
@@ -127,7 +125,7 @@ fn the_leader_is_demoted(cluster: &Cluster) -> Result<()> {
     let others: Vec<u8> = (1..=3).filter(|number| *number != leads).collect();
     are_managers(cluster, &others)?;
     ensure!(leader(cluster)? != leads);
-    // It dispatches, too.
+    // The new leader also dispatches tasks.
     create_service(cluster, others[0], &service_spec("after", SLEEP, 2))?;
     cluster.wait_running("after", 2, SOON)?;
     remove_service(cluster, others[1], "after")?;
@@ -135,7 +133,7 @@ fn the_leader_is_demoted(cluster: &Cluster) -> Result<()> {
     are_managers(cluster, &[1, 2, 3])
 }
 
-/// The next leader finishes what it began, wherever it was.
+/// The next leader completes the role change from any step.
 fn the_leader_is_killed(cluster: &Cluster) -> Result<()> {
     let leads = leader(cluster)?;
     let gone = (1..=3).find(|number| *number != leads).context("no other")?;
@@ -151,13 +149,13 @@ fn the_leader_is_killed(cluster: &Cluster) -> Result<()> {
     are_managers(cluster, &[1, 2, 3])
 }
 
-/// Without one of three, another one must stay; the one that is gone may go, and follows when it is back.
+/// With one of three managers down, only that one can be demoted. It becomes a worker when it returns.
 fn one_that_is_gone_is_demoted(cluster: &Cluster) -> Result<()> {
     let leads = leader(cluster)?;
     let mut others = (1..=3).filter(|number| *number != leads);
     let (stays, gone) = (others.next().context("no other")?, others.next().context("no other")?);
     let manager = cluster.agent(gone).manager().context("no manager")?;
-    // The agent first: it must not start the manager again.
+    // The agent dies first, so that it cannot restart the manager.
     cluster.agent(gone).kill()?;
     manager.kill()?;
     cluster.until("the dead manager told so", LATER, || {
@@ -172,7 +170,7 @@ fn one_that_is_gone_is_demoted(cluster: &Cluster) -> Result<()> {
     cluster.until("two managers", LATER, || is_member(&cluster.node(gone)?, false))?;
     cluster.agent(gone).start_again()?;
     are_managers(cluster, &[leads, stays])?;
-    // Its old state must not be in the way of another life as a manager.
+    // The old manager state must not prevent another promotion.
     promote(cluster, stays, gone)?;
     are_managers(cluster, &[1, 2, 3])
 }
@@ -201,13 +199,13 @@ fn leader(cluster: &Cluster) -> Result<u8> {
     })
 }
 
-/// Checks whether a node is in Raft, as the cluster tells.
+/// Checks whether the API reports a node as a Raft member.
 fn is_member(node: &Value, is_one: bool) -> Result<()> {
     ensure!(node.get("ManagerStatus").is_some_and(|status| !status.is_null()) == is_one, "{node}");
     Ok(())
 }
 
-/// Waits until exactly these hosts are managers, for the cluster, for Raft and by their processes, and all nodes are ready.
+/// Waits until all nodes are ready and exactly these hosts are managers: by spec, by Raft membership and by process.
 fn are_managers(cluster: &Cluster, numbers: &[u8]) -> Result<()> {
     cluster.until(&format!("managers on {numbers:?} alone"), LATER, || {
         for number in 1..=HOSTS {
@@ -225,7 +223,7 @@ fn are_managers(cluster: &Cluster, numbers: &[u8]) -> Result<()> {
         }
         Ok(())
     })?;
-    // Each of them answers by itself.
+    // Each manager serves requests.
     for number in numbers {
         cluster.until(&format!("an answer of h{number}"), SOON, || cluster.swarm(*number, &["node", "ls"])?.ok())?;
     }

@@ -1,4 +1,4 @@
-//! Every flag of `service create` and `service update` about the container itself, followed to the host's dockerd.
+//! Tests that every container flag of `service create` and `service update` reaches the host's dockerd.
 
 mod create;
 mod mounts;
@@ -10,7 +10,7 @@ mod update;
 use swarm_testkit::Cluster;
 use swarm_tests::scenario::{Order, Scenario};
 
-/// The host on which checks of a single container place it, `h2` by its name.
+/// Checks of a single container place it on this host, `h2`.
 const HOST: u8 = 2;
 /// A second in the unit of the API's durations.
 const SECOND: u64 = 1_000_000_000;

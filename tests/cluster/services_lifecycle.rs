@@ -1,4 +1,4 @@
-//! Services from their creation to their removal: what the commands print, where tasks go and how updates replace them.
+//! Tests services from creation to removal: command output, placement and updates.
 
 mod changing;
 mod creating;

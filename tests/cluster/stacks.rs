@@ -1,4 +1,4 @@
-//! Stacks from compose files on real hosts, by our client and the docker command line.
+//! Tests stacks from compose files with both clients.
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -7,9 +7,9 @@ use swarm_testkit::Cluster;
 use swarm_tests::prints;
 use swarm_tests::scenario::{Check, Order, Scenario};
 
-/// Waits that would be far shorter on a quiet machine.
+/// The timeout allows for a busy machine.
 const SOON: Duration = Duration::from_secs(60);
-/// Where the stack is reached on every host.
+/// The port that the stack publishes on every host.
 const PORT: u16 = 9000;
 
 const FILE: &str = "
@@ -28,7 +28,7 @@ secrets: {key: {file: ./key.txt}}
 configs: {text: {file: ./text.txt}}
 ";
 
-/// Puts the files of the stack on a host; gives the path of the compose file.
+/// Writes the stack's files on the first host and returns the path of the compose file.
 fn files(cluster: &Cluster, text: &str) -> Result<String> {
     let folder = cluster.host(1).run_dir().join("stack");
     fs::create_dir_all(&folder).context("no folder for the stack")?;

@@ -1,4 +1,4 @@
-//! Rolling updates on three managers: order, failures, rollbacks, and leaders that die in the middle.
+//! Tests rolling updates on three managers: order, failures, rollbacks and leader failover.
 
 mod failures;
 mod leaders;
@@ -36,20 +36,19 @@ fn service(cluster: &Cluster, name: &str) -> Result<Value> {
     cluster.ask(&Request::get(&format!("/services/{name}")))
 }
 
-/// Runs a command of our client on a host; it has to succeed.
+/// Runs `swarm` on a host and checks that it succeeds.
 fn on(cluster: &Cluster, number: u8, line: &str) -> Result<String> {
     let words = words(line);
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     cluster.swarm(number, &words)?.ok()
 }
 
-/// The tasks that run and should, by id.
+/// Returns the ids of the running tasks.
 fn running(cluster: &Cluster, name: &str) -> Result<BTreeSet<String>> {
     cluster.running_tasks(name)?.iter().map(|task| text_at(task, "/ID").context("a task without an id")).collect()
 }
 
-/// Waits until the update is in one of these states, and looks all the while that at least so many tasks run. Gives the
-/// state and its message.
+/// Waits until the update reaches one of `states`, and returns the state and its message. At least `least` tasks must run throughout.
 fn ends(cluster: &Cluster, name: &str, states: &[&str], least: usize) -> Result<(String, String)> {
     let mut fewest = usize::MAX;
     let end = cluster.until(&format!("{name} {states:?}"), LATER, || {
@@ -63,7 +62,7 @@ fn ends(cluster: &Cluster, name: &str, states: &[&str], least: usize) -> Result<
     Ok(end)
 }
 
-/// The images of the tasks that run, each once.
+/// Returns the images of the running tasks.
 fn images(cluster: &Cluster, name: &str) -> Result<BTreeSet<String>> {
     let tasks = cluster.running_tasks(name)?;
     Ok(tasks.iter().filter_map(|task| text_at(task, "/Spec/ContainerSpec/Image")).collect())

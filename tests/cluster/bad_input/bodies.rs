@@ -1,4 +1,4 @@
-//! Bodies that are no JSON, JSON of other types, and too much of it.
+//! Tests request bodies that are malformed, have wrong types or are too large.
 
 use std::fs;
 
@@ -40,7 +40,7 @@ pub(crate) fn malformed_json_is_refused(scene: &Scene) -> Result<()> {
     scene.nothing_changes(|| {
         for path in PATHS {
             for (what, body) in cases {
-                // Go takes broken UTF-8 for what it can: the text is the fault then, not the JSON.
+                // Go's decoder accepts invalid UTF-8, so that case may fail in validation instead of decoding.
                 let request = Request::new("POST", path).raw_body("application/json", body.to_vec());
                 let answer = scene.cluster.api(1, &request).with_context(|| format!("{what} to {path}"))?;
                 let message = message_of(&answer)?;
@@ -50,7 +50,7 @@ pub(crate) fn malformed_json_is_refused(scene: &Scene) -> Result<()> {
             let request = Request::new("POST", path).raw_body("text/plain", b"{}".to_vec());
             let answer = scene.cluster.api(1, &request)?;
             let checked = if path == "/swarm/init" || path == "/swarm/join" {
-                // Read whatever it is called, as Docker did before version 23.
+                // These endpoints ignore the content type, as Docker did before version 23.
                 refused(&answer, 503, text::ALREADY)
             } else {
                 refused(&answer, 400, "unsupported Content-Type header (text/plain): must be 'application/json'")
@@ -103,7 +103,7 @@ pub(crate) fn wrong_types_are_named(scene: &Scene) -> Result<()> {
     })
 }
 
-/// A hundred megabytes of good JSON, to a member and to an agent outside any swarm. They answer, and forget it.
+/// Sends 100 MB of valid JSON to a member and to an agent outside a swarm. Both reject it without buffering it.
 pub(crate) fn huge_bodies_are_refused(scene: &Scene) -> Result<()> {
     let mut body = b"{\"Name\": \"".to_vec();
     body.resize(HUGE, b'a');
@@ -138,7 +138,6 @@ pub(crate) fn huge_bodies_are_refused(scene: &Scene) -> Result<()> {
     outsider.stop()
 }
 
-/// The most memory a process has used so far.
 fn peak_memory_kib(process: &Process) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{}/status", process.pid))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;

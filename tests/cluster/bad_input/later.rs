@@ -1,4 +1,4 @@
-//! What nobody has is unknown; what Docker has and this version does not do yet is refused by name, never ignored.
+//! Tests that unknown flags and unsupported Docker features are rejected by name, never ignored.
 
 use anyhow::{Result, ensure};
 use serde_json::json;

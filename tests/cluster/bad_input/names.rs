@@ -1,4 +1,4 @@
-//! Names, ids and filters that fit nothing, several, or are none.
+//! Tests names, ids and filters that are unknown, ambiguous or malformed.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(crate) fn names_that_match_nothing(scene: &Scene) -> Result<()> {
                 refused(&updated, 404, &message)?;
             }
         }
-        // Longer than an id, empty, or with characters that are in none.
+        // These names are longer than an id or have characters that no id has.
         for odd in ["%2e%2e", "web%20", "a%2Fb", &"a".repeat(5000)] {
             let answer = scene.get(&format!("/services/{odd}"))?;
             ensure!(answer.status == 404 && !message_of(&answer)?.is_empty(), "{odd}: {answer}");
@@ -50,7 +50,7 @@ pub(crate) fn names_that_match_nothing(scene: &Scene) -> Result<()> {
 
 pub(crate) fn names_that_match_several(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
-    // Services until two ids begin alike: sixteen first characters are the most there can be before that.
+    // Creates services until two ids have the same first character.
     let mut by_first: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let web = scene.web_id()?;
     by_first.insert(web[..1].to_owned(), vec![web]);
@@ -73,7 +73,7 @@ pub(crate) fn names_that_match_several(scene: &Scene) -> Result<()> {
         let output = cluster.swarm(1, &["service", "ps", letter])?;
         output.fails_with(&format!("multiple services found with provided prefix: {letter}"))
     })?;
-    // A longer prefix tells them apart, and a name comes before any prefix.
+    // A longer prefix is unambiguous, and a name takes precedence over any prefix.
     let longer = (1..=25).map(|end| &same[0][..end]).find(|prefix| !same[1].starts_with(prefix));
     let found = scene.get(&format!("/services/{}", longer.context("two equal ids")?))?.json()?;
     ensure!(found["ID"] == same[0], "{found}");
@@ -82,7 +82,7 @@ pub(crate) fn names_that_match_several(scene: &Scene) -> Result<()> {
     ensure!(found["ID"] == named, "{found}");
     prints(cluster.swarm(1, &["service", "rm", letter])?, letter)?;
 
-    // Two nodes of one hostname.
+    // Two nodes have the same hostname.
     let twin = AgentOptions { name: "twin".to_owned(), hostname: Some("h2".to_owned()), ..AgentOptions::default() };
     let twin = AgentProc::start(cluster.host(2), twin)?;
     let token = cluster.join_token(Role::Worker)?.1;
@@ -117,7 +117,7 @@ pub(crate) fn bad_filters_are_refused(scene: &Scene) -> Result<()> {
             let answer = with(path, malformed)?;
             ensure!(answer.status == 400 && message_of(&answer)?.contains("filter"), "{malformed}: {answer}");
         }
-        // Both forms that clients send.
+        // Clients send both forms.
         for known in ["{}", "", "{\"id\":{\"x\":true}}", "{\"id\":[\"x\"]}"] {
             ensure!(with(path, known)?.status == 200, "{known}");
         }

@@ -1,4 +1,4 @@
-//! Specs of services, nodes and the swarm that contradict themselves or the cluster.
+//! Tests invalid specs of services, nodes and the swarm.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ pub(crate) fn bad_specs_are_refused_with_dockers_words(scene: &Scene) -> Result<
         |target: u32, published: u32| json!({"TargetPort": target, "PublishedPort": published, "PublishMode": "host", "Protocol": "tcp"});
     let constraint = |text: &str| template("/TaskTemplate/Placement", json!({"Constraints": [text]}));
     let mount = json!({"Type": "tmpfs", "Target": "/x"});
-    // With Docker's RPC prefix.
+    // These errors have Docker's RPC prefix.
     for (spec, message) in [
         (named("a.b"), "name must be valid as a DNS name component"),
         (named("-a"), "name must be valid as a DNS name component"),
@@ -47,7 +47,7 @@ pub(crate) fn bad_specs_are_refused_with_dockers_words(scene: &Scene) -> Result<
     ] {
         is_refused(scene, &spec, 400, &format!("{INVALID}{message}"))?;
     }
-    // Without.
+    // These errors have no prefix.
     let both = json!({"Replicated": {"Replicas": 1}, "Global": {}});
     for (spec, message) in [
         (template("/Mode", both), "must specify only one service mode"),
@@ -55,7 +55,7 @@ pub(crate) fn bad_specs_are_refused_with_dockers_words(scene: &Scene) -> Result<
     ] {
         is_refused(scene, &spec, 400, message)?;
     }
-    // Templates are tried before anything is stored.
+    // Templates are validated before anything is stored.
     scene.nothing_changes(|| {
         for env in ["A={{.Nothing}}", "A={{", "A={{.Service.Nothing}}", "A={{frobnicate 1}}"] {
             let answer = scene.post("/services/create", &container("Env", json!([env])))?;
@@ -98,7 +98,7 @@ pub(crate) fn bad_node_and_swarm_specs_are_refused(scene: &Scene) -> Result<()> 
     })
 }
 
-/// As a new service and as an update of one that exists.
+/// Checks that the spec is rejected both as a new service and as an update.
 fn is_refused(scene: &Scene, spec: &Value, status: u16, message: &str) -> Result<()> {
     let (_, version) = scene.versioned("/services/web")?;
     scene
@@ -114,7 +114,7 @@ fn is_refused(scene: &Scene, spec: &Value, status: u16, message: &str) -> Result
         .with_context(|| spec.to_string())
 }
 
-/// Sets a value inside another, making the objects on the way.
+/// Sets the value at a JSON pointer and creates missing parent objects.
 fn set(within: &mut Value, pointer: &str, value: Value) {
     let mut place = within;
     for name in pointer.trim_start_matches('/').split('/') {

@@ -1,4 +1,4 @@
-//! Services that are accepted and cannot run: the task says why, and the service is there to be put right.
+//! Tests services that are accepted but cannot run. The task reports the reason, and the service can be corrected.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 pub(crate) fn a_missing_image_rejects_the_task(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
-    // A warning of the client, not a refusal: only the node can know.
+    // The client only warns, because only the node knows whether it has the image.
     let output = cluster.swarm(1, &["service", "create", "--detach", "--name", "missing", "--restart-delay", "1s", MISSING])?;
     ensure!(output.stderr.contains(&format!("image {MISSING} could not be accessed on a registry")), "{output}");
     let id = output.ok()?;
@@ -24,7 +24,7 @@ pub(crate) fn a_missing_image_rejects_the_task(scene: &Scene) -> Result<()> {
         let rejected = tasks.iter().find(|task| task["Status"]["State"] == "rejected");
         let rejected = rejected.with_context(|| format!("{tasks:?}"))?;
         ensure!(rejected["Status"]["Err"] == error.as_str() && rejected["DesiredState"] == "shutdown", "{rejected}");
-        // Another one is tried.
+        // The task is retried.
         ensure!(tasks.len() > 1, "{tasks:?}");
         Ok(())
     })?;
@@ -64,7 +64,7 @@ pub(crate) fn a_port_taken_by_somebody_else(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
-/// The one of the check before: both must be on the second host.
+/// Needs the service of the previous check. Both services are constrained to the second host.
 pub(crate) fn a_port_taken_by_another_service(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     create_service(cluster, 1, &on_port("waits", 8085))?;
@@ -117,7 +117,7 @@ pub(crate) fn reserved_labels_are_ours(scene: &Scene) -> Result<()> {
     remove_service(cluster, 1, "labelled")
 }
 
-/// One task on the second host, which publishes this port there.
+/// Returns the spec of one task on the second host that publishes `port` in host mode.
 fn on_port(name: &str, port: u32) -> Value {
     let mut spec = service_spec(name, WEB_1, 1);
     spec["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.hostname == h2"]});

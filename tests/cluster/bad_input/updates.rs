@@ -1,4 +1,4 @@
-//! Updates of what was updated meanwhile, and of what cannot be updated.
+//! Tests updates with stale versions and updates of immutable fields.
 
 use std::thread;
 
@@ -33,7 +33,7 @@ pub(crate) fn a_stale_version_is_refused(scene: &Scene) -> Result<()> {
             Ok(())
         })?;
 
-        // Good once, and never again.
+        // A version is valid for one update only.
         let mut spec = old["Spec"].clone();
         spec["Labels"] = json!({"touched": "yes"});
         let answer = scene.post(&format!("{path}/update?{version}"), &spec)?;
@@ -71,7 +71,7 @@ pub(crate) fn of_two_updates_at_once_one_wins(scene: &Scene) -> Result<()> {
         let now = scene.get(path)?.json()?;
         ensure!(now["Spec"]["Labels"] == json!({"by": winner.to_string()}), "{winner} won: {now}");
     }
-    // The labels of a service are no reason to replace its task.
+    // Changing the labels of a service does not replace its task.
     scene.cluster.wait_running(super::WEB, 1, SOON)?;
     ensure!(scene.cluster.tasks(super::WEB)?.len() == 1);
     Ok(())

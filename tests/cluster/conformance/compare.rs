@@ -1,4 +1,4 @@
-//! Runs a case on both sides and names what differs.
+//! Runs a case on both sides and lists the differences.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,8 +8,7 @@ use serde_json::Value;
 use super::script::{Answer, Body, Case, Kept, run};
 use super::side::Side;
 
-/// Both sides do much after they have answered, as Docker when it gives a service its addresses. So what is read may differ for this
-/// long.
+/// Both sides do work after they respond; for example, Docker allocates a service's addresses later. Reads may differ for this long.
 const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) fn case(case: &Case, docker: &Side, ours: &Side) -> Vec<String> {
@@ -45,7 +44,7 @@ pub(crate) fn case(case: &Case, docker: &Side, ours: &Side) -> Vec<String> {
 fn answer(docker: &Answer, ours: &Answer) -> Vec<String> {
     let mut found = Vec::new();
     match (docker, ours) {
-        // A step that Docker does not do is none of a case.
+        // A step that fails on Docker is a bug in the case.
         (Answer::Failed(reason), _) => found.push(format!("docker: {reason}")),
         (_, Answer::Failed(reason)) => found.push(format!("ours: {reason}")),
         (Answer::Http(status, body), Answer::Http(own_status, own_body)) => {

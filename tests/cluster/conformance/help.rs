@@ -1,4 +1,4 @@
-//! Every command and flag of the docker clients on this machine is one of ours: asked of their own help.
+//! Tests that our CLI has every command and flag in the help of the installed docker clients.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use swarm_testkit::{bin_dir, docker_client, run};
 
 const GROUPS: &[&str] = &["swarm", "node", "service", "stack", "secret", "config", "network"];
-/// Went with Kubernetes; Docker itself has it no more.
+/// Docker removed this flag together with its Kubernetes support.
 const GONE: &[&str] = &["--orchestrator"];
 
 pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
@@ -19,7 +19,7 @@ pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
             for command in commands(&help(&client.path, &[group])?) {
                 let own = flags(&help(&ours, &[group, &command])?);
                 for (flag, form) in flags(&help(&client.path, &[group, &command])?) {
-                    // Words for people may differ, and were others in older clients; what is typed may not.
+                    // The syntax must match. Descriptions may differ, as they do between docker versions.
                     if own.get(&flag) != Some(&form) && !GONE.contains(&flag.as_str()) {
                         missing.push(format!("{group} {command}: {form:?} of {:?}, ours is {:?}", client.version, own.get(&flag)));
                     }
@@ -33,7 +33,7 @@ pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
 
 fn help(program: &Path, words: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
-    // A daemon that is there would make the client hide what that one does not know.
+    // With a reachable daemon the client would hide the flags that the daemon does not support.
     command.args(words).arg("--help").env_clear().env("DOCKER_HOST", "unix:///nowhere");
     run(command)?.ok()
 }
@@ -43,10 +43,10 @@ fn commands(help: &str) -> Vec<String> {
     listed.filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect()
 }
 
-/// Long names of flags, with their short ones and whether they take a value.
+/// Maps each long flag to its short form and whether it takes a value.
 fn flags(help: &str) -> BTreeMap<String, (Option<String>, bool)> {
     let flag = |line: &str| {
-        // What it does comes after several spaces.
+        // The description follows after several spaces.
         let (typed, _) = line.trim_start().split_once("  ").unwrap_or((line.trim_start(), ""));
         let mut words: Vec<&str> = typed.split_whitespace().collect();
         let short = words.first()?.strip_suffix(',').map(str::to_owned);

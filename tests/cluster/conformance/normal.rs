@@ -1,4 +1,4 @@
-//! Makes equal what differs from run to run: ids, times, versions, addresses and names of hosts.
+//! Replaces values that differ between runs with placeholders: ids, times, versions, addresses and hostnames.
 
 use std::net::Ipv4Addr;
 
@@ -7,13 +7,13 @@ use serde_json::Value;
 use super::script::Body;
 use super::side::Side;
 
-/// Members of objects whose values are anybody's: each is compared by being there.
+/// Fields with arbitrary values. Only their presence is compared.
 const ANY: &[&str] = &["PID", "TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey", "UnlockKey"];
-/// Members that engines newer than the one compared with have too.
+/// Fields that only engines newer than the reference engine have.
 const NEWER: &[&str] = &["EnableIPv4"];
 
 impl Side {
-    /// An answer's body or a command's output.
+    /// Normalizes a response body or a command's output.
     pub(crate) fn body(&self, text: &str) -> Body {
         match serde_json::from_str(text) {
             Ok(json @ (Value::Array(_) | Value::Object(_))) => Body::Json(self.json(json)),
@@ -21,7 +21,7 @@ impl Side {
         }
     }
 
-    /// A text for people, in which columns are as wide as their contents need.
+    /// Normalizes human-readable output, whose column widths depend on the contents.
     pub(crate) fn text(&self, text: &str) -> String {
         let lines = text.lines().map(|line| columns(&self.words(line)));
         lines.collect::<Vec<_>>().join("\n").trim_end().to_owned()
@@ -33,7 +33,7 @@ impl Side {
             Value::String(text) => Value::String(self.words(&text)),
             Value::Array(items) => {
                 let mut items: Vec<_> = items.into_iter().map(|item| self.json(item)).collect();
-                // Objects are told in the order of their ids.
+                // The API orders objects by their random ids.
                 if items.iter().all(Value::is_object) {
                     items.sort_by_key(Value::to_string);
                 }
@@ -67,13 +67,13 @@ impl Side {
     }
 }
 
-/// An address that was given out, with the length of the prefix. Docker spends some on its nodes, and we do not.
+/// Whether `text` is an allocated address in CIDR form. These differ, because Docker also allocates addresses to nodes.
 fn is_address(text: &str) -> bool {
     let address = text.split_once('/').and_then(|(address, _)| address.parse::<Ipv4Addr>().ok());
     address.is_some_and(|address| address.octets()[3] != 0)
 }
 
-/// What stands for ids and other random words. Some words of English are as long, and then are so on both sides.
+/// Returns the placeholder for an id or another random word. English words of the same length are replaced on both sides alike.
 fn placeholder(word: &str) -> Option<&'static str> {
     match word.len() {
         _ if word.chars().any(|c| c.is_ascii_uppercase()) => None,
@@ -84,7 +84,7 @@ fn placeholder(word: &str) -> Option<&'static str> {
     }
 }
 
-/// Points in time, but for the one that means none, and spans up to now.
+/// Replaces timestamps, except the zero time, and relative times such as "3 seconds ago".
 fn without_times(text: &str) -> String {
     let mut normal = String::new();
     let mut rest = text;
@@ -112,7 +112,7 @@ fn without_times(text: &str) -> String {
     normal
 }
 
-/// The length of the time that a text begins with: `2006-01-02T15:04:05.999Z` or `2006-01-02 15:04:05.999 +0000 UTC`.
+/// Returns the length of a leading timestamp: `2006-01-02T15:04:05.999Z` or `2006-01-02 15:04:05.999 +0000 UTC`.
 fn time_at(text: &str) -> Option<usize> {
     const FORM: &[u8] = b"0000-00-00T00:00:00";
     let is_as = |(form, byte): (&u8, &u8)| match form {
@@ -128,7 +128,7 @@ fn time_at(text: &str) -> Option<usize> {
     Some(text.len() - rest.len() + zone.len())
 }
 
-/// Two spaces between columns, however wide they are.
+/// Separates columns with exactly two spaces.
 fn columns(line: &str) -> String {
     let cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
     let indent = if line.starts_with(' ') { " " } else { "" };

@@ -1,13 +1,12 @@
-//! Scripts of cases.
+//! Parses and runs conformance scripts.
 //!
-//! `== TITLE` begins a case. Each line after it is a step; a line that begins with white space goes on with the one before,
-//! and `#` begins a comment. Steps are:
+//! `== TITLE` starts a case. Each following line is a step. An indented line continues the previous one, and `#` starts a comment.
 //!
-//! - `GET PATH`, `DELETE PATH`, `POST PATH JSON`: a request, its answer compared. Paths are escaped as they need it.
-//! - `docker …`: a line of shell; exit code and both outputs are compared.
-//! - `until STEP => TEXT`: the step is repeated until its answer has the text; nothing is compared.
-//! - `let NAME = STEP => POINTER`: keeps a part of a JSON answer; `$NAME` in later steps of the case is it.
-//! - `otherwise REASON: STEP`: ours is deliberately different, and has to be.
+//! - `GET PATH`, `DELETE PATH`, `POST PATH JSON`: sends a request and compares the responses. The path is escaped as needed.
+//! - `docker …`: runs a shell command and compares the exit code and both outputs.
+//! - `until STEP => TEXT`: repeats the step until its output contains the text. Nothing is compared.
+//! - `let NAME = STEP => POINTER`: stores part of a JSON response as `$NAME` for later steps of the case.
+//! - `otherwise REASON: STEP`: our result differs on purpose, and must differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use swarm_testkit::{Request, until};
 use super::side::Side;
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The version of the API that both speak.
+/// The API version that both sides support.
 const VERSION: &str = "/v1.41";
 
 pub(crate) struct Case {
@@ -28,7 +27,7 @@ pub(crate) struct Case {
 }
 
 pub(crate) struct Step {
-    /// As it is written.
+    /// The source text of the step.
     pub(crate) text: String,
     kind: Kind,
 }
@@ -39,16 +38,16 @@ enum Kind {
     Let { name: String, call: String, pointer: String },
 }
 
-/// What came of a step, with what differs from host to host made equal.
+/// The normalized result of a step.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Answer {
-    /// Of a request: status and body.
+    /// Status and body.
     Http(u16, Body),
-    /// Of a command: exit code, standard output and standard error.
+    /// Exit code, standard output and standard error.
     Command(Option<i32>, Body, String),
-    /// Of a step that only leads on.
+    /// The result of `until` and `let`, which are not compared.
     Nothing,
-    /// The step could not be done; the case ends with it.
+    /// The step could not run, which aborts the case.
     Failed(String),
 }
 
@@ -63,7 +62,7 @@ impl Step {
         matches!(self.kind, Kind::Compared { otherwise: true, .. })
     }
 
-    /// Whether it changes nothing, so that it can be repeated.
+    /// Whether the step changes nothing, so that it can be repeated.
     pub(crate) fn only_reads(&self) -> bool {
         const READS: [&str; 7] = ["inspect", "ls", "ps", "info", "version", "services", "logs"];
         let Kind::Compared { call, .. } = &self.kind else { return false };
@@ -109,7 +108,7 @@ impl Case {
     }
 }
 
-/// Parts of answers that later steps of a case use, by name.
+/// The values that `let` steps stored, by name.
 pub(crate) type Kept = BTreeMap<String, String>;
 
 /// Runs a step on one side.

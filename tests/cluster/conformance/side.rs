@@ -1,4 +1,4 @@
-//! One of the two that are compared: a host and the socket of a daemon on it.
+//! Runs requests and commands on one side of the comparison: a host and the socket of its daemon.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ impl Side {
         Ok(Self { host: Arc::clone(host), socket, client })
     }
 
-    /// Words of a script that are other ones on each host.
+    /// Expands `$IP` and `$HOST`.
     pub(crate) fn fill_in(&self, text: &str) -> String {
         text.replace("$IP", &self.host.ip().to_string()).replace("$HOST", self.host.hostname())
     }
 
-    /// The other way round.
+    /// Replaces the host's address with `$IP`.
     pub(crate) fn hide(&self, text: &str) -> String {
         text.replace(&self.host.ip().to_string(), "$IP")
     }

@@ -1,4 +1,4 @@
-//! `docker node …`.
+//! Tests `docker node`.
 
 use anyhow::{Result, ensure};
 use serde_json::json;

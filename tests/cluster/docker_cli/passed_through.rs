@@ -1,4 +1,4 @@
-//! What dockerd answers itself.
+//! Tests the requests that the agent passes through to dockerd.
 
 use std::fs;
 
@@ -17,20 +17,20 @@ pub(crate) fn containers_run(scene: &Scene) -> Result<()> {
     let id = scene.docker(1, &["run", "--detach", "--name", "rest", SLEEP])?.ok()?;
     let shown = scene.docker(1, &["ps", "--no-trunc", "--format", "{{.ID}} {{.Names}} {{.Image}}"])?;
     prints(shown, &format!("{id} rest {SLEEP}"))?;
-    // It is a container of dockerd's and of no swarm.
+    // The container belongs to dockerd, not to a swarm.
     prints(scene.cluster.host(1).docker(&["ps", "--quiet", "--no-trunc"])?, &id)?;
     prints(scene.docker(1, &["inspect", "--format", "{{.State.Status}}", "rest"])?, "running")?;
     prints(scene.docker(1, &["stop", "rest"])?, "rest")?;
     prints(scene.docker(1, &["wait", "rest"])?, "0")?;
     prints(scene.docker(1, &["rm", "rest"])?, "rest")?;
     scene.docker(1, &["inspect", "--type", "container", "rest"])?.fails_with("rest")?;
-    // The engine's refusals come as they are.
+    // The engine's errors pass through unchanged.
     let refused = scene.docker(1, &["run", "--rm", "--name", "/bad name/", BUSYBOX])?;
     ensure!(refused.code() == Some(125), "{refused}");
     refused.fails_with("Error response from daemon: Invalid container name")
 }
 
-/// A context of a few megabytes goes in, and files in and out of containers.
+/// Uploads a build context of a few megabytes, and copies files into and out of containers.
 pub(crate) fn images_are_built_and_files_copied(scene: &Scene) -> Result<()> {
     let host = scene.cluster.host(1);
     let context = host.dir().join("context");
@@ -38,7 +38,7 @@ pub(crate) fn images_are_built_and_files_copied(scene: &Scene) -> Result<()> {
     fs::write(context.join("Dockerfile"), "FROM scratch\nCOPY big /big\nLABEL made=here\nCMD [\"/big\"]\n")?;
     let big: Vec<u8> = (0..5_u32 << 20).map(|index| (index.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     fs::write(context.join("big"), &big)?;
-    // Without its builder plugin the newer client has only the classic way.
+    // Without the buildx plugin the newer client has only the classic builder.
     let built = scene.sh(1, &format!("DOCKER_BUILDKIT=0 $DOCKER build --tag built:1 {}", context.display()))?.ok()?;
     ensure!(built.contains("Successfully tagged built:1"), "{built}");
     prints(scene.docker(1, &["inspect", "--format", "{{.Config.Labels.made}}", "built:1"])?, "here")?;
@@ -55,7 +55,7 @@ pub(crate) fn images_are_built_and_files_copied(scene: &Scene) -> Result<()> {
     ensure!(sum.split(' ').next() == copied.split(' ').next(), "{sum} {copied}");
     scene.docker(1, &["rm", "--force", "source", "target"])?.ok()?;
 
-    // An image goes out and in again.
+    // An image survives `save` and `load`.
     let file = context.join("image.tar");
     scene.docker(1, &["save", "--output", &file.display().to_string(), "built:1"])?.ok()?;
     scene.docker(1, &["rmi", "built:1"])?.ok()?;
@@ -75,7 +75,7 @@ pub(crate) fn other_objects_are_dockerds(scene: &Scene) -> Result<()> {
     ensure!(names == ["bridge", "host", "none"], "{networks}");
     let id = scene.docker(1, &["network", "create", "local"])?.ok()?;
     ensure!(id.len() == 64, "{id}");
-    // Names that the engine keeps for itself.
+    // The engine reserves some network names.
     let refused = scene.docker(1, &["network", "create", "host"])?;
     refused.fails_with("operation is not permitted on predefined host network")?;
     prints(scene.docker(1, &["network", "rm", "local"])?, "local")?;
@@ -91,7 +91,7 @@ pub(crate) fn stats_are_shown(scene: &Scene) -> Result<()> {
     scene.docker(1, &["rm", "--force", "measured"])?.ok().map(drop)
 }
 
-/// Bodies and statuses are dockerd's own, to the byte.
+/// Bodies and statuses equal dockerd's byte for byte.
 pub(crate) fn answers_are_those_of_dockerd(scene: &Scene) -> Result<()> {
     let host = scene.cluster.host(1);
     for path in [
@@ -110,21 +110,21 @@ pub(crate) fn answers_are_those_of_dockerd(scene: &Scene) -> Result<()> {
     let (mut ours, mut theirs) = (scene.cluster.api(1, &Request::get("/info"))?.json()?, host.docker_api(&Request::get("/info"))?.json()?);
     for info in [&mut ours, &mut theirs] {
         let info = info.as_object_mut().context("not an object")?;
-        // What changes with every look.
+        // These fields differ between any two requests.
         for field in ["Swarm", "SystemTime", "NFd", "NGoroutines", "NEventsListener"] {
             info.remove(field);
         }
     }
     ensure!(ours == theirs, "{ours}\nnot {theirs}");
 
-    // Refused while the body is still on its way: the refusal arrives all the same.
+    // The error response arrives even though the client is still sending the body.
     let path = "/containers/nobody/archive?path=/tmp";
     let upload = Request::new("PUT", path).raw_body("application/x-tar", vec![0; 64 << 20]);
     for _ in 0..5 {
         refused(&scene.cluster.api(1, &upload)?, 404, "No such container: nobody")?;
     }
 
-    // While the engine is away that is said, and this agent can still be asked for itself.
+    // While dockerd is down, the agent reports that and still serves its own endpoints.
     host.stop_dockerd()?;
     let answer = scene.cluster.api(1, &Request::get("/containers/json"))?;
     let message = message_of(&answer)?;

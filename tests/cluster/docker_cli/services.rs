@@ -1,4 +1,4 @@
-//! `docker service …`.
+//! Tests `docker service`.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -29,7 +29,7 @@ pub(crate) fn a_service_is_created_with_progress(scene: &Scene) -> Result<()> {
         WEB_1,
     ];
     let output = scene.docker(1, &args)?;
-    // Images of this bed are in no registry: that is a warning and no more.
+    // The test images are in no registry, which causes only a warning.
     let warning = format!("image {WEB_1} could not be accessed on a registry to record\nits digest.");
     ensure!(output.stderr.contains(&warning), "{output}");
     let id = converges(scene, output, 2)?;
@@ -59,7 +59,7 @@ pub(crate) fn a_service_is_shown(scene: &Scene) -> Result<()> {
     let id = text_at(&service, "/ID").context("no id")?;
     ensure!(service["Spec"]["Labels"] == json!({"tier": "front"}), "{service}");
     ensure!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == WEB_1, "{service}");
-    // Asked to insert defaults.
+    // The client requests `insertDefaults`.
     ensure!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] == 10_000_000_000_u64, "{service}");
 
     let shown = scene.docker(1, &["service", "ls"])?.ok()?;
@@ -153,14 +153,14 @@ pub(crate) fn a_terminal_gets_bars(scene: &Scene) -> Result<()> {
     prints(scene.docker(1, &["service", "rm", "everywhere"])?, "everywhere")
 }
 
-/// Checks that a command waited until the service had converged, and gives the id or name it printed first.
+/// Checks that a command waited until the service converged. Returns the id or name that it printed first.
 fn converges(scene: &Scene, output: Output, tasks: u64) -> Result<String> {
     let shown = output.to_string();
     let stdout = output.ok()?;
     let first = stdout.lines().next().unwrap_or_default().to_owned();
     let progress = format!("overall progress: {tasks} out of {tasks} tasks");
     ensure!(stdout.contains(&progress), "{progress:?} is missing: {shown}");
-    // 28 names the service.
+    // Client 28 includes the service in the message.
     let service = if scene.client.version.0 >= 28 { "verify: Service " } else { "verify: Service converged" };
     ensure!(stdout.contains(service) && stdout.ends_with("converged"), "{shown}");
     Ok(first)

@@ -1,4 +1,4 @@
-//! Connections that carry two streams, and answers that never end by themselves.
+//! Tests hijacked connections and streaming responses.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use swarm_tests::{SOON, prints};
 use super::Scene;
 
 pub(crate) fn exec_and_attach_have_both_directions(scene: &Scene) -> Result<()> {
-    // Enough to fill every buffer on the way; the end of input is passed on, or this would not end.
+    // The input fills every buffer on the path. `cat` exits only if the agent forwards EOF.
     let input: Vec<u8> = (0..200_000_u32).flat_map(|line| format!("line {line}\n").into_bytes()).collect();
     let output = scene.docker_with_input(1, &["run", "--rm", "--interactive", BUSYBOX, "cat"], &input)?;
     ensure!(output.stdout.as_bytes() == input, "{} of {} bytes came back", output.stdout.len(), input.len());
@@ -21,7 +21,7 @@ pub(crate) fn exec_and_attach_have_both_directions(scene: &Scene) -> Result<()> 
     ensure!(output.code() == Some(5) && output.stderr == "done\n", "{output}");
     ensure!(output.stdout.trim() == input.len().to_string(), "{output}");
 
-    // With a terminal: the program sees one, of the size it was given.
+    // With `--tty` the program sees a terminal.
     let shown = scene.terminal(1, "exec --interactive --tty talk sh -c 'tty; stty size; exit 4'")?;
     ensure!(shown.code() == Some(4) && shown.stdout.contains("/dev/pts/"), "{shown}");
     let mut command = scene.shell(1);
@@ -29,7 +29,7 @@ pub(crate) fn exec_and_attach_have_both_directions(scene: &Scene) -> Result<()> 
     let shown = run_with_input(command, b"echo $((40 + 2)) answers\nexit 6\n")?;
     ensure!(shown.code() == Some(6) && shown.stdout.contains("42 answers"), "{shown}");
 
-    // Attached to what already runs. Its input stays open until it ends: at the end of its input the client goes at once.
+    // Attaches to a running container. The FIFO keeps the input open, because the client exits at once on EOF.
     let attach = "mkfifo /run/input; exec 3<>/run/input; echo 'echo attached; exit 3' >&3; $DOCKER attach talk </run/input";
     let output = scene.sh(1, attach)?;
     ensure!(output.code() == Some(3) && output.stdout == "attached\n", "{output}");
@@ -37,13 +37,13 @@ pub(crate) fn exec_and_attach_have_both_directions(scene: &Scene) -> Result<()> 
     prints(scene.docker(1, &["rm", "talk"])?, "talk")
 }
 
-/// What is written arrives while the call goes on.
+/// Output arrives while the request is still open.
 pub(crate) fn logs_and_events_flow(scene: &Scene) -> Result<()> {
     let dir = scene.cluster.host(1).dir();
     let (logs, events) = (dir.join("followed.txt"), dir.join("events.txt"));
     let listener = format!("$DOCKER events --filter container=speaker --format '{{{{.Action}}}}' >{} 2>&1 & echo $!", events.display());
     let listener = scene.sh(1, &listener)?.ok()?;
-    // A listener hears nothing of what was before it: it is there when it has heard something.
+    // A listener receives no earlier events, so the first event proves that it is connected.
     scene.cluster.until("an event", SOON, || {
         scene.docker(1, &["run", "--rm", "--name", "speaker", BUSYBOX, "true"])?.ok()?;
         ensure!(fs::read_to_string(&events)?.contains("create"), "nothing yet");
@@ -75,7 +75,7 @@ pub(crate) fn logs_and_events_flow(scene: &Scene) -> Result<()> {
     scene.sh(1, &format!("kill {listener}"))?.ok()?;
 
     let past = ["events", "--since", "10m", "--until", "0s", "--filter", "container=speaker", "--format", "{{.Action}}"];
-    // What happened in this very second is not among the past.
+    // `--until 0s` excludes the events of the current second.
     scene.cluster.until("the events of the past", SOON, || {
         let past = scene.docker(1, &past)?.lines()?;
         ensure!(past.last().is_some_and(|last| last == "die"), "{past:?}");
@@ -84,7 +84,7 @@ pub(crate) fn logs_and_events_flow(scene: &Scene) -> Result<()> {
     prints(scene.docker(1, &["rm", "speaker"])?, "speaker")
 }
 
-/// One stream tells of the host's containers and of the cluster, as it happens and afterwards.
+/// One stream carries container events and cluster events, both live and from the history.
 pub(crate) fn the_clusters_events_are_told(scene: &Scene) -> Result<()> {
     let file = scene.cluster.host(1).dir().join("cluster-events.txt");
     let format = "{{.Scope}} {{.Type}} {{.Action}} {{index .Actor.Attributes \"name\"}}";
@@ -108,7 +108,7 @@ pub(crate) fn the_clusters_events_are_told(scene: &Scene) -> Result<()> {
 
     let past =
         ["events", "--since", "10m", "--until", "0s", "--filter", "scope=swarm", "--filter", "service=told", "--format", "{{.Action}}"];
-    // What happened in this very second is not among the past.
+    // `--until 0s` excludes the events of the current second.
     scene.cluster.until("the events of the past", SOON, || {
         let past = scene.docker(1, &past)?.lines()?;
         ensure!(past.first().is_some_and(|first| first == "create") && past.last().is_some_and(|last| last == "remove"), "{past:?}");

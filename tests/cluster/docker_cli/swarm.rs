@@ -1,4 +1,4 @@
-//! `docker swarm …` and the Swarm section of `docker info`.
+//! Tests `docker swarm` and the Swarm section of `docker info`.
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Request, Role};

@@ -1,4 +1,4 @@
-//! The API over TCP with TLS, with certificates that openssl makes.
+//! Tests the API over TCP with TLS, using certificates from openssl.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ for name in server client; do
 	openssl x509 -req -in $name.csr -CA ca.pem -CAkey ca-key.pem -CAcreateserial -days 1 -extfile $name.ext -out $name.pem
 done";
 
-/// Only who has a certificate is answered, and everything works as it does on the unix socket.
+/// The agent serves only clients with a certificate, and serves them as it does on the unix socket.
 pub(crate) fn tcp_with_tls_serves_those_with_a_certificate(scene: &Scene) -> Result<()> {
     let host = scene.cluster.host(1);
     let folder = host.dir().join("tls");
@@ -53,7 +53,7 @@ pub(crate) fn tcp_with_tls_serves_those_with_a_certificate(scene: &Scene) -> Res
     ensure!(!plain.status.success() && plain.stdout.is_empty(), "{plain}");
     agent.stop()?;
 
-    // A key that does not belong to the certificate is found at the start.
+    // The agent detects at startup that the key does not match the certificate.
     fs::copy(file("client-key.pem"), file("server-key.pem"))?;
     let output = swarm_testkit::run(agent.command()?)?;
     ensure!(output.code() == Some(1), "{output}");

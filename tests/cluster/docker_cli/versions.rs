@@ -1,4 +1,4 @@
-//! Which versions of the API are accepted.
+//! Tests which API versions the agent accepts.
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::Request;
@@ -6,7 +6,7 @@ use swarm_tests::refused;
 
 use super::Scene;
 
-/// From the first with services up to that of `docker-api.yaml`.
+/// From the first version with services to the newest supported one.
 const MINORS: std::ops::RangeInclusive<u32> = 24..=56;
 
 pub(crate) fn engine_calls_in_every_version(scene: &Scene) -> Result<()> {

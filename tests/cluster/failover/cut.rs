@@ -1,4 +1,4 @@
-//! The leader's host is cut off among writes: it steps down, and what it could not confirm never comes true.
+//! Partitions the leader's host under write load. The leader steps down, and its uncommitted writes never appear.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -13,11 +13,11 @@ use super::majority::says_so;
 use super::writer::{Written, everywhere, found, write_one};
 use super::{HOSTS, MANAGERS, REPLICAS, STEADY, WORKERS, leader, lives, open_sessions, sessions_unbroken, untouched};
 
-/// A host that falls silent is missed as soon as a broken one, by Raft's heartbeats; the machine may be busy.
+/// Raft's heartbeats detect a silent host as fast as a crashed one. The limit allows for a busy machine.
 const NEXT_WRITE_MAX: Duration = Duration::from_secs(60);
-/// A write or a read that no majority confirms is given up after 8 s.
+/// Reads and writes without a quorum time out after 8 s. The limit allows for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(60);
-/// Callers of each kind that ask the leader right after it was cut off.
+/// The number of concurrent writes to the leader right after the partition.
 const CALLERS: usize = 4;
 
 pub(crate) fn leader_is_cut_off(cluster: &Cluster) -> Result<()> {
@@ -61,7 +61,7 @@ pub(crate) fn leader_is_cut_off(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Cuts the leader off and asks it at once. Gives the moment.
+/// Disconnects the leader and sends it requests at once. Returns the time of the partition.
 fn cut_among_writes(cluster: &Cluster, written: &Written, leads: u8) -> Result<Instant> {
     written.more(cluster, 20)?;
     let begun = Instant::now();

@@ -1,4 +1,4 @@
-//! The leader's processes are killed under writes, again and again.
+//! Repeatedly kills the leader's processes under write load.
 
 use std::thread;
 use std::time::Duration;
@@ -10,9 +10,8 @@ use swarm_tests::SOON;
 use super::writer::{Written, everywhere};
 use super::{HOSTS, MANAGERS, WORKERS, kill_both, leader, lives, open_sessions, sessions, sessions_unbroken, untouched};
 
-/// Leaders that are killed.
 const ROUNDS: usize = 6;
-/// A second is what it should take, and one and a half at worst; the machine may be busy.
+/// Failover should take one second, and 1.5 s at worst. The limit allows for a busy machine.
 const NEXT_WRITE_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) fn leaders_are_killed(cluster: &Cluster) -> Result<()> {
@@ -36,7 +35,7 @@ pub(crate) fn leaders_are_killed(cluster: &Cluster) -> Result<()> {
         times.push(written.longest_gap());
         sessions_unbroken(cluster, &agents, leads)?;
         cluster.agent(leads).start_again()?;
-        // Its node counts as ready until it is missed, so that says nothing of the agent.
+        // The node stays ready until its heartbeat expires, so its state does not prove that the agent is back.
         cluster.until("a session of the agent that was killed", SOON, || {
             let (old, new) = (agents.get(&leads), sessions(cluster)?);
             let new = new.get(&leads).map(|(_, opened)| *opened);

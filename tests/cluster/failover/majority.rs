@@ -1,4 +1,4 @@
-//! Two of three managers are gone: nothing is written or read, tasks run on, and all goes on by itself when they are back.
+//! Kills two of three managers. Reads and writes fail, tasks keep running, and the cluster recovers when the managers return.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -12,7 +12,7 @@ use swarm_tests::{LATER, SOON, task_containers, text, text_at};
 use super::writer::{everywhere, found, write_one};
 use super::{HOSTS, MANAGERS, REPLICAS, STEADY, WORKERS, kill_both, leader, lives, untouched};
 
-/// A write or a read that no majority confirms is given up after 8 s; the machine may be busy.
+/// Reads and writes without a quorum time out after 8 s. The limit allows for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(60);
 
 pub(crate) fn is_lost(cluster: &Cluster) -> Result<()> {
@@ -22,7 +22,7 @@ pub(crate) fn is_lost(cluster: &Cluster) -> Result<()> {
     for number in others {
         kill_both(cluster, number)?;
     }
-    // The leader still takes itself for one: what it is asked to write is in its log, and may be stored when the others are back.
+    // The leader has not stepped down yet. It appends this write to its log and may commit it when the others return.
     let mut refused = vec![is_refused(cluster, leads, "perhaps")?];
     says_so(cluster, leads)?;
     cluster.agent(leads).manager().context("the last manager is gone")?.kill()?;
@@ -30,12 +30,12 @@ pub(crate) fn is_lost(cluster: &Cluster) -> Result<()> {
     says_so(cluster, leads)?;
     refused.push(is_refused(cluster, leads, "never")?);
     println!("without a majority calls were refused after {refused:.1?}");
-    // A task that ends meanwhile stays as it is: nobody can decide anything about it.
+    // A task that exits without a quorum is not replaced yet.
     let worker = cluster.host(HOSTS);
     let (victim, _) = task_containers(worker)?.into_iter().next().context("no task on the last host")?;
     worker.docker(&["kill", &victim])?.ok()?;
     untouched(cluster, &before.iter().filter(|(id, _)| **id != victim).map(|(id, life)| (id.clone(), life.clone())).collect())?;
-    // All three at once, as after a power cut.
+    // All three managers start at once, as after a power cut.
     cluster.agent(leads).kill()?;
     alone.kill()?;
     let begun = Instant::now();
@@ -61,7 +61,7 @@ pub(crate) fn is_lost(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Writes and reads on this manager, all at a time, fail with Docker's text, each within the bound. Gives the longest time.
+/// Checks that concurrent reads and writes on this manager fail in time with Docker's message. Returns the longest duration.
 fn is_refused(cluster: &Cluster, number: u8, name: &str) -> Result<Duration> {
     let call = |read: Option<&str>| -> Result<Duration> {
         let begun = Instant::now();
@@ -81,7 +81,7 @@ fn is_refused(cluster: &Cluster, number: u8, name: &str) -> Result<Duration> {
     Ok(longest)
 }
 
-/// Waits until `/info` tells of the missing majority.
+/// Waits until `/info` reports that there is no leader.
 pub(crate) fn says_so(cluster: &Cluster, number: u8) -> Result<()> {
     cluster.until("a manager that says it has no majority", SOON, || {
         let info = cluster.api(number, &Request::get("/info"))?.json()?;

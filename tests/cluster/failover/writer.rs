@@ -1,4 +1,4 @@
-//! Somebody who writes one config after the other and remembers what was acknowledged.
+//! Creates configs continuously and records the acknowledged ones.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -13,10 +13,9 @@ use swarm_tests::{LATER, texts_at};
 
 use super::MANAGERS;
 
-/// Between two writes of one writer: what is tested is not speed.
+/// The pause between two writes of one writer. The test does not measure speed.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// What was written, by all writers.
 #[derive(Default)]
 pub(crate) struct Written {
     acknowledged: Mutex<Vec<(Instant, String)>>,
@@ -24,13 +23,13 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// Writes through one manager until told to stop.
+    /// Writes through one manager until [`Self::stop`] is called.
     pub(crate) fn write(&self, cluster: &Cluster, through: u8, prefix: &str) {
         for number in 0_u64.. {
             if self.stop.load(Ordering::Relaxed) {
                 return;
             }
-            // A name of its own for each try: one that failed may have been stored all the same.
+            // Each attempt has its own name, because a failed write may still have been committed.
             let name = format!("{prefix}-{through}-{number}");
             if write_one(cluster, through, &name).is_ok_and(|answer| answer.status == 201) {
                 self.acknowledged.lock().expect("no writer panics").push((Instant::now(), name));
@@ -39,7 +38,7 @@ impl Written {
         }
     }
 
-    /// Waits until this many more are acknowledged.
+    /// Waits until `count` more writes are acknowledged.
     pub(crate) fn more(&self, cluster: &Cluster, count: usize) -> Result<()> {
         let written = || self.acknowledged.lock().expect("no writer panics").len();
         let wanted = written() + count;
@@ -49,12 +48,11 @@ impl Written {
         })
     }
 
-    /// Tells the writers to stop.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// The longest time between two acknowledged writes: what one that came just before a fault has to wait for the next.
+    /// Returns the longest time between two acknowledged writes, which is the outage that a client sees.
     pub(crate) fn longest_gap(&self) -> Duration {
         let mut times: Vec<_> = self.acknowledged.lock().expect("no writer panics").iter().map(|(at, _)| *at).collect();
         times.sort();
@@ -67,7 +65,6 @@ impl Written {
     }
 }
 
-/// One try.
 pub(crate) fn write_one(cluster: &Cluster, through: u8, name: &str) -> Result<Response> {
     cluster.api(through, &Request::post("/configs/create", &json!({"Name": name, "Data": "d3JpdHRlbg=="})))
 }
@@ -82,7 +79,7 @@ pub(crate) fn everywhere(cluster: &Cluster, names: &BTreeSet<String>) -> Result<
     Ok(())
 }
 
-/// The names that a manager has.
+/// Returns the names of the configs on one manager.
 pub(crate) fn found(cluster: &Cluster, number: u8) -> Result<BTreeSet<String>> {
     let answer = cluster.api(number, &Request::get("/configs"))?;
     ensure!(answer.status == 200, "{answer}");

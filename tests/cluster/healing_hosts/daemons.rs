@@ -1,4 +1,4 @@
-//! dockerd, agents and a lone manager that stop, are killed and come back.
+//! Stops, kills and restarts dockerd, agents and a single manager.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -28,7 +28,7 @@ pub(crate) fn dockerd_stops_and_starts(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("engine", 6, SOON)?;
     untouched(cluster, &[1, 2], &others)?;
 
-    // Killed it leaves its containers running: they are found again or replaced, but never doubled.
+    // A killed dockerd leaves its containers running. They are adopted or replaced, but never duplicated.
     cluster.host(3).kill_dockerd()?;
     cluster.host(3).start_dockerd()?;
     cluster.wait_running("engine", 6, LATER)?;
@@ -38,7 +38,7 @@ pub(crate) fn dockerd_stops_and_starts(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["engine", "pinned"])
 }
 
-/// A host without an engine runs nothing, however well its agent is.
+/// A node without an engine goes down, even though its agent is healthy.
 pub(crate) fn dockerd_stays_away(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name moves --replicas 6 --restart-delay 1s {SLEEP}"))?;
     cluster.wait_running("moves", 6, SOON)?;
@@ -55,7 +55,7 @@ pub(crate) fn dockerd_stays_away(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["moves"])
 }
 
-/// Its containers stay, and new tasks go to other hosts.
+/// The host keeps its containers, and new tasks go to other hosts.
 pub(crate) fn dockerd_hangs_with_live_restore(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(3);
     let wait_for_engine = |field: &str, expected: serde_json::Value| {
@@ -87,7 +87,7 @@ pub(crate) fn dockerd_hangs_with_live_restore(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["stays", "avoids"])
 }
 
-/// Killed early, in the middle and late: no task gets two containers, and none is restarted.
+/// Kills the agent early, midway and late in a scale-up. No task gets two containers, and none is restarted.
 pub(crate) fn agent_killed_while_scaling_up(cluster: &Cluster) -> Result<()> {
     const COUNT: usize = 10;
     for enough in [1, 4, 8] {
@@ -120,7 +120,7 @@ pub(crate) fn agent_killed_while_scaling_up(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Its containers are adopted; one that ends while nobody looks is noticed afterwards.
+/// A restarted agent adopts its containers and notices those that exited while it was down.
 pub(crate) fn agent_is_restarted(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name adopted --mode global --restart-delay 0s {SLEEP}"))?;
     let tasks = cluster.wait_running("adopted", 3, SOON)?;

@@ -1,4 +1,4 @@
-//! Three managers, one or all of which fail.
+//! Tests the failure of one or all of three managers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use swarm_tests::{LATER, SOON, create_service, service_spec, text_at, texts_at};
 
 use super::{boot, lives, moved_away, stays_away, untouched, wait_all_new};
 
-/// The number of the host whose manager leads, and the others.
+/// Returns the host numbers of the leader and of the other two managers.
 fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
     let nodes = cluster.nodes()?;
     let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true);
@@ -26,15 +26,14 @@ fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
     }
 }
 
-/// The names of all services, as one manager gives them.
+/// Returns the names of all services on one manager.
 fn services(cluster: &Cluster, number: u8) -> Result<BTreeSet<String>> {
     let list = cluster.api(number, &Request::get("/services"))?.json()?;
     let list = list.as_array().context("not a list")?;
     Ok(texts_at(list, "/Spec/Name"))
 }
 
-/// Creates services without tasks on the hosts in turn until it is told to stop. Gives the names of those that were
-/// acknowledged, and the longest time without one.
+/// Creates services without tasks on alternating hosts until `stop` is set. Returns the acknowledged names and the longest gap.
 fn write(cluster: &Cluster, hosts: [u8; 2], stop: &AtomicBool) -> (Vec<String>, Duration) {
     let mut acknowledged = Vec::new();
     let mut gap = Duration::ZERO;
@@ -45,7 +44,7 @@ fn write(cluster: &Cluster, hosts: [u8; 2], stop: &AtomicBool) -> (Vec<String>, 
         }
         let name = format!("written-{number}");
         let host = hosts[number % hosts.len()];
-        // One that was not acknowledged may be there or not.
+        // An unacknowledged service may or may not exist.
         if create_service(cluster, host, &service_spec(&name, SLEEP, 0)).is_ok() {
             acknowledged.push(name);
             gap = gap.max(last.elapsed());
@@ -55,7 +54,7 @@ fn write(cluster: &Cluster, hosts: [u8; 2], stop: &AtomicBool) -> (Vec<String>, 
     (acknowledged, gap)
 }
 
-/// Kills the leader's manager among writes. Gives the time until the next write.
+/// Kills the leader under write load. Returns the time until the next write succeeds.
 fn kill_among_writes(cluster: &Cluster, leads: u8, other: u8) -> Result<Duration> {
     let more_than = |count: usize| {
         cluster.until("more writes", LATER, || {
@@ -97,7 +96,7 @@ pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
         ensure!(lost.is_empty(), "h{number} lost writes that were acknowledged: {lost:?}");
         ensure!(found.contains("first-after"), "h{number}: {found:?}");
     }
-    // Nothing was restarted for it, on no host, and the manager is back.
+    // No container was restarted on any host, and the manager is back.
     cluster.wait_running("runs", 6, SOON)?;
     untouched(cluster, &[1, 2, 3], &before)?;
     ensure!(cluster.tasks("runs")?.len() == 6, "{}", task_lines(cluster, "runs")?);
@@ -108,7 +107,7 @@ pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
     remove(cluster, &names)
 }
 
-/// The next leader goes on where the last one was, still one slot after the other.
+/// The next leader continues the update, still one slot at a time.
 pub(crate) fn leader_is_killed_in_an_update(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name roll --replicas 6 {WEB_1}"))?;
     cluster.wait_running("roll", 6, SOON)?;
@@ -123,7 +122,7 @@ pub(crate) fn leader_is_killed_in_an_update(cluster: &Cluster) -> Result<()> {
     };
     let wait = |least: usize| {
         let start = Instant::now();
-        // A broken bound ends the wait at once; no answer, while there is no leader, does not.
+        // A wrong number of containers fails at once. API errors during the election are retried.
         while start.elapsed() < LATER {
             match few(least) {
                 Ok(true) => return Ok(()),
@@ -183,7 +182,7 @@ pub(crate) fn host_is_killed(cluster: &Cluster) -> Result<()> {
     gone(cluster, &["three", "two-of-three"], SOON)
 }
 
-/// What was acknowledged is on the disks; containers are made anew.
+/// Acknowledged writes survive on disk, and the containers are recreated.
 pub(crate) fn all_hosts_lose_power(cluster: &Cluster) -> Result<()> {
     let id = create(cluster, &format!("--name dark --replicas 6 --restart-delay 1s {SLEEP}"))?;
     create(cluster, &format!("--name each --mode global --restart-delay 1s {SLEEP}"))?;

@@ -1,4 +1,4 @@
-//! Workers that die, fall silent or come back.
+//! Tests workers that die, are partitioned and return.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use swarm_tests::{LATER, SOON, task_containers};
 
 use super::{boot, lives, moved_away, nothing_left, stays_away, untouched, wait_all_new, wait_state};
 
-/// Without any manager it keeps its containers as they are; when it is back it catches up with what it missed.
+/// A partitioned worker keeps its containers, and catches up when it reconnects.
 pub(crate) fn cut_off(cluster: &Cluster) -> Result<()> {
     let node = node_of(cluster, 3)?;
     create(cluster, &format!("--name work --replicas 6 {SLEEP}"))?;
@@ -36,7 +36,7 @@ pub(crate) fn cut_off(cluster: &Cluster) -> Result<()> {
     stays_away(cluster, "work", 6, &node)?;
     cluster.wait_running("stays", 3, SOON)?;
     println!("and has what it should have after {:?}", start.elapsed());
-    // The one that was thought dead, and its successor.
+    // At most the container from before the partition and its replacement exist.
     let stays = all_containers(cluster, 3, "stays")?;
     ensure!(stays.len() <= 2, "{stays:?}");
     remove(cluster, &["work", "stays"])?;
@@ -69,7 +69,7 @@ pub(crate) fn killed(cluster: &Cluster) -> Result<()> {
     nothing_left(cluster, 3, &["moves", "each"])
 }
 
-/// A service that is removed while a host is off goes from it when it is back.
+/// A host that boots removes the containers of a service that was removed while it was off.
 pub(crate) fn without_power(cluster: &Cluster) -> Result<()> {
     let node = node_of(cluster, 2)?;
     let line = format!("--name power --replicas 4 --constraint node.role==worker {SLEEP}");
@@ -86,7 +86,7 @@ pub(crate) fn without_power(cluster: &Cluster) -> Result<()> {
     nothing_left(cluster, 2, &["power"])
 }
 
-/// The update goes on without the host.
+/// The update continues without the host.
 pub(crate) fn killed_in_an_update(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name roll --replicas 6 {WEB_1}"))?;
     cluster.wait_running("roll", 6, SOON)?;

@@ -1,4 +1,4 @@
-//! What openssl says of a node's certificates and of port 2377.
+//! Checks a node's certificates and port 2377 with openssl.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -50,7 +50,7 @@ pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
             ensure!(usages.contains(usage), "{usages}");
         }
 
-        // Three months, and an hour backwards for clocks that differ.
+        // The certificate expires after three months.
         lasts(&cert, 90 * DAY_S - 600, 90 * DAY_S)?;
         let own_key = openssl(&["pkey", "-in", &key, "-pubout"])?;
         ensure!(openssl(&["x509", "-in", &cert, "-noout", "-pubkey"])? == own_key, "key and certificate differ");
@@ -60,10 +60,10 @@ pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
 
         let subject = openssl(&["x509", "-in", &root, "-noout", "-subject", "-issuer", "-nameopt", "RFC2253"])?;
         ensure!(subject == "subject=CN=swarm-ca\nissuer=CN=swarm-ca", "{subject}");
-        // Twenty years, of which the hour is taken off.
+        // The root is valid for twenty years and is backdated by an hour.
         lasts(&root, 630_720_000 - 3600 - 600, 630_720_000)?;
 
-        // The same root everywhere: on disk, in the tokens, in what the API tells.
+        // The disk, the tokens and the API all have the same root.
         let pem = fs::read_to_string(&root)?;
         ensure!(node["Description"]["TLSInfo"]["TrustRoot"] == pem, "{node}");
         let digest = openssl(&["dgst", "-sha256", "-r", &root])?;
@@ -103,7 +103,7 @@ fn openssl(args: &[&str]) -> Result<String> {
     run(command)?.ok()
 }
 
-/// Checks that a certificate is valid for at least this and at most that many seconds from now.
+/// Checks that a certificate expires between `min_s` and `max_s` seconds from now.
 fn lasts(cert: &str, min_s: u64, max_s: u64) -> Result<()> {
     let ends_within = |seconds: u64| -> Result<bool> {
         let mut command = Command::new("openssl");

@@ -1,4 +1,4 @@
-//! Before and during `swarm init`.
+//! Tests `swarm init`, and requests outside a swarm.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -25,7 +25,7 @@ pub(crate) fn nothing_works_outside(scene: &Scene) -> Result<()> {
     ] {
         let output = cluster.swarm(1, command)?;
         let said = output.stderr.trim_end();
-        // Those with several targets name the target first, as Docker's do.
+        // Commands with several targets print the target first, as Docker's do.
         ensure!(output.code() == Some(1) && said.ends_with(text::NO_SWARM), "{output}");
     }
     for args in [&["leave"][..], &["leave", "--force"]] {
@@ -72,7 +72,7 @@ pub(crate) fn a_bad_init_leaves_nothing(scene: &Scene) -> Result<()> {
     let answer = cluster.api(1, &Request::post("/swarm/init", &named))?;
     refused(&answer, 400, "swarm spec must be named \"default\"")?;
 
-    // Somebody else has the port.
+    // Another process listens on the port.
     let host = cluster.host(1);
     let pid = host.sh("busybox httpd -f -p 2377 -h /tmp >/dev/null 2>&1 </dev/null & echo $!")?.ok()?;
     let address = (host.ip(), 2377);
@@ -90,7 +90,7 @@ pub(crate) fn a_bad_init_leaves_nothing(scene: &Scene) -> Result<()> {
 
 pub(crate) fn init_prints_what_docker_prints(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
-    // Docker's own bridge is no address to advertise: there is one choice, and it is made.
+    // The agent ignores Docker's bridge, so it finds exactly one address to advertise.
     let output = cluster.swarm(1, &["init"])?;
     let info = swarm_info(cluster.agent(1))?;
     let id = node_id(cluster.agent(1))?;

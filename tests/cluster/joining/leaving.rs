@@ -1,4 +1,4 @@
-//! Getting out of a swarm.
+//! Tests leaving a swarm and removing nodes.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -42,7 +42,7 @@ pub(crate) fn a_worker_is_removed(scene: &Scene) -> Result<()> {
     let ready = format!("rpc error: code = FailedPrecondition desc = node {id} is not down and can't be removed");
     daemon_says(&cluster.swarm(1, &["node", "rm", "h2"])?, &ready)?;
     daemon_says(&cluster.swarm(1, &["node", "rm", "nobody"])?, "node nobody not found")?;
-    // What can be removed is removed, what cannot is told.
+    // The command removes the known node and reports the unknown one.
     let output = cluster.swarm(1, &["node", "rm", "--force", "nobody", &id[..24]])?;
     ensure!(output.code() == Some(1) && output.stdout.trim() == &id[..24], "{output}");
     output.fails_with("node nobody not found")?;
@@ -54,7 +54,7 @@ pub(crate) fn a_worker_is_removed(scene: &Scene) -> Result<()> {
         Ok(())
     })?;
 
-    // The host itself gets out and in again without further ado.
+    // The removed host can leave and join again.
     prints(cluster.swarm(2, &["leave"])?, LEFT)?;
     scene.is_outside(cluster.agent(2))?;
     cluster.join(2, Role::Worker)?;
@@ -84,7 +84,7 @@ pub(crate) fn a_manager_leaves_with_force_only(scene: &Scene) -> Result<()> {
     cluster.wait_ready(2, 1)
 }
 
-/// Docker warns that this ends the swarm. Here the one that leaves takes itself out of the vote first.
+/// Docker warns that this loses the quorum. Our manager removes itself from Raft first, so the swarm survives.
 pub(crate) fn the_last_but_one_manager_leaves(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     let quorum = "Removing this node leaves 1 managers out of 2. Without a Raft quorum your swarm will be inaccessible. ";
@@ -96,7 +96,7 @@ pub(crate) fn the_last_but_one_manager_leaves(scene: &Scene) -> Result<()> {
     cluster.wait_ready(1, 1)
 }
 
-/// A worker that has lost all managers keeps its containers until it is told to leave.
+/// A worker that has lost all managers keeps its containers until it leaves.
 pub(crate) fn the_last_manager_leaves(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     let last = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message.";
@@ -121,7 +121,7 @@ pub(crate) fn the_last_manager_leaves(scene: &Scene) -> Result<()> {
     let left = task_containers(cluster.host(2))?;
     ensure!(left.is_empty(), "containers are left: {left:?}");
 
-    // From here a new swarm can be made that knows nothing of the old one.
+    // A new swarm on the same hosts inherits nothing from the old one.
     cluster.init(1)?;
     cluster.join(2, Role::Worker)?;
     cluster.wait_ready(1, 1)?;

@@ -1,4 +1,4 @@
-//! Three managers that are one control plane. Hosts 1, 3 and 4 are managers, the second is a worker.
+//! Tests that three managers act as one control plane. Hosts 1, 3 and 4 are managers, and host 2 is a worker.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -46,7 +46,7 @@ pub(crate) fn every_manager_answers_every_call(scene: &Scene) -> Result<()> {
         let next = MANAGERS[(index + 1) % MANAGERS.len()];
         let name = format!("by{number}");
         let id = create_service(cluster, number, &service_spec(&name, SLEEP, 1))?;
-        // Whoever is asked next knows of it, without delay.
+        // Every manager returns the new service at once.
         for other in MANAGERS {
             let service = cluster.api(other, &Request::get(&format!("/services/{id}")))?.json()?;
             ensure!(service["Spec"]["Name"] == name, "{service}");
@@ -110,7 +110,7 @@ pub(crate) fn agents_learn_new_managers(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
-/// Once one that follows, once the one that leads.
+/// Kills a follower first, then the leader.
 pub(crate) fn a_killed_manager_is_back(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     for wanted in [false, true] {
@@ -120,7 +120,7 @@ pub(crate) fn a_killed_manager_is_back(scene: &Scene) -> Result<()> {
         old.kill()?;
         let new = cluster.until("another manager process", SOON, || cluster.agent(number).manager().context("none yet"))?;
         ensure!(new.pid != old.pid, "it was not killed");
-        // The agent was not: it is the manager's own death.
+        // Only the manager was killed, not its agent.
         cluster.wait_ready(3, 1)?;
         let name = format!("after{number}");
         let id = cluster.until("an answer from the manager", LATER, || create_service(cluster, number, &service_spec(&name, SLEEP, 1)))?;
@@ -133,7 +133,7 @@ pub(crate) fn a_killed_manager_is_back(scene: &Scene) -> Result<()> {
     all_tell_the_same(scene)
 }
 
-/// All others joined by the first host's address; nobody needs it any more.
+/// All nodes joined through the first host's address, but they no longer depend on it.
 pub(crate) fn workers_get_tasks_without_the_first_manager(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     create_service(cluster, 1, &on_the_worker("before", 2))?;
@@ -165,7 +165,7 @@ pub(crate) fn the_first_host_comes_back(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
-/// Hosts 1 and 3 are managers, the second is a worker, the fourth is outside. Without one of the two nobody leads.
+/// Hosts 1 and 3 are managers, host 2 is a worker, and host 4 is outside the swarm. The quorum needs both managers.
 pub(crate) fn a_join_waits_for_a_leader(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     create_service(cluster, 1, &on_the_worker("steady", 2))?;
@@ -192,7 +192,7 @@ pub(crate) fn a_join_waits_for_a_leader(scene: &Scene) -> Result<()> {
 
     cluster.host(3).power_on()?;
     cluster.agent(3).start_again()?;
-    // It goes on by itself.
+    // The pending join completes by itself.
     cluster.wait_ready(2, 2)?;
     let info = swarm_info(cluster.agent(4))?;
     ensure!(info["LocalNodeState"] == "active", "{info}");
@@ -206,7 +206,7 @@ pub(crate) fn a_join_waits_for_a_leader(scene: &Scene) -> Result<()> {
     cluster.wait_ready(2, 1)
 }
 
-/// What all managers say when asked the same; waits until they do.
+/// Waits until all managers return the same response for `path`, and returns it.
 fn agreed(scene: &Scene, path: &str) -> Result<Value> {
     scene.cluster.until(&format!("managers that agree on {path}"), SOON, || {
         let mut told = Vec::new();

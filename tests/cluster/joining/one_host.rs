@@ -1,4 +1,4 @@
-//! Several agents beside each other: one network namespace, one dockerd, ports and folders of their own.
+//! Tests several agents that share one network namespace and one dockerd, with separate ports and directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use swarm_testkit::{AgentOptions, AgentProc, Bed, Host, Request, SLEEP, WEB_1, until};
 use swarm_tests::{LATER, SOON, is_outside, node_id, prints, state_files, text_at};
 
-/// A port that all of them publish.
+/// A port that all agents publish.
 const PUBLISHED: u16 = 18_082;
 
 pub(crate) fn three_agents_are_a_cluster() -> Result<()> {
@@ -38,7 +38,7 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
     let join = ["join", "--listen-addr", &address(2379), "--advertise-addr", &address(2379), "--token"];
     let manager = two.swarm(&[&join[..], &[&token("Manager")?, &address(2378)]].concat())?;
     prints(manager, "This node joined a swarm as a manager.")?;
-    // A worker listens nowhere: it needs no port of its own.
+    // A worker does not listen, so it needs no port.
     let worker = three.swarm(&["join", "--token", &token("Worker")?, &address(2378)])?;
     prints(worker, "This node joined a swarm as a worker.")?;
     until("three nodes", LATER, || {
@@ -49,7 +49,7 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
         Ok(())
     })?;
 
-    // Each runs its own tasks and lets those of the others alone.
+    // Each agent runs its own tasks and ignores those of the others.
     let spec = json!({
         "Name": "everywhere",
         "TaskTemplate": {"ContainerSpec": {"Image": SLEEP}},
@@ -77,7 +77,7 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
 
     let prefixes = networks_do_not_clash(host, agents)?;
 
-    // Who leaves takes only its own containers and networks along.
+    // An agent that leaves removes only its own containers and networks.
     let gone = node_id(three)?;
     prints(three.swarm(&["leave"])?, "Node left the swarm.")?;
     is_outside(three, &fresh)?;
@@ -89,8 +89,9 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
     Ok(())
 }
 
-/// All carry the same network and published port, with names of their own on the host. What only one can have is named in the
-/// logs of the others, whose tasks run all the same. Gives what their names begin with.
+/// Puts all agents on the same network and published port, and returns the prefixes of their namespaces.
+///
+/// Only one agent can have the VXLAN port and the routing mesh. The others log that, and their tasks still run.
 fn networks_do_not_clash(host: &Host, agents: &[AgentProc]) -> Result<BTreeSet<String>> {
     let one = &agents[0];
     one.api(&Request::post("/networks/create", &json!({"Name": "shared", "Driver": "overlay"})))?.ok()?;
@@ -129,13 +130,13 @@ fn networks_do_not_clash(host: &Host, agents: &[AgentProc]) -> Result<BTreeSet<S
     Ok(prefixes)
 }
 
-/// What the names of the agents' namespaces begin with.
+/// Returns the prefixes of the agents' network namespaces.
 fn prefixes_on(host: &Host) -> Result<BTreeSet<String>> {
     let names = host.sh("ls /run/netns")?.lines()?;
     Ok(names.iter().filter_map(|name| Some(name.split_once('-')?.0.to_owned())).collect())
 }
 
-/// The containers of tasks by the node they belong to, once there are so many.
+/// Waits for `count` task containers and returns their ids by node.
 fn by_node(host: &Host, count: usize) -> Result<BTreeMap<String, Value>> {
     let filters = json!({"label": ["com.docker.swarm.node.id"]}).to_string();
     until("containers", SOON, || {

@@ -1,4 +1,4 @@
-//! Join tokens: the right ones, and every kind of wrong one.
+//! Tests valid and invalid join tokens.
 
 use std::thread;
 
@@ -26,7 +26,7 @@ pub(crate) fn join_token_prints_what_docker_prints(scene: &Scene) -> Result<()> 
     cluster.swarm(1, &["join-token"])?.fails_with("swarm: 'swarm join-token' requires 1 argument")
 }
 
-/// The third host is the first of another swarm.
+/// The third host initializes a second swarm.
 pub(crate) fn a_foreign_swarm_is_made(scene: &Scene) -> Result<()> {
     let address = format!("{}:2377", scene.cluster.host(3).ip());
     scene.cluster.swarm(3, &["init", "--advertise-addr", &address])?.ok()?;
@@ -47,7 +47,7 @@ pub(crate) fn a_refused_join_leaves_nothing(scene: &Scene) -> Result<()> {
     for malformed in [
         "x".to_owned(),
         "SWMTKN-1-abc-def".to_owned(),
-        // A key, a token of the time before the first version, and one of a cluster that insists on FIPS.
+        // An unlock key, a token of version 0, and a token of a cluster that requires FIPS.
         "SWMKEY-1-7c37Cc8654o6p38HnroywCi19pllOnGtbdZEgtKxZu8".to_owned(),
         token.replacen("SWMTKN-1-", "SWMTKN-0-", 1),
         token.replacen("SWMTKN-1-", "SWMTKN-2-1-", 1),
@@ -67,7 +67,7 @@ pub(crate) fn a_refused_join_leaves_nothing(scene: &Scene) -> Result<()> {
     daemon_says(&cluster.swarm(2, &["join", "--token", &foreign, &scene.remote(1)])?, &mismatch(&foreign)?)?;
     nothing_is_left(scene)?;
 
-    // Where nobody listens, and where something else does.
+    // One port is closed, and a web server listens on the other.
     let host = cluster.host(3);
     host.sh("busybox httpd -p 8099 -h /tmp")?.ok()?;
     for (port, reason) in [(2399, "connection refused"), (8099, "")] {
@@ -76,7 +76,7 @@ pub(crate) fn a_refused_join_leaves_nothing(scene: &Scene) -> Result<()> {
         ensure!(answer.status >= 500 && message.contains(reason), "{answer}");
         nothing_is_left(scene).with_context(|| format!("port {port}"))?;
     }
-    // Who changes his mind meanwhile need not wait.
+    // `leave` cancels a pending join at once.
     let nobody = format!("{}:2399", host.ip());
     thread::scope(|scope| {
         let joined = scope.spawn(|| join(scene, 2, &nobody, &token));
@@ -113,7 +113,7 @@ pub(crate) fn a_rotated_token_is_refused_and_the_new_one_works(scene: &Scene) ->
     prints(output, "This node joined a swarm as a worker.")?;
     cluster.wait_ready(1, 1)?;
 
-    // What a worker knows of its swarm.
+    // A worker reports only part of the swarm's info.
     let info = swarm_info(cluster.agent(2))?;
     let manager = json!([{"NodeID": node_id(cluster.agent(1))?, "Addr": scene.remote(1)}]);
     ensure!(
@@ -146,7 +146,7 @@ pub(crate) fn a_member_cannot_get_in_twice(scene: &Scene) -> Result<()> {
     cluster.wait_ready(1, 1)
 }
 
-/// The third host gives up its own swarm and becomes a manager of the first one's, by a token that was not rotated.
+/// The third host leaves its own swarm and joins the first as a manager. The manager token was not rotated.
 pub(crate) fn of_two_joins_at_once_one_wins(scene: &Scene) -> Result<()> {
     let cluster = &scene.cluster;
     prints(cluster.swarm(3, &["leave", "--force"])?, "Node left the swarm.")?;
@@ -177,7 +177,7 @@ fn join(scene: &Scene, number: u8, remote: &str, token: &str) -> Result<Response
     scene.cluster.api(number, &Request::post("/swarm/join", &request))
 }
 
-/// The second host is in no swarm, and the first one's swarm knows of no second node.
+/// Checks that the second host is in no swarm and that the first swarm has only one node.
 fn nothing_is_left(scene: &Scene) -> Result<()> {
     scene.is_outside(scene.cluster.agent(2))?;
     let nodes = scene.cluster.api(1, &Request::get("/nodes"))?.json()?;

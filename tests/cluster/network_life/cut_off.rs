@@ -1,4 +1,4 @@
-//! Containers find and reach what changed, also after their host had lost its network. How soon is printed.
+//! Tests that DNS and VIPs follow task changes, also after a partition, and prints how long that takes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,13 +15,13 @@ use swarm_tests::{
 
 use super::{PORT, answer_by, virtual_address};
 
-/// How long the host is away: long enough for every back-off to have grown to its bound.
+/// The partition lasts long enough for every back-off to reach its maximum.
 const AWAY: Duration = Duration::from_secs(30);
-/// Lookups and answers that count at the end, at least.
+/// The number of consecutive correct samples that a check needs.
 const SEEN_MIN: usize = 5;
 
-/// What a container sees over and over: the time of the machine in seconds, the addresses behind a name, and who answers at the
-/// virtual address, if one is given. An address that leads nowhere may not keep the next look waiting: it is what is timed.
+/// Samples in a loop: the machine's uptime, the addresses of `tasks.web`, and the task that responds at the VIP, if one is given. The
+/// request has a short timeout, so that a dead address does not distort the timing.
 const LOOK: &str = "while [ ! -e /tmp/over ]; do now=$(cut -d' ' -f1 /proc/uptime); \
     names=$(nslookup tasks.web | sed -n '/^Name/,$s/^Address[^:]*: *//p'); \
     [ $1 = none ] || who=$(printf 'GET / HTTP/1.0\\r\\n\\r\\n' | timeout 0.3 nc $1 $0 | tail -n 1); \
@@ -29,7 +29,7 @@ const LOOK: &str = "while [ ! -e /tmp/over ]; do now=$(cut -d' ' -f1 /proc/uptim
 
 pub(super) fn names_follow(cluster: &Cluster) -> Result<()> {
     let client = live(cluster, "client")?;
-    // An answer that does not come would keep the next look waiting.
+    // No VIP is sampled, because a request to the killed task would delay the next sample.
     look_from(cluster, client.host, &client.id()?, "none")?;
     cluster.wait_running("web", 3, LATER)?;
     println!("the name led to a task for {:?} after its end", end_one(cluster, &client)?);
@@ -37,7 +37,7 @@ pub(super) fn names_follow(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Kills a container of the service. For how long its name still led there.
+/// Kills a container of the service and returns how long DNS still returned its address.
 fn end_one(cluster: &Cluster, client: &Live) -> Result<Duration> {
     let ended = places(cluster, "web")?.into_iter().find(|task| task.host != client.host).context("a task on another host")?;
     let is_found = |seen: &Seen| seen.addresses.iter().any(|found| ended.addresses.iter().any(|address| address.to_string() == *found));
@@ -55,9 +55,9 @@ fn end_one(cluster: &Cluster, client: &Live) -> Result<Duration> {
     })
 }
 
-/// Has a container look over and over.
+/// Starts the sampling loop in a container.
 fn look_from(cluster: &Cluster, host: u8, container: &str, vip: &str) -> Result<()> {
-    // By the engine itself: this is also done where no manager can be asked.
+    // This calls dockerd directly, because the host may be unable to reach a manager.
     cluster.host(host).docker(&["exec", "--detach", container, "sh", "-c", LOOK, &PORT.to_string(), vip])?.ok().map(drop)
 }
 
@@ -75,7 +75,7 @@ pub(super) fn cut_off(cluster: &Cluster) -> Result<()> {
         ensure!(node["Status"]["State"] == "down", "{}", node["Status"]);
         Ok(())
     })?;
-    // All of its tasks are others when it comes back.
+    // All tasks are replaced during the partition.
     update(cluster, "web", "--force")?;
     cluster.until("the update is complete", LATER, || {
         let state = service(cluster, "web")?["UpdateStatus"]["State"].clone();
@@ -101,7 +101,7 @@ pub(super) fn cut_off(cluster: &Cluster) -> Result<()> {
         ensure!(right >= SEEN_MIN, "{:?}, not {addresses:?} and {names:?}", seen.last());
         Ok(since(back, seen[seen.len() - right].at))
     })?;
-    // The host is as useful as the others again.
+    // The routing mesh works on the host again.
     for _ in 0..6 {
         answer_by(cluster, 3)?;
     }
@@ -113,7 +113,7 @@ pub(super) fn cut_off(cluster: &Cluster) -> Result<()> {
 
 #[derive(Debug)]
 struct Seen {
-    /// When the look began, in seconds since the machine's start.
+    /// The machine's uptime in seconds when the sample started.
     at: f64,
     addresses: Vec<String>,
     who: String,

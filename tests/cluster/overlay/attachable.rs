@@ -1,4 +1,4 @@
-//! Containers that are no tasks on cluster networks, as people start them with Docker's client.
+//! Tests standalone containers that the docker client attaches to cluster networks.
 
 use std::net::Ipv4Addr;
 
@@ -9,12 +9,11 @@ use swarm_tests::{SOON, text_at};
 
 use super::{Place, only, spec};
 
-/// Has room for one container beside the gateway.
+/// A subnet with one address besides the gateway.
 const TINY: &str = "10.99.0.0/30";
-/// The only address there.
 const TINY_ONLY: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 2);
 
-/// Containers on three hosts, a task among them, find and reach each other; the address is theirs as long as they run.
+/// Standalone containers and a task resolve and reach each other across hosts.
 pub(super) fn containers_attach(cluster: &Cluster) -> Result<()> {
     for (name, subnet) in [("open", "10.98.0.0/24"), ("tiny", TINY)] {
         let ipam = json!({"Config": [{"Subnet": subnet}]});
@@ -42,7 +41,7 @@ pub(super) fn containers_attach(cluster: &Cluster) -> Result<()> {
     on_two_networks(cluster, &manager)
 }
 
-/// As Compose does it: made on one network, connected with the next, started.
+/// Creates a container on one network, connects it to another and then starts it, as Compose does.
 fn on_two_networks(cluster: &Cluster, other: &Place) -> Result<()> {
     cluster.docker(3, &["create", "--name", "two", "--network", "open", WEB_1])?.ok()?;
     cluster.docker(3, &["network", "connect", "--alias", "zwei", "tiny", "two"])?.ok()?;
@@ -68,7 +67,7 @@ pub(super) fn the_others_are_refused(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A network with one address serves one container after the other, whatever its end.
+/// A network with one address serves containers in turn, whether they exit, are killed or are disconnected.
 pub(super) fn no_address_is_lost(cluster: &Cluster) -> Result<()> {
     let id = text_at(&cluster.ask(&Request::get("/networks/tiny"))?, "/Id").context("an id")?;
     let only = &TINY_ONLY.to_string();
@@ -80,7 +79,7 @@ pub(super) fn no_address_is_lost(cluster: &Cluster) -> Result<()> {
             Ok(())
         })?;
     }
-    // The agent goes in the middle of it all, and the network of a container that never ran is still there.
+    // The network of a container that never ran survives a kill of the agent.
     cluster.agent(3).kill()?;
     cluster.agent(3).start_again()?;
     cluster.until("a container that was made before starts", SOON, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
@@ -97,7 +96,7 @@ pub(super) fn no_address_is_lost(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// After the agents and a dockerd were killed: who ran on, or was started again, is found where it is.
+/// After agents and a dockerd were killed, the names of running and restarted containers resolve to their current addresses.
 pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
     cluster.docker(2, &["restart", "--time", "0", "on-worker"])?.ok()?;
     let manager = place(cluster, 1, "on-manager")?;
@@ -107,7 +106,7 @@ pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
         ensure!(worker.addresses == [found], "{worker:?} is not at {found}");
         ask(cluster, &manager, found, "/").map(drop)
     })?;
-    // Another name counts when it is connected anew.
+    // A new name takes effect when the container reconnects.
     cluster.docker(2, &["rename", "on-worker", "renamed"])?.ok()?;
     cluster.docker(2, &["network", "disconnect", "open", "renamed"])?.ok()?;
     cluster.docker(2, &["network", "connect", "open", "renamed"])?.ok()?;
@@ -129,7 +128,7 @@ pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The container runs on, off the cluster's network, of which nothing stays.
+/// The container keeps running without the cluster network, which is removed from the host.
 pub(super) fn a_host_that_leaves_takes_its_containers_off(cluster: &Cluster) -> Result<()> {
     cluster.docker(1, &["network", "create", "--driver", "overlay", "--attachable", "last"])?.ok()?;
     run(cluster, 3, "stays", &["--network", "last"])?;
@@ -162,7 +161,7 @@ fn look_up(cluster: &Cluster, from: &Place, name: &str) -> Result<String> {
     cluster.host(from.host).docker(&["exec", &from.container, "nslookup", name])?.ok()
 }
 
-/// The last address of the answer: the server's own comes first.
+/// Resolves a name. The DNS server's own address comes first in the output and is skipped.
 fn look_up_address(cluster: &Cluster, from: &Place, name: &str) -> Result<Ipv4Addr> {
     let answer = look_up(cluster, from, name)?;
     let (_, found) = answer.split_once(name).with_context(|| answer.clone())?;

@@ -1,4 +1,4 @@
-//! What others do to a host: it is put right at once, shown to operators, and nothing else breaks.
+//! Tests that the agent repairs or reports interference by other processes on its host.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1};
@@ -6,7 +6,7 @@ use swarm_tests::{LATER, SOON, create_service, networks::diagnosed, remove_servi
 
 use super::{places, reach, spec};
 
-/// Published by a service, and held by somebody else on one host.
+/// A service publishes this port, and an unrelated container holds it on one host.
 const TAKEN: u16 = 18_081;
 
 pub(super) fn what_others_change_is_put_right(cluster: &Cluster) -> Result<()> {
@@ -44,7 +44,7 @@ pub(super) fn a_port_of_somebody_else_is_shown_on_the_node(cluster: &Cluster) ->
         Ok(())
     })?;
     cluster.host(3).docker(&["rm", "--force", "holder"])?.ok()?;
-    // What somebody else keeps is tried ever more seldom.
+    // The agent retries an occupied port with back-off.
     cluster.until("the port is the mesh's when it is free", LATER, || {
         ensure!(message()?.is_empty() && ask(3)?.status == 200, "not yet");
         Ok(())

@@ -1,4 +1,4 @@
-//! Flags of `service create`.
+//! Tests the flags of `service create`.
 
 use std::fs;
 
@@ -113,11 +113,11 @@ fn host_config(all: &Live) -> Result<()> {
         "/PortBindings": {"80/tcp": [{"HostIp": "", "HostPort": "18080"}]},
     });
     fields(config, &expected)?;
-    // Reservations are the scheduler's and restarting is the cluster's business, never the engine's.
+    // The cluster handles reservations and restarts, so the engine gets neither.
     empty(config, &["/MemoryReservation", "/CpuShares", "/RestartPolicy/Name"])
 }
 
-/// The labels and the name by which tools find the containers of a service.
+/// Checks the labels and the name by which tools find the containers of a service.
 fn swarms_labels(cluster: &Cluster, all: &Live) -> Result<()> {
     let id = text_at(&all.task, "/ID").context("a task without id")?;
     let name = format!("all.1.{id}");
@@ -134,7 +134,7 @@ fn swarms_labels(cluster: &Cluster, all: &Live) -> Result<()> {
     Ok(())
 }
 
-/// What the flags did, as a process in the container sees it.
+/// Checks the effect of the flags from inside the container.
 fn processes_see_it(cluster: &Cluster, all: &Live) -> Result<()> {
     for (script, wanted) in [
         ("id -u", "1000"),
@@ -142,7 +142,7 @@ fn processes_see_it(cluster: &Cluster, all: &Live) -> Result<()> {
         ("pwd", "/tmp"),
         ("hostname", "box"),
         ("cat /proc/sys/net/core/somaxconn", "321"),
-        // Of the container's own process: some engines raise the soft limit of what is run beside it.
+        // Reads the limits of PID 1, because some engines raise the soft limit of exec processes.
         ("awk '/open files/ {print $4, $5}' /proc/1/limits", "1000 2000"),
         ("tr '\\0' ' ' < /proc/1/cmdline | grep -c init", "1"),
         ("cat /proc/1/oom_score_adj", "300"),
@@ -163,7 +163,7 @@ fn processes_see_it(cluster: &Cluster, all: &Live) -> Result<()> {
     Ok(())
 }
 
-/// What does not go together with the flags above, and what there is without flags.
+/// Tests the flags that conflict with those above, and the defaults.
 pub(crate) fn more_flags(cluster: &Cluster) -> Result<()> {
     let line = format!(
         "--name tty --constraint node.hostname==h2 --tty --no-healthcheck --limit-memory 32m
@@ -220,7 +220,7 @@ pub(crate) fn stop_signal(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["signal", "stubborn"])
 }
 
-/// The state of a container that ended.
+/// Returns the state of an exited container.
 fn ended(cluster: &Cluster, before: &Live) -> Result<Value> {
     let request = Request::get(&format!("/containers/{}/json", before.id()?));
     let container = cluster.host(before.host).docker_api(&request)?.json()?;

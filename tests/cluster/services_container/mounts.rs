@@ -1,4 +1,4 @@
-//! Mounts beyond the plain ones, and their volumes.
+//! Tests volumes and invalid mounts.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -34,7 +34,7 @@ pub(crate) fn mounts(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Volumes are of their host: tasks there find what others wrote, and those elsewhere do not.
+/// Volumes are local: a later task sees the data only on the same host.
 pub(crate) fn kept_data(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name keeper --constraint node.hostname==h2 --mount source=kept,target=/data {SLEEP}"))?;
     let first = live(cluster, "keeper")?;
@@ -48,7 +48,7 @@ pub(crate) fn kept_data(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["keeper"])
 }
 
-/// What no host can mount is said, and by whom it cannot.
+/// A task with an unsupported mount reports the reason.
 pub(crate) fn impossible(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name driven --mount source=x,target=/x,volume-driver=nobodys {SLEEP}"))?;
     waits_because(cluster, "driven", 1, "no suitable node (missing plugin on 3 nodes)")?;

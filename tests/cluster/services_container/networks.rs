@@ -1,4 +1,4 @@
-//! Services on the networks that each engine has by itself.
+//! Tests services on the engine's predefined `host` and `bridge` networks.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, SLEEP, WEB_1};
@@ -6,7 +6,7 @@ use swarm_tests::SOON;
 use swarm_tests::services::{create, fails, live, remove, replaced, swarm, update};
 
 pub(crate) fn engines_own(cluster: &Cluster) -> Result<()> {
-    // As the host itself: its name, its ports.
+    // On the host network the task has the host's name and ports.
     create(cluster, &format!("--name hosted --constraint node.hostname==h2 --network host --env PORT=18093 {WEB_1}"))?;
     let hosted = live(cluster, "hosted")?;
     ensure!(hosted.container["HostConfig"]["NetworkMode"] == "host", "{}", hosted.container["HostConfig"]["NetworkMode"]);
@@ -14,7 +14,7 @@ pub(crate) fn engines_own(cluster: &Cluster) -> Result<()> {
         cluster.until("an answer of the host", SOON, || cluster.bed().http_get_from_outside((cluster.host(2).ip(), 18093), "/")?.ok())?;
     ensure!(page.starts_with("h2 "), "{page}");
 
-    // Beside a network of the cluster.
+    // The bridge network works together with a cluster network.
     swarm(cluster, "network create --driver overlay beside")?.ok()?;
     create(cluster, &format!("--name bridged --constraint node.hostname==h2 --network bridge --network beside {SLEEP}"))?;
     let bridged = live(cluster, "bridged")?;
@@ -26,7 +26,7 @@ pub(crate) fn engines_own(cluster: &Cluster) -> Result<()> {
     let networks = &alone.container["NetworkSettings"]["Networks"];
     ensure!(networks.as_object().is_some_and(|all| all.keys().eq(["bridge"])), "{networks}");
 
-    // What no engine does is said at once.
+    // Combinations that no engine supports are rejected at once.
     for (flags, told) in [
         ("--network host --network beside", "network host cannot be used together with other networks"),
         ("--network host --publish 80:80", "can't be used with network host; publish with mode=host"),

@@ -1,4 +1,4 @@
-//! Ports published on the hosts that run the task.
+//! Tests ports that are published in host mode.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ pub(crate) fn published(cluster: &Cluster) -> Result<()> {
             let answer = cluster.bed().http_get_from_outside(to, "/cgi-bin/client");
             answer?.ok()
         })?;
-        // Ports of the host do not hide who calls.
+        // Host-mode ports preserve the client's address.
         let known = [format!("{outside}"), format!("[::ffff:{outside}]")].contains(&answer);
         ensure!(known, "the client is {answer}");
     }
@@ -30,7 +30,7 @@ pub(crate) fn published(cluster: &Cluster) -> Result<()> {
         let port = port(task, "tcp")?;
         let expected = json!({"/TargetPort": 8080, "/PublishedPort": 18090, "/PublishMode": "host"});
         fields(port, &expected)?;
-        // Without a number it is the engine that chooses.
+        // The engine chooses the port if the spec has none.
         let chosen = port_number(task, "udp")?;
         ensure!(chosen > 0, "the engine's choice is missing");
     }
@@ -51,7 +51,7 @@ fn port_number(task: &Value, protocol: &str) -> Result<u64> {
     port["PublishedPort"].as_u64().context("no number")
 }
 
-/// The next container needs the port that the last one still holds, on every host.
+/// On every host the new container needs the port that the old one still holds.
 pub(crate) fn updated(cluster: &Cluster) -> Result<()> {
     let line = format!("--name next --replicas 3 --publish mode=host,target=8080,published=18090 {WEB_1}");
     create(cluster, &line)?;
@@ -70,7 +70,7 @@ pub(crate) fn updated(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["next"])
 }
 
-/// One port is open on every host, another only where the task is, and the task sees who calls on both.
+/// An ingress port is open on every host, a host-mode port only on the task's host. Both preserve the client's address.
 pub(crate) fn both_modes(cluster: &Cluster) -> Result<()> {
     let line = format!(
         "--name both --constraint node.hostname==h2 --publish 18091:8080

@@ -1,4 +1,4 @@
-//! Go templates in variables, hostname and mounts.
+//! Tests Go templates in environment variables, the hostname and mounts.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Flags of `service update`: what is added, what is replaced and what is removed.
+//! Tests the flags of `service update` that add, replace and remove settings.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub(crate) fn adds_and_removes(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["upd"])
 }
 
-/// Each flag that adds or changes, and some that remove.
+/// Applies every flag that adds or changes a setting, and some that remove one.
 fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
     let flags = "--env-add A=new --env-add C=3 --env-rm B
         --label-add a=new --label-add e=3 --label-rm b
@@ -76,7 +76,7 @@ fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
         "/HostConfig/ExtraHosts": ["one:10.0.0.1", "three:10.0.0.3"],
         "/HostConfig/Sysctls": {"net.core.somaxconn": "200"},
         "/HostConfig/Ulimits": [{"Name": "nofile", "Hard": 400, "Soft": 300}],
-        // Dropping what was added only takes the addition back.
+        // Dropping an added capability only undoes the addition.
         "/HostConfig/CapAdd": ["CAP_SYS_TIME"],
         "/HostConfig/CapDrop": ["CAP_MKNOD"],
         "/HostConfig/LogConfig": {"Type": "local", "Config": {"max-size": "2m"}},
@@ -108,7 +108,7 @@ fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
     Ok(after)
 }
 
-/// Everything that was added is taken away again.
+/// Removes everything that was added.
 fn removed(cluster: &Cluster, before: &Live) -> Result<()> {
     let flags = "--env-rm A --env-rm C --label-rm a --label-rm e
         --container-label-rm c --container-label-rm f --mount-rm /one --mount-rm /three
@@ -163,14 +163,14 @@ fn removed(cluster: &Cluster, before: &Live) -> Result<()> {
     Ok(())
 }
 
-/// Labels of the service are not the container's business: the task stays.
+/// Service labels do not affect the container, so the task is not replaced.
 pub(crate) fn labels_of_the_service(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name same {SLEEP}"))?;
     let before = live(cluster, "same")?;
     update(cluster, "same", "--label-add a=b --env-rm NEVER_SET")?;
     update(cluster, "same", "--label-rm never-set")?;
     fields(&service(cluster, "same")?, &json!({"/Spec/Labels": {"a": "b"}}))?;
-    // When the next update has replaced the task, the ones before it had their chance to.
+    // The forced update is a barrier: any replacement by the earlier updates would have happened before it.
     update(cluster, "same", "--force")?;
     replaced(cluster, "same", &before)?;
     let tasks = cluster.tasks("same")?.len();
@@ -178,7 +178,7 @@ pub(crate) fn labels_of_the_service(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["same"])
 }
 
-/// Swap goes with a memory limit, which cannot be taken away from below it.
+/// Swap needs a memory limit, so the limit cannot be removed while swap is set.
 pub(crate) fn swap(cluster: &Cluster) -> Result<()> {
     let line = format!("--name swaps --constraint node.hostname==h2 --limit-memory 32m {SLEEP}");
     create(cluster, &line)?;

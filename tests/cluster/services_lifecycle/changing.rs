@@ -1,4 +1,4 @@
-//! `service scale`, `update` and `rm`.
+//! Tests `service scale`, `update` and `rm`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -18,7 +18,7 @@ pub(crate) fn scale(cluster: &Cluster) -> Result<()> {
     let missing: Vec<_> = wanted.iter().filter(|line| !shown.contains(&(**line).to_owned())).collect();
     ensure!(missing.is_empty(), "{missing:?} not in {shown:?}");
     let before = texts_at(&cluster.wait_running("one", 4, SOON)?, "/ID");
-    // Growing touches no task, shrinking only those that go.
+    // Scaling up replaces no task, and scaling down stops only the surplus tasks.
     shows(cluster, "service scale --detach one=6", &["one scaled to 6"])?;
     let more = texts_at(&cluster.wait_running("one", 6, SOON)?, "/ID");
     ensure!(more.is_superset(&before), "scaling up replaced tasks");
@@ -33,7 +33,7 @@ pub(crate) fn scale(cluster: &Cluster) -> Result<()> {
     ensure!(slots.len() == 3, "{slots:?}");
     said(cluster, "service scale --detach one=0")?;
     cluster.wait_running("one", 0, SOON)?;
-    // Tasks of slots that were taken away are no history.
+    // Tasks of removed slots are not kept as history.
     cluster.until("no task", SOON, || {
         let tasks = task_lines(cluster, "one")?;
         ensure!(tasks.is_empty(), "{tasks}");
@@ -58,9 +58,9 @@ fn is_up(task: &Value) -> bool {
     task["DesiredState"] == "running" && task["Status"]["State"] == "running"
 }
 
-/// Looks at a service again and again while it is updated, until all slots have a task that is `new`. Never may more than one
-/// slot be without a task that runs and is meant to, nor more than one container be missing, nor one be too many. Gives the
-/// number of looks.
+/// Polls a service until every slot has a task that satisfies `is_new`, and returns the number of polls.
+///
+/// At each poll at most one slot may be down, at most one container may be missing, and no extra container may run.
 fn watch_update(cluster: &Cluster, name: &str, slots: usize, is_new: impl Fn(&Value) -> bool) -> Result<usize> {
     let start = Instant::now();
     let mut looks = 0;
@@ -104,7 +104,7 @@ pub(crate) fn update_of_the_image(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["roll"])
 }
 
-/// The command ends when all slots are of the new version, and tells each.
+/// The command reports each updated slot and exits when all are updated.
 pub(crate) fn progress_of_an_update(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name told --replicas 3 {SLEEP}"))?;
     cluster.wait_running("told", 3, SOON)?;
@@ -122,7 +122,7 @@ pub(crate) fn progress_of_an_update(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["told"])
 }
 
-/// The second update takes over where the first one was.
+/// The second update supersedes the first midway.
 pub(crate) fn update_of_an_update(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name twice --replicas 4 {WEB_1}"))?;
     cluster.wait_running("twice", 4, SOON)?;
@@ -142,7 +142,7 @@ pub(crate) fn update_of_an_update(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["twice"])
 }
 
-/// A version whose image cannot be had stops nothing; the next version goes on from there.
+/// An update to a missing image stops no task, and the next update succeeds.
 pub(crate) fn update_that_fails(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name stops --replicas 3 --restart-delay 1s {WEB_1}"))?;
     let before = texts_at(&cluster.wait_running("stops", 3, SOON)?, "/ID");
@@ -166,7 +166,7 @@ pub(crate) fn update_that_fails(cluster: &Cluster) -> Result<()> {
 pub(crate) fn force(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name forced --replicas 3 {SLEEP}"))?;
     let before = texts_at(&cluster.wait_running("forced", 3, SOON)?, "/ID");
-    // The same once more is no change.
+    // Setting the same image again changes nothing.
     update(cluster, "forced", &format!("--image {SLEEP}"))?;
     update(cluster, "forced", "--force")?;
     let is_new = |task: &Value| !task["ID"].as_str().is_some_and(|id| before.contains(id));
@@ -192,7 +192,7 @@ pub(crate) fn removal(cluster: &Cluster) -> Result<()> {
             let found = cluster.api(1, &Request::get(&format!("/tasks/{task}")))?;
             ensure!(found.status == 404, "{found}");
         }
-        // Not even an ended container is left of a service that is gone.
+        // A removed service leaves no exited containers either.
         for host in cluster.bed().hosts() {
             let left = host.docker_api(&ended)?.json()?;
             ensure!(left == json!([]), "left on {}: {left}", host.name());

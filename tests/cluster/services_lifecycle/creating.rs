@@ -1,4 +1,4 @@
-//! `service create`: what it prints, what it waits for, and images.
+//! Tests the output, the waiting and the image resolution of `service create`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -29,7 +29,7 @@ pub(crate) fn images_of_the_host(cluster: &Cluster) -> Result<()> {
     ensure!(output.stderr.trim() == warning.trim(), "{output}");
     let id = output.ok()?;
     ensure!(id.len() == 25, "{id}");
-    // No warning when nobody asked for a digest, and a name without a tag means the latest.
+    // `--no-resolve-image` causes no warning, and a name without a tag means `latest`.
     let short = SLEEP.trim_end_matches(":latest");
     let line = format!("service create --detach --no-resolve-image --name short {short}");
     let quiet = swarm(cluster, &line)?;
@@ -68,7 +68,7 @@ pub(crate) fn quiet(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["quiet"])
 }
 
-/// The progress says why; ending the wait ends nothing else.
+/// The progress shows the reason. Interrupting the client does not affect the service.
 pub(crate) fn progress_of_what_cannot_run(cluster: &Cluster) -> Result<()> {
     let line = format!("service create --no-resolve-image --name stuck --constraint node.hostname==none {SLEEP}");
     let folder = cluster.host(1).dir();
@@ -114,14 +114,14 @@ pub(crate) fn global(cluster: &Cluster) -> Result<()> {
     fails(cluster, "service scale --detach each=2", 1, why)?;
     let why = "replicas can only be used with replicated";
     fails(cluster, "service update --detach --replicas 2 each", 1, why)?;
-    // A constraint takes it from the nodes that do not fit.
+    // A new constraint removes the tasks from the nodes that do not match.
     update(cluster, "each", "--constraint-add node.role==worker")?;
     cluster.wait_running("each", 2, SOON)?;
     is_spread(cluster, "each", &[("h2", 1), ("h3", 1)])?;
     remove(cluster, &["each"])
 }
 
-/// Makes a service on `h2` and waits for its tasks.
+/// Creates a service on `h2` and waits for its tasks.
 pub(crate) fn on_h2(cluster: &Cluster, name: &str, replicas: usize, more: &str) -> Result<String> {
     let line = format!("--name {name} --replicas {replicas} --constraint node.hostname==h2 {more} {SLEEP}");
     let id = create(cluster, &line)?;

@@ -1,4 +1,4 @@
-//! `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` keeps the agent from asking a registry for what the host has.
+//! Tests that `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` stops the agent from pulling images that the host has.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -10,11 +10,10 @@ use swarm_testkit::{AgentOptions, AgentProc, BUSYBOX, Bed, Host, until};
 use swarm_tests::SOON;
 use swarm_tests::services::words;
 
-/// In a registry on the host itself, which engines talk to without TLS.
+/// Engines use plain HTTP for a registry on the loopback address.
 const IMAGE: &str = "127.0.0.1:5000/offline:1";
 
-/// A web server on the host's loopback address that has nothing and writes each request into its log: a registry that is
-/// none.
+/// An empty web server on the host's loopback address that logs each request.
 struct FalseRegistry {
     server: Child,
     log: PathBuf,
@@ -44,7 +43,7 @@ impl FalseRegistry {
 
 impl Drop for FalseRegistry {
     fn drop(&mut self) {
-        // It ends with the bed in any case.
+        // Errors do not matter, because the server exits with the testbed.
         drop(self.server.kill());
         drop(self.server.wait());
     }
@@ -77,7 +76,7 @@ pub(crate) fn offline_images_are_preferred_when_told_so() -> Result<()> {
         let log = fs::read_to_string(&registry.log)?;
         ensure!(registry.was_asked()? == asks, "h{number}: {log}");
 
-        // What is nowhere is asked for in any case, cannot run, and says so.
+        // A missing image is always pulled. The task is rejected with the reason.
         said(&agent, &format!("{create} --name nowhere 127.0.0.1:5000/no:1"))?;
         until("the reason", SOON, || {
             let states = said(&agent, &format!("{ps} nowhere"))?;

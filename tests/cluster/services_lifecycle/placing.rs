@@ -1,4 +1,4 @@
-//! Where tasks go, why they wait, and how many ended ones are remembered.
+//! Tests task placement, the reasons for pending tasks, and the task history limit.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ pub(crate) fn constraints(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A label that goes away takes the tasks with it; they wait and say why, until there is a place again.
+/// Removing a label evicts the tasks that need it. Their replacements stay pending, with the reason, until a node matches.
 pub(crate) fn labels_that_change(cluster: &Cluster) -> Result<()> {
     said(cluster, "node update --label-add disk=ssd h3")?;
     create(cluster, &format!("--name follows --constraint node.labels.disk==ssd {SLEEP}"))?;
@@ -112,7 +112,7 @@ pub(crate) fn maximum_for_each_node(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["few"])
 }
 
-/// As many tasks for each value of a label, whatever the number of nodes that have it.
+/// Each label value gets the same number of tasks, however many nodes have it.
 pub(crate) fn preferences(cluster: &Cluster) -> Result<()> {
     said(cluster, "node update --label-add zone=a h1")?;
     said(cluster, "node update --label-add zone=a h2")?;
@@ -141,11 +141,11 @@ pub(crate) fn reservations(cluster: &Cluster) -> Result<()> {
     waits_because(cluster, "next", 1, why)?;
     create(cluster, &format!("--name never --reserve-cpu {} {SLEEP}", cpus + 1))?;
     waits_because(cluster, "never", 1, why)?;
-    // Limits and what is not reserved do not count.
+    // Only reservations count, not limits.
     let line = format!("--name light --limit-cpu {cpus} --limit-memory {most} {SLEEP}");
     create(cluster, &line)?;
     cluster.wait_running("light", 1, SOON)?;
-    // What a task gives back is given to the one that waits.
+    // The pending task gets the resources that another task releases.
     said(cluster, "service scale --detach big=2")?;
     cluster.wait_running("next", 1, SOON)?;
     cluster.wait_running("big", 2, SOON)?;
@@ -164,11 +164,11 @@ pub(crate) fn history(cluster: &Cluster) -> Result<()> {
         update(cluster, "old", "--force")?;
         now = replaced(cluster, "old", &now)?;
     }
-    // The one that runs counts.
+    // The limit includes the running task.
     cluster.until("as many tasks as the limit", SOON, || {
         let tasks = cluster.tasks("old")?.len();
         ensure!(tasks == LIMIT, "{}", task_lines(cluster, "old")?);
-        // The containers of forgotten tasks are forgotten as well.
+        // The containers of pruned tasks are removed too.
         let mut containers = 0;
         for host in cluster.bed().hosts() {
             containers += all_containers(cluster, host.number(), "old")?.len();

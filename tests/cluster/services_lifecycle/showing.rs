@@ -1,4 +1,4 @@
-//! `service ls`, `ps` and `inspect`: tables, formats, filters, and what services may be called.
+//! Tests `service ls`, `ps` and `inspect`: tables, formats, filters and service names.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use swarm_tests::{SOON, says, text_at};
 
 use super::creating::on_h2;
 
-/// The cells of a table's lines: each begins where its heading does.
+/// Splits a table into cells at the columns where the headings start.
 fn cells(table: &[String], headings: &[&str]) -> Result<Vec<Vec<String>>> {
     let head = table.first().context("an empty table")?;
     let mut starts = Vec::new();
@@ -67,7 +67,7 @@ pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
     })?;
     let headings = ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
     let rows = cells(&lines(cluster, "service ps slots")?, &headings)?;
-    // One that ended stands below its successor.
+    // A finished task is listed below its replacement.
     let wanted = [
         ["slots.1", "Running", "Running ", ""],
         ["\\_ slots.1", "Shutdown", "Failed ", "\"task: non-zero exit (137)\""],
@@ -87,7 +87,7 @@ pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
     let quiet = lines(cluster, "service ps -q slots")?;
     let full = quiet.iter().filter(|id| id.len() == 25).count();
     ensure!(quiet.len() == 3 && full == 3, "{quiet:?}");
-    // Of several services, those that are missing are told at the end.
+    // Unknown services are reported after the output for the others.
     let some = swarm(cluster, "service ps --format {{.Name}} none slots nothing")?;
     ensure!(some.stdout == "slots.1\nslots.1\nslots.2\n", "{some}");
     ensure!(some.code() == Some(1) && some.stderr == "no such service: nothing\n", "{some}");
@@ -177,13 +177,13 @@ pub(crate) fn names(cluster: &Cluster) -> Result<()> {
     let taken = "Error response from daemon: rpc error: code = AlreadyExists desc = name conflicts \
                  with an existing object: service known already exists";
     says(&swarm(cluster, &line)?, 1, taken)?;
-    // Without a name it gets one that can be said.
+    // A service without a name gets a generated one.
     let unnamed = create(cluster, &format!("--replicas 0 {SLEEP}"))?;
     let name = text_at(&service(cluster, &unnamed)?, "/Spec/Name").context("no name")?;
     let is_plain = |part: &str| part.chars().all(|c| c.is_ascii_lowercase());
     let said = name.split_once('_').is_some_and(|(a, b)| is_plain(a) && is_plain(b));
     ensure!(said, "{name}");
-    // What is missing does not keep the others from being shown or removed.
+    // An unknown service does not prevent the others from being shown or removed.
     let some = swarm(cluster, "service inspect nothing known")?;
     ensure!(some.code() == Some(1) && some.stdout.contains(&id), "{some}");
     ensure!(some.stderr == "no such service: nothing\n", "{some}");
@@ -210,7 +210,7 @@ pub(crate) fn inspect(cluster: &Cluster) -> Result<()> {
         "/Spec/TaskTemplate/ContainerSpec/Image": SLEEP,
         "/Spec/TaskTemplate/ContainerSpec/Args": ["an", "arg"],
         "/Spec/TaskTemplate/RestartPolicy/MaxAttempts": 4,
-        // What was not given stands there with its default.
+        // Omitted fields show their defaults.
         "/Spec/TaskTemplate/RestartPolicy/Condition": "any",
         "/Spec/TaskTemplate/RestartPolicy/Delay": 5_000_000_000_u64,
         "/Spec/TaskTemplate/ContainerSpec/StopGracePeriod": 10_000_000_000_u64,

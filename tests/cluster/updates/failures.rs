@@ -1,4 +1,4 @@
-//! Updates that fail.
+//! Tests the failure actions of updates.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, EXIT, WEB_1, WEB_2};
@@ -7,7 +7,6 @@ use swarm_tests::services::{create, remove, said, update};
 
 use super::{ends, images, running};
 
-/// Nobody has it.
 const NOWHERE: &str = "swarm-test/nowhere:1";
 const FAST: &str = "--update-monitor 500ms --rollback-monitor 300ms --stop-grace-period 1s --restart-delay 0s";
 
@@ -18,7 +17,7 @@ pub(crate) fn pause(cluster: &Cluster) -> Result<()> {
     update(cluster, "paused", &format!("--image {NOWHERE}"))?;
     let (_, message) = ends(cluster, "paused", &["paused"], 2)?;
     ensure!(message.starts_with("update paused due to failure or early termination of task "), "{message}");
-    // The image could not be had, so no old task was stopped for it.
+    // The pull failed, so no old task was stopped.
     ensure!(running(cluster, "paused")? == before);
     let rejected = cluster.tasks("paused")?.into_iter().find(|task| task["Status"]["State"] == "rejected");
     let err = rejected.map(|task| task["Status"]["Err"].clone()).unwrap_or_default();
@@ -48,7 +47,7 @@ pub(crate) fn rollback(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name back --replicas 3 --update-failure-action rollback {FAST} {WEB_1}"))?;
     cluster.wait_running("back", 3, SOON)?;
     let before = running(cluster, "back")?;
-    // With a health check a task that ends at once is never seen running, upon which the update would go on to the next one.
+    // The health check keeps a task that exits at once from being reported as running, which would let the update continue.
     update(cluster, "back", &format!("--image {EXIT} --health-cmd true"))?;
     let (_, message) = ends(cluster, "back", &["rollback_completed"], 2)?;
     ensure!(message == "rollback completed", "{message}");

@@ -1,4 +1,4 @@
-//! Leaders that die in the middle.
+//! Kills the leader during an update and during a rollback.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -19,8 +19,8 @@ pub(crate) fn killed(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["steady"])
 }
 
-/// Gives a command to another manager, kills the leader when some tasks are replaced, and waits for the end of
-/// the update. All the while at most one task does not run.
+/// Runs a command on a follower, kills the leader once some tasks are replaced, and waits for the update to finish. At most one task may be
+/// down at any time.
 fn without_the_leader(cluster: &Cluster, line: &str, image: &str, end: &str) -> Result<()> {
     let leader = leader(cluster)?;
     let other = if leader == 1 { 2 } else { 1 };

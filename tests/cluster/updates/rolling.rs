@@ -1,4 +1,4 @@
-//! Updates that nothing stands in the way of.
+//! Tests rolling updates without failures.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1, WEB_2};
@@ -22,7 +22,7 @@ pub(crate) fn stop_first(cluster: &Cluster) -> Result<()> {
     for line in ["UpdateStatus:", " State:\t\tcompleted", " Message:\tupdate completed"] {
         ensure!(pretty.contains(line), "{line:?} is not in {pretty}");
     }
-    // An old task ran until its successor only had to be started.
+    // Each old task ran until its replacement was ready to start.
     for task in cluster.tasks("stop")?.iter().filter(|task| task["DesiredState"] == "shutdown") {
         ensure!(task["Status"]["State"] == "shutdown", "{task}");
     }
