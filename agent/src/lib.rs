@@ -11,10 +11,9 @@ pub mod membership;
 
 mod backend;
 mod cluster_port;
-mod error_chain;
 
 pub use backend::{Endpoint, InvalidEndpoint};
-pub use error_chain::chain;
+pub use swarm_types::error_chain::{self, chain};
 
 pub mod executor;
 pub mod gateway;

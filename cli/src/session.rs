@@ -212,7 +212,7 @@ impl Api {
 
     /// The API version in use; the newest one if the daemon cannot be asked.
     pub(crate) async fn version(&self) -> ApiVersion {
-        self.client.version().await.unwrap_or(ApiVersion::NEWEST)
+        self.client.version().await.unwrap_or(swarm_client::NEWEST_API_VERSION)
     }
 
     /// A connection for whoever speaks HTTP by himself.

@@ -10,12 +10,13 @@ use std::{path::Path, sync::Arc, time::Duration};
 use swarm_pki::{CertStore, Seal, StoreError, UnlockKey};
 use swarm_raftlog::{Kek, Keys, KeysError};
 use swarm_state::Autolock;
+use swarm_types::Backoff;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 /// How long connections to a locked manager may take to end once it is unlocked.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pauses after the key could not be written: the first, and the longest they double to.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Pauses after the key could not be written.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The key-encryption key of an unlock key in its text form.
 ///
@@ -156,7 +157,7 @@ fn tell_seals(keys: &Keys, certs: &CertStore) -> Result<()> {
 /// Keeps the data keys sealed as the cluster's state says, and with them the node's key, for as long as the manager runs.
 pub(crate) async fn keep(mut keys: Keys, raft: RaftNode, certs: CertStore) {
     let mut clusters = raft.store().watch_cluster();
-    let mut pause = RETRY_PAUSES.0;
+    let mut backoff = RETRY_BACKOFF;
     // The decision that was followed to the end.
     let mut followed = keys.kek_version();
     let mut has_new_key = false;
@@ -186,7 +187,8 @@ pub(crate) async fn keep(mut keys: Keys, raft: RaftNode, certs: CertStore) {
         match result {
             Ok(()) => {
                 tracing::info!(is_locked, has_new_key, "the data key of this manager was sealed anew");
-                (pause, followed) = (RETRY_PAUSES.0, version);
+                backoff.reset();
+                followed = version;
                 // What lies there under the old key goes with the snapshot and the entries that this one replaces.
                 if std::mem::take(&mut has_new_key)
                     && let Err(error) = raft.raft.trigger().snapshot().await
@@ -196,8 +198,7 @@ pub(crate) async fn keep(mut keys: Keys, raft: RaftNode, certs: CertStore) {
             }
             Err(error) => {
                 tracing::error!(error = format!("{error:#}"), "the data key of this manager could not be sealed anew");
-                tokio::time::sleep(pause).await;
-                pause = (2 * pause).min(RETRY_PAUSES.1);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! What the gateway knows of the engine behind it.
 
-use super::version::{ApiVersion, NEWEST, OLDEST};
+use super::version::{NEWEST, OLDEST};
 use crate::{
     backend::{self, Answer, BackendError, Endpoint},
     chain,
@@ -13,6 +13,7 @@ use std::{
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
+use swarm_types::ApiVersion;
 use tokio::{
     sync::{Mutex, watch},
     time::{sleep, timeout},
@@ -58,8 +59,8 @@ impl Default for EngineFacts {
 impl EngineFacts {
     fn from_answers(ping: &HeaderMap, version: &Bytes) -> Self {
         let version: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
-        let field = |name: &str| version.get(name).and_then(serde_json::Value::as_str).and_then(ApiVersion::parse);
-        let from_ping = || ping.get(API_VERSION).and_then(|value| value.to_str().ok()).and_then(ApiVersion::parse);
+        let field = |name: &str| version.get(name).and_then(serde_json::Value::as_str).and_then(ApiVersion::parse_lenient);
+        let from_ping = || ping.get(API_VERSION).and_then(|value| value.to_str().ok()).and_then(ApiVersion::parse_lenient);
         let newest = field("ApiVersion").or_else(from_ping).unwrap_or(OLDEST).min(NEWEST);
         let kept = [EXPERIMENTAL, OS_TYPE, BUILDER_VERSION];
         Self {

@@ -3,11 +3,9 @@
 //! dockerd matches decoded paths. So the gateway decodes each path once, routes by the decoded path, and encodes that path again for the
 //! backend. Otherwise `/swarm%2Finit` would match no route here and reach dockerd's own swarm mode.
 
-use super::{
-    status::Failure,
-    version::{self, ApiVersion},
-};
+use super::{status::Failure, version};
 use http::{StatusCode, Uri};
+use swarm_types::ApiVersion;
 
 /// A request's path and query.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,37 +1,11 @@
 //! API versions: the prefix of paths, which ones are accepted, and what the engine is asked in.
 
-use std::fmt;
+use swarm_types::ApiVersion;
 
 /// The oldest version that is accepted.
-pub const OLDEST: ApiVersion = ApiVersion { major: 1, minor: 24 };
+pub const OLDEST: ApiVersion = ApiVersion::OLDEST;
 /// The newest version that is accepted: that of the API description this product follows.
 pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 56 };
-
-/// A version of the Engine API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ApiVersion {
-    /// Before the dot.
-    pub major: u16,
-    /// After the dot.
-    pub minor: u16,
-}
-
-impl ApiVersion {
-    /// Reads `MAJOR.MINOR`; a missing minor is zero, further parts are left out, as Docker compares versions.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        let mut parts = text.split('.');
-        let major = parts.next()?.parse().ok()?;
-        let minor = parts.next().map_or(Some(0), |minor| minor.parse().ok())?;
-        Some(Self { major, minor })
-    }
-}
-
-impl fmt::Display for ApiVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.major, self.minor)
-    }
-}
 
 /// A version that is not accepted. The texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -61,7 +35,7 @@ pub fn split(path: &str) -> Result<Versioned<'_>, UnsupportedVersion> {
     let Some((text, rest)) = prefix(path) else {
         return Ok(Versioned { version: None, path });
     };
-    match ApiVersion::parse(text) {
+    match ApiVersion::parse_lenient(text) {
         Some(version) if version > NEWEST => Err(UnsupportedVersion::TooNew(text.to_owned())),
         Some(version) if version >= OLDEST => Ok(Versioned { version: Some(version), path: rest }),
         _ => Err(UnsupportedVersion::TooOld(text.to_owned())),

@@ -14,14 +14,14 @@ use std::{
 };
 use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
 use swarm_protocol::Generation;
+use swarm_types::Backoff;
 
 /// How often the root is asked for, and the pause between. Docker's numbers.
 const ROOT_ATTEMPTS_MAX: u32 = 5;
 const ROOT_PAUSE: Duration = Duration::from_secs(2);
 
 /// Pauses between requests for a certificate while the cluster has no leader: the first, and the longest.
-const ISSUE_PAUSE_MIN: Duration = Duration::from_secs(1);
-const ISSUE_PAUSE_MAX: Duration = Duration::from_secs(5);
+const ISSUE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 
 /// A checked first certificate, not saved yet.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ async fn trusted_roots(remote: &str, token: &JoinToken) -> Result<RootBundle, Jo
 }
 
 async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(Issued, SocketAddr), JoinError> {
-    let mut pause = ISSUE_PAUSE_MIN;
+    let mut backoff = ISSUE_BACKOFF;
     loop {
         match ca_calls::issue(remote, roots, request).await {
             Ok(issued) => return Ok(issued),
@@ -84,8 +84,7 @@ async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Resu
             }
             Err(error) => return Err(final_error(error)),
         }
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(ISSUE_PAUSE_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -15,15 +15,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError};
-use swarm_types::{RemoteManager, Role};
+use swarm_types::{Backoff, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
 
 /// A change of role reaches managers one after the other; the first request waits so long for it to arrive.
 const ROLE_SETTLE: Duration = Duration::from_millis(500);
 /// Pauses between attempts for another role: the first, and the longest.
-const ROLE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const ROLE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Pauses between attempts because the certificate ages: Docker's numbers.
-const AGE_PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(3600));
+const AGE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
 /// How long this host's manager may take for a certificate; it has to be sure of the newest state.
 const OWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Bytes of its answer at most: a chain and the root certificates.
@@ -205,8 +205,8 @@ impl Renewal {
             let wait = match failures {
                 0 if is_wished => ROLE_SETTLE,
                 0 => Duration::ZERO,
-                _ if self.is_removed() => AGE_PAUSES.1,
-                _ => pause_after(failures, if is_wished { ROLE_PAUSES } else { AGE_PAUSES }, rand::random()),
+                _ if self.is_removed() => AGE_BACKOFF.max_delay(),
+                _ => pause_after(failures, if is_wished { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
             };
             if self.pause(wait, clock).await {
                 // Another wish, or another time: start its attempts afresh, but never without a pause.
@@ -364,9 +364,8 @@ impl Renewal {
 }
 
 /// Doubling pauses, with up to half of each taken off by `fraction` (0 to 1) so that nodes do not ask together.
-fn pause_after(failures: u32, (first, longest): (Duration, Duration), fraction: f64) -> Duration {
-    let doubled = first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(longest);
-    doubled.mul_f64(1.0 - fraction.clamp(0.0, 1.0) / 2.0)
+fn pause_after(failures: u32, backoff: &Backoff, fraction: f64) -> Duration {
+    backoff.delay_after(failures).mul_f64(1.0 - fraction.clamp(0.0, 1.0) / 2.0)
 }
 
 #[cfg(test)]
@@ -411,9 +410,9 @@ mod tests {
 
     #[test]
     fn pauses_double_to_their_longest() {
-        let pauses: Vec<u64> = (1..=12).map(|n| pause_after(n, AGE_PAUSES, 0.0).as_secs()).collect();
+        let pauses: Vec<u64> = (1..=12).map(|n| pause_after(n, &AGE_BACKOFF, 0.0).as_secs()).collect();
         assert_eq!(pauses, [5, 10, 20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 3600]);
-        assert_eq!(pause_after(1, AGE_PAUSES, 1.0), Duration::from_millis(2500));
-        assert_eq!(pause_after(u32::MAX, ROLE_PAUSES, 0.0), ROLE_PAUSES.1);
+        assert_eq!(pause_after(1, &AGE_BACKOFF, 1.0), Duration::from_millis(2500));
+        assert_eq!(pause_after(u32::MAX, &ROLE_BACKOFF, 0.0), ROLE_BACKOFF.max_delay());
     }
 }

@@ -19,7 +19,7 @@ use std::{
 };
 use swarm_dataplane::{Comparison, Dataplane, Desired, Report, Watch};
 use swarm_protocol::{Generation, NetworkView};
-use swarm_types::{NetworkId, NodeId};
+use swarm_types::{Backoff, NetworkId, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, sleep_until},
@@ -127,7 +127,7 @@ pub(super) struct PlaneLoop {
     done: Option<(NodeId, NetworkView)>,
     is_clear: bool,
     /// How long the last pass that met limits waits for the next.
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl PlaneLoop {
@@ -156,7 +156,7 @@ impl PlaneLoop {
             plan: None,
             done: None,
             is_clear: false,
-            pause: RETRY_AFTER,
+            backoff: Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX),
         }
     }
 
@@ -237,13 +237,11 @@ impl PlaneLoop {
 
     fn pause_after(&mut self, is_well: bool) -> Duration {
         let is_limited = !self.applied.borrow().limits.is_empty();
-        let pause = match (is_well, is_limited) {
-            (false, _) => RETRY_AFTER,
-            (true, true) => self.pause,
-            (true, false) => LOOK_EVERY,
-        };
-        self.pause = if is_well && is_limited { (self.pause * 2).min(RETRY_AFTER_MAX) } else { RETRY_AFTER };
-        pause
+        if is_well && is_limited {
+            return self.backoff.next_delay();
+        }
+        self.backoff.reset();
+        if is_well { LOOK_EVERY } else { RETRY_AFTER }
     }
 
     async fn clear(&mut self) -> bool {

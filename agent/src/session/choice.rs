@@ -1,11 +1,11 @@
 //! Whom to try next, and after what pause. Pure: randomness is an argument.
 
 use std::time::Duration;
-use swarm_types::{NodeId, RemoteManager};
+use swarm_types::{Backoff, NodeId, RemoteManager};
 
-/// The back-off grows from the first of these to the second. Docker's numbers.
-const PAUSE_STEP: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// Delays between connection attempts. The values are Docker's.
+pub const RECONNECT_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(8)).with_increment(Duration::from_millis(100));
 
 /// After so many rounds in which no manager was found, other nodes are asked too.
 const ROUNDS_WITHOUT_STAND_INS: usize = 3;
@@ -29,25 +29,6 @@ impl StandIns {
     /// A manager was found.
     pub fn reset(&mut self) {
         self.rounds = 0;
-    }
-}
-
-/// Pauses between attempts: a random part of a bound that doubles.
-#[derive(Debug, Default)]
-pub struct Backoff {
-    bound: Duration,
-}
-
-impl Backoff {
-    /// The next pause; `fraction` is from 0 to 1.
-    pub fn pause(&mut self, fraction: f64) -> Duration {
-        self.bound = (PAUSE_STEP + 2 * self.bound).min(PAUSE_MAX);
-        self.bound.mul_f64(fraction.clamp(0.0, 1.0))
-    }
-
-    /// After a success.
-    pub fn reset(&mut self) {
-        self.bound = Duration::ZERO;
     }
 }
 
@@ -127,11 +108,11 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_eight_seconds_and_start_again() {
-        let mut backoff = Backoff::default();
-        let pauses: Vec<u128> = (0..9).map(|_| backoff.pause(1.0).as_millis()).collect();
+        let mut backoff = RECONNECT_BACKOFF;
+        let pauses: Vec<u128> = (0..9).map(|_| backoff.next_jittered_delay(1.0).as_millis()).collect();
         assert_eq!(pauses, [100, 300, 700, 1500, 3100, 6300, 8000, 8000, 8000]);
-        assert_eq!(backoff.pause(0.0), Duration::ZERO);
+        assert_eq!(backoff.next_jittered_delay(0.0), Duration::ZERO);
         backoff.reset();
-        assert_eq!(backoff.pause(0.5), Duration::from_millis(50));
+        assert_eq!(backoff.next_jittered_delay(0.5), Duration::from_millis(50));
     }
 }

@@ -1,7 +1,7 @@
 //! The loop around the machine: connects, moves frames, performs effects, and tries the next manager.
 
 use super::{
-    choice::{self, Backoff, StandIns},
+    choice::{self, RECONNECT_BACKOFF, StandIns},
     dial::{Dial, Opened},
     machine::{Effect, End, Event, Machine},
     tasks::Tasks,
@@ -128,7 +128,7 @@ struct Stream {
 impl<T: Tasks> Session<T> {
     /// Runs until stopped.
     pub async fn run(mut self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = RECONNECT_BACKOFF;
         let mut candidates = Vec::new();
         let mut left: Option<String> = None;
         let mut stand_ins = StandIns::default();
@@ -160,9 +160,9 @@ impl<T: Tasks> Session<T> {
                 End::Stopped => return,
                 // The next manager is asked at once: this attempt is not to keep it waiting longer than it takes itself.
                 End::Elsewhere(_) | End::Unreached(_) if is_stand_in => Duration::ZERO,
-                End::Elsewhere(_) if is_own => backoff.pause(rand::random()).min(CUT_OFF_PAUSE_MAX),
-                End::Unreached(_) => backoff.pause(rand::random()).min(CUT_OFF_PAUSE_MAX),
-                End::Elsewhere(_) | End::Clock(_) | End::Again(_) => backoff.pause(rand::random()),
+                End::Elsewhere(_) if is_own => backoff.next_jittered_delay(rand::random()).min(CUT_OFF_PAUSE_MAX),
+                End::Unreached(_) => backoff.next_jittered_delay(rand::random()).min(CUT_OFF_PAUSE_MAX),
+                End::Elsewhere(_) | End::Clock(_) | End::Again(_) => backoff.next_jittered_delay(rand::random()),
                 End::Refused(_) => REFUSED_PAUSE,
                 End::Removed => REMOVED_PAUSE,
             };

@@ -18,7 +18,7 @@ use http::Method;
 use log_file::LogFile;
 use process::{ManagerProcess, StartError};
 use std::{path::PathBuf, time::Duration};
-use swarm_types::{Node, NodeId, Reachability};
+use swarm_types::{Backoff, Node, NodeId, Reachability};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -30,8 +30,8 @@ use tokio::{
 pub const ALLOCATOR: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
 /// Exit code of a manager that is no member of the managers any more.
 const NOT_MEMBER: i32 = 3;
-/// Pauses before a restart: the first, and the longest they double to.
-const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(30));
+/// Pauses before a restart.
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// A manager that ran this long restarts as if it had never failed.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// Between two looks at a manager that is not ready yet, and at one that is.
@@ -153,7 +153,7 @@ pub struct Supervisor {
 impl Supervisor {
     /// Runs until stopped, or until the manager says that it is no member.
     pub async fn run(mut self) {
-        let mut pause = RESTART_PAUSES.0;
+        let mut backoff = RESTART_BACKOFF;
         loop {
             let begun = Instant::now();
             match self.run_once().await {
@@ -169,14 +169,13 @@ impl Supervisor {
                 }
             }
             if begun.elapsed() >= STABLE_AFTER {
-                pause = RESTART_PAUSES.0;
+                backoff.reset();
             }
             // Both are cancel-safe.
             tokio::select! {
                 _ = asked_to_stop(&mut self.stop) => return,
-                () = sleep(pause) => {}
+                () = sleep(backoff.next_delay()) => {}
             }
-            pause = (2 * pause).min(RESTART_PAUSES.1);
         }
     }
 

@@ -4,9 +4,9 @@
 //! making or starting of a container half awaited, so that who halts it knows what there is.
 
 use super::{
-    backoff::Backoff,
     record::{HostPort, TaskRecord},
     step::{Action, Facts, Seen, Wanted, refused, step},
+    watcher::ENGINE_BACKOFF,
 };
 use crate::{
     executor::{ContainerOrder, Executor, ExecutorError, FilesError, NodeContext, Phase, TaskFile, task_files},
@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_protocol::{AssignedTask, HeldPayloads, SharedSpec};
-use swarm_types::{NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
+use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
 use tokio::sync::{mpsc, watch};
 
 /// What an actor is told. Lost, merged or doubled changes cost time, never correctness.
@@ -75,6 +75,7 @@ pub(super) struct Actor {
 /// What the loop remembers besides the record and what it saw.
 struct Progress {
     backoff: Backoff,
+    jitter_seed: u64,
     looked: u64,
     image: Image,
 }
@@ -92,7 +93,7 @@ impl Actor {
     pub(super) async fn run(mut self) {
         let look = self.orders.borrow().look;
         let seed = self.id.as_str().bytes().fold(0_u64, |sum, b| sum.wrapping_mul(36).wrapping_add(b.into()));
-        let mut progress = Progress { backoff: Backoff::new(seed), looked: look, image: Image::Unknown };
+        let mut progress = Progress { backoff: ENGINE_BACKOFF, jitter_seed: seed, looked: look, image: Image::Unknown };
         loop {
             let order = self.orders.borrow_and_update().clone();
             if order.halt || self.orders.has_changed().is_err() {
@@ -163,7 +164,7 @@ impl Actor {
                 if shown {
                     self.show_trouble(error.to_string()).await;
                 }
-                self.pause(progress.backoff.next_wait()).await;
+                self.pause(progress.backoff.next_seeded_delay(progress.jitter_seed)).await;
             }
         }
     }

@@ -12,7 +12,6 @@
 //! Deliberately absent: restarts. A task that ended has ended; the managers replace it.
 
 mod actor;
-mod backoff;
 mod reconciler;
 mod record;
 mod records;

@@ -3,12 +3,15 @@
 //! The list is the truth; events only make it come earlier. A list that fails means a lost engine, so an engine that is
 //! gone without closing the connection is noticed too.
 
-use super::backoff::Backoff;
 use crate::executor::{ContainerEvent, Executor, ExecutorError, OwnContainer, Step};
 use futures_util::StreamExt as _;
 use std::{sync::Arc, time::Duration};
-use swarm_types::NodeId;
+use swarm_types::{Backoff, NodeId};
 use tokio::sync::{Notify, mpsc, watch};
+
+/// Delays between retries of an engine call. An engine restart takes about a second. A reported change ends a delay early, so the
+/// maximum matters only for unreported changes.
+pub(super) const ENGINE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// Between two lists of the node's containers while the engine is there. Bounds how long a lost event goes unnoticed.
 const LIST_EVERY: Duration = Duration::from_secs(30);
@@ -30,7 +33,7 @@ pub(super) async fn watch_engine(
     news: mpsc::Sender<EngineNews>,
     list_now: Arc<Notify>,
 ) {
-    let mut backoff = Backoff::new(0);
+    let mut backoff = ENGINE_BACKOFF;
     let mut was_lost = false;
     loop {
         let watched = watch_connection(&*executor, node_id, &news, &list_now, || {
@@ -53,7 +56,7 @@ pub(super) async fn watch_engine(
             }
             Ended::Engine(_) => {}
         }
-        tokio::time::sleep(backoff.next_wait()).await;
+        tokio::time::sleep(backoff.next_seeded_delay(0)).await;
     }
 }
 

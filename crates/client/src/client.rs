@@ -21,7 +21,10 @@ use crate::endpoint::Endpoint;
 use crate::error::{ClientError, ConnectError};
 use crate::request::RequestBuilder;
 use crate::response::Response;
-use crate::version::ApiVersion;
+use swarm_types::ApiVersion;
+
+/// The newest API version that this client supports.
+pub const NEWEST_API_VERSION: ApiVersion = ApiVersion::new(1, 51);
 
 /// What a client does beyond connecting.
 #[derive(Clone, Debug, Default)]
@@ -110,7 +113,7 @@ impl Client {
         }
         let negotiated = self.inner.negotiated.get_or_try_init(|| async {
             let theirs = self.ping().await?.api_version.unwrap_or(ApiVersion::OLDEST);
-            Ok::<_, ClientError>(theirs.min(ApiVersion::NEWEST))
+            Ok::<_, ClientError>(theirs.min(NEWEST_API_VERSION))
         });
         negotiated.await.copied()
     }

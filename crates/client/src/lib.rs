@@ -18,9 +18,8 @@ mod resolve;
 mod response;
 mod ssh;
 mod tls;
-mod version;
 
-pub use client::{Client, ClientOptions, Ping};
+pub use client::{Client, ClientOptions, NEWEST_API_VERSION, Ping};
 pub use config::{ConfigError, ConfigFile, config_dir};
 pub use connect::{Connection, dial};
 pub use context::{ContextError, ContextStore};
@@ -29,5 +28,5 @@ pub use error::{ApiError, ClientError, ConnectError};
 pub use request::RequestBuilder;
 pub use resolve::{ConnectFlags, Environment, ResolveError, resolve};
 pub use response::{BodyStream, Response, Upgraded};
+pub use swarm_types::ApiVersion;
 pub use tls::{TlsError, TlsMaterial};
-pub use version::{ApiVersion, InvalidVersion};

@@ -8,6 +8,9 @@
 //!
 //! Deliberately absent: clocks, randomness, I/O, and any knowledge of how the state is stored or decided.
 
+mod api_version;
+mod backoff;
+pub mod error_chain;
 pub mod ids;
 pub mod text_enum;
 pub mod time;
@@ -28,6 +31,8 @@ pub mod task_spec;
 mod tunnel;
 pub mod validate;
 
+pub use api_version::{ApiVersion, InvalidVersion};
+pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
 pub use ids::*;

@@ -1,30 +1,9 @@
 //! Versions of the API: what older ones do not know is taken out of their requests, as Docker does, without a word.
 
-use std::str::FromStr;
-use swarm_types::ServiceSpec;
+use swarm_types::{ApiVersion, ServiceSpec};
 
-/// The version a client speaks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ApiVersion(u32, u32);
-
-impl ApiVersion {
-    /// Newer than any that exists: what a request without a version speaks.
-    pub(super) const NEWEST: Self = Self(u32::MAX, 0);
-
-    /// Whether it is older than `1.minor`.
-    pub(super) fn is_before(self, minor: u32) -> bool {
-        self < Self(1, minor)
-    }
-}
-
-impl FromStr for ApiVersion {
-    type Err = std::num::ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
-        Ok(Self(major.parse()?, minor.parse()?))
-    }
-}
+/// The version of a request that names none: newer than any real one.
+pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 
 /// The spec without the fields that came after `version`.
 pub(super) fn without_newer(mut spec: ServiceSpec, version: ApiVersion) -> ServiceSpec {
@@ -149,6 +128,6 @@ mod tests {
         let old = without_newer(spec.clone(), "1.40".parse().unwrap());
         assert_eq!(old.mode.global_job, None);
         assert_eq!((old.networks.len(), old.task_template.networks[0].target.as_str()), (0, "host"));
-        assert!(without_newer(spec, ApiVersion::NEWEST).mode.global_job.is_some());
+        assert!(without_newer(spec, UNVERSIONED).mode.global_job.is_some());
     }
 }

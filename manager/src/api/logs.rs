@@ -13,7 +13,7 @@ use swarm_types::{ContainerSpec, TaskSpec, Timestamp};
 const RAW: &str = "application/vnd.docker.raw-stream";
 const FRAMED: &str = "application/vnd.docker.multiplexed-stream";
 /// The minor version of the API that has the second of them.
-const FRAMED_SINCE: u32 = 42;
+const FRAMED_SINCE: u16 = 42;
 
 /// Logs cannot be read as asked. Docker's texts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

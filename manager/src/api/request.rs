@@ -1,13 +1,13 @@
 //! A request as the handlers see it: read once, bounded.
 
-use super::{ApiError, api_version::ApiVersion, go_json, query::Query, route::Route};
+use super::{ApiError, api_version::UNVERSIONED, go_json, query::Query, route::Route};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, header, request::Parts};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
-use swarm_types::limits::REQUEST_BYTES_MAX;
+use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
 
 /// A client that sends too much is listened to up to here, and so long: one that is cut off while it sends reads a broken
 /// connection instead of the answer.
@@ -53,8 +53,8 @@ impl Call {
         let (parts, body) = request.into_parts();
         let (route, path_version) = Route::of(&parts.method, parts.uri.path())?;
         let query = Query::of(&parts.uri)?;
-        let header_version = text(&parts.headers, API_VERSION_HEADER).parse().ok();
-        let version = header_version.or(path_version).unwrap_or(ApiVersion::NEWEST);
+        let header_version = ApiVersion::parse_lenient(text(&parts.headers, API_VERSION_HEADER));
+        let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
         let body = read_bounded(body).await?;
         Ok(Self { route, query, version, parts, body })
     }

@@ -1,7 +1,8 @@
 //! The paths of the API.
 
-use super::{ApiError, api_version::ApiVersion, status::ApiError::NoSuchPage};
+use super::{ApiError, status::ApiError::NoSuchPage};
 use http::Method;
+use swarm_types::ApiVersion;
 
 /// What is asked for. Objects are named as the user wrote them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +63,7 @@ impl Route {
     pub(super) fn of(method: &Method, path: &str) -> Result<(Self, Option<ApiVersion>), ApiError> {
         let mut parts =
             path.strip_prefix('/').unwrap_or(path).split('/').map(decoded).collect::<Option<Vec<String>>>().ok_or(NoSuchPage)?;
-        let version = parts.first().and_then(|first| first.strip_prefix('v')).and_then(|v| v.parse().ok());
+        let version = parts.first().and_then(|first| first.strip_prefix('v')).and_then(ApiVersion::parse_lenient);
         if version.is_some() {
             parts.remove(0);
         }

@@ -12,15 +12,15 @@ use crate::{
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{Generation, NodeOrders};
-use swarm_types::{NodeDescription, NodeId, RemoteManager};
+use swarm_types::{Backoff, NodeDescription, NodeId, RemoteManager};
 use tokio::{
     sync::{mpsc, watch},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
-/// Pauses between attempts to open the worker: the first, and the longest they double to.
-const WORKER_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// Pauses between attempts to open the worker.
+const WORKER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Calls for logs that wait to be looked at.
 const LOG_CALLS_WAITING_MAX: usize = 64;
@@ -99,7 +99,7 @@ impl AgentSide {
         if let Some(worker) = opened {
             return worker;
         }
-        let mut pause = WORKER_PAUSES.0;
+        let mut backoff = WORKER_BACKOFF;
         loop {
             match open_worker(&self.host, self.node_id).await {
                 Ok(worker) => {
@@ -110,8 +110,7 @@ impl AgentSide {
                     tracing::error!(error, "the worker could not be opened; trying again")
                 }
             }
-            sleep(pause).await;
-            pause = (2 * pause).min(WORKER_PAUSES.1);
+            sleep(backoff.next_delay()).await;
         }
     }
 }

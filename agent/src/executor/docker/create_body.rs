@@ -2,7 +2,6 @@
 
 use super::super::{ContainerOrder, ExecutorError, order::stop_grace};
 use super::image::familiar;
-use super::link::ApiVersion;
 use super::networks::{ALL_AT_ONCE, at_once, endpoint};
 use super::view::{self, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID};
 use crate::network::{RESOLV_CONF, Resolver};
@@ -16,7 +15,7 @@ use std::{
     collections::HashMap,
     path::{Path, PathBuf},
 };
-use swarm_types::{DnsConfig, PortConfig, Privileges};
+use swarm_types::{ApiVersion, DnsConfig, PortConfig, Privileges};
 
 /// How the order's container is on cluster networks.
 #[derive(Debug, Default)]
@@ -157,8 +156,8 @@ fn port_bindings(ports: &[PortConfig]) -> Option<PortMap> {
 
 fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorError> {
     let target = &mount.target;
-    let needs = |wanted: bool, minor: usize, what: &str| {
-        let least = ApiVersion(1, minor);
+    let needs = |wanted: bool, minor: u16, what: &str| {
+        let least = ApiVersion::new(1, minor);
         if !wanted || api >= least {
             return Ok(());
         }

@@ -7,10 +7,10 @@ use super::super::ExecutorError;
 use crate::{Endpoint, InvalidEndpoint};
 use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error as BollardError};
 use std::{
-    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+use swarm_types::ApiVersion;
 
 /// Where an engine without TLS listens if its address names no port.
 const DEFAULT_PORT: u16 = 2375;
@@ -25,16 +25,6 @@ pub(super) const ANSWER_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 #[error("container engine address {0:?} is neither unix:///path nor tcp://host:port")]
 pub struct InvalidEngineAddress(pub String);
-
-/// Version of the engine's API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ApiVersion(pub(super) usize, pub(super) usize);
-
-impl fmt::Display for ApiVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0, self.1)
-    }
-}
 
 /// A negotiated connection. Each call opens a socket of its own, so it can be used from many loops at once.
 #[derive(Clone)]
@@ -92,7 +82,7 @@ impl EngineLink {
         }
         let docker = self.negotiate().await.map_err(|error| self.unreachable(error))?;
         let ClientVersion { major_version, minor_version } = docker.client_version();
-        let api = ApiVersion(major_version, minor_version);
+        let api = ApiVersion::new(major_version.try_into().unwrap_or(u16::MAX), minor_version.try_into().unwrap_or(u16::MAX));
         tracing::debug!(host = %self.host, %api, "connected to the container engine");
         let mut current = self.current();
         current.serial += 1;

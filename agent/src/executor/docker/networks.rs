@@ -7,7 +7,7 @@
 use super::{
     DockerExecutor,
     create_body::Places,
-    link::{ApiVersion, Engine, status_of},
+    link::{Engine, status_of},
     view::LABEL_TASK_ID,
 };
 use crate::{
@@ -29,10 +29,10 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::NodeNetwork;
-use swarm_types::NetworkId;
+use swarm_types::{ApiVersion, NetworkId};
 
 /// Engines from this version on take all networks of a container when it is made; older ones take one.
-pub(super) const ALL_AT_ONCE: ApiVersion = ApiVersion(1, 44);
+pub(super) const ALL_AT_ONCE: ApiVersion = ApiVersion::new(1, 44);
 /// How long a network that a node was just told of may take until it is there or known to be impossible.
 const CARRIED_WITHIN: Duration = Duration::from_secs(10);
 /// Names the engine's own kind of network in its list.

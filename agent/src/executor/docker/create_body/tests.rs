@@ -5,8 +5,8 @@ use swarm_types::{
     ResourceRequirements, Resources, SeLinuxContext, SeccompOpts, ServiceId, TaskId, TmpfsOptions, Ulimit, VolumeOptions,
 };
 
-const API_20_10: ApiVersion = ApiVersion(1, 41);
-const API_NEW: ApiVersion = ApiVersion(1, 53);
+const API_20_10: ApiVersion = ApiVersion::new(1, 41);
+const API_NEW: ApiVersion = ApiVersion::new(1, 53);
 
 fn order(spec: ContainerSpec) -> ContainerOrder {
     let task_id = TaskId::from_random([1; 16]);

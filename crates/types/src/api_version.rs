@@ -1,32 +1,44 @@
-//! API versions.
+//! Parses, compares and prints versions of the Docker Engine API.
 
-use std::fmt;
-use std::str::FromStr;
+use std::{fmt, str::FromStr};
 
 /// A version of the Docker Engine API, such as 1.51.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiVersion {
-    /// The part before the point; 1 in all versions so far.
     pub major: u16,
-    /// The part behind the point.
     pub minor: u16,
 }
 
 impl ApiVersion {
-    /// The newest version this client knows.
-    pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 51 };
+    /// The oldest supported version. It is also assumed for a daemon that reports no version.
+    pub const OLDEST: Self = Self::new(1, 24);
 
-    /// What a daemon speaks that does not say: older ones than this are not in use.
-    pub const OLDEST: ApiVersion = ApiVersion { major: 1, minor: 24 };
+    #[must_use]
+    pub const fn new(major: u16, minor: u16) -> Self {
+        Self { major, minor }
+    }
+
+    /// Parses a version as dockerd does: a missing minor is zero, and further components are ignored.
+    #[must_use]
+    pub fn parse_lenient(text: &str) -> Option<Self> {
+        let mut parts = text.split('.');
+        Some(Self::new(parts.next()?.parse().ok()?, parts.next().unwrap_or("0").parse().ok()?))
+    }
+
+    /// Returns whether this version is older than `1.minor`.
+    #[must_use]
+    pub fn is_before(self, minor: u16) -> bool {
+        self < Self::new(1, minor)
+    }
 }
 
-/// Text that is no API version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid API version {text:?}")]
 pub struct InvalidVersion {
     text: String,
 }
 
+/// Accepts exactly `MAJOR.MINOR`, with an optional leading `v`, as in `DOCKER_API_VERSION`.
 impl FromStr for ApiVersion {
     type Err = InvalidVersion;
 
