@@ -108,25 +108,14 @@ fn spec(n: u8, published_port: u32) -> SharedSpec {
     let port = PortConfig { target_port: 80, published_port, publish_mode: PublishMode::Host, ..PortConfig::default() };
     let container = ContainerSpec { image: "busybox".into(), ..ContainerSpec::default() };
     SharedSpec {
-        id: SpecId::from_random([n; 16]),
-        service_id: None,
-        service_name: "web".into(),
-        service_labels: Default::default(),
         template: TaskSpec { container_spec: Some(container), ..TaskSpec::default() },
         endpoint: (published_port != 0).then(|| EndpointSpec { mode: None, ports: vec![port] }),
+        ..swarm_fixtures::spec(SpecId::from_random([n; 16]))
     }
 }
 
 fn task(n: u8) -> AssignedTask {
-    AssignedTask {
-        id: TaskId::from_random([n; 16]),
-        spec: SpecId::from_random([1; 16]),
-        slot: n.into(),
-        desired_state: TaskState::Running,
-        recorded_state: TaskState::Assigned,
-        attachments: vec![],
-        generic_resources: vec![],
-    }
+    swarm_fixtures::assigned_task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), n.into())
 }
 
 fn desired(desired_state: TaskState, task: &AssignedTask) -> AssignedTask {

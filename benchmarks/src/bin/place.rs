@@ -102,28 +102,7 @@ fn service(number: u64, replicas: u64) -> ServiceSpec {
 }
 
 fn node(id: NodeId) -> Node {
-    Node {
-        api: ApiNode {
-            id,
-            version: Version::default(),
-            created_at: Timestamp::default(),
-            updated_at: Timestamp::default(),
-            spec: NodeSpec::default(),
-            description: NodeDescription {
-                resources: Resources { nano_cpus: 64_000_000_000, memory_bytes: 256 << 30, generic_resources: vec![] },
-                ..NodeDescription::default()
-            },
-            status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-            manager_status: None,
-        },
-        role: Role::Worker,
-        manager_addr: None,
-        raft_id: None,
-        certificate_until: Timestamp::default(),
-        state_since: Timestamp::default(),
-        spec_version: Version::default(),
-        data_path_index: 0,
-        data_path_addr: None,
-        tunnel: None,
-    }
+    let mut node = swarm_fixtures::node(id, "", NodeState::Ready, Timestamp::default());
+    node.api.description.resources = Resources { nano_cpus: 64_000_000_000, memory_bytes: 256 << 30, generic_resources: vec![] };
+    node
 }

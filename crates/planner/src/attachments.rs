@@ -186,14 +186,7 @@ fn spec_of(asked: &Asked, network: NetworkId, ids: &mut dyn IdSource) -> SharedS
 fn task_of(asked: &Asked, spec: SpecId, node: NodeId, attachment: Attachment, now: Timestamp, ids: &mut dyn IdSource) -> Task {
     let container = ContainerStatus { container_id: asked.container.clone(), ..ContainerStatus::default() };
     Task {
-        id: TaskId::from_random(ids.random()),
-        version: Version::default(),
-        created_at: now,
-        updated_at: now,
-        service_id: None,
-        slot: 0,
         node_id: Some(node),
-        spec,
         status: TaskStatus {
             timestamp: now,
             state: TaskState::Running,
@@ -201,17 +194,8 @@ fn task_of(asked: &Asked, spec: SpecId, node: NodeId, attachment: Attachment, no
             container_status: Some(container),
             ..TaskStatus::default()
         },
-        desired_state: TaskState::Running,
-        start_after: None,
-        start_behind: None,
-        moving_until: None,
-        restarts: Vec::new(),
-        failures: Vec::new(),
-        replaced: false,
-        by_update: false,
         running_since: Some(now),
-        generic_resources: Vec::new(),
-        job_iteration: None,
         attachments: vec![attachment],
+        ..Task::new(TaskId::from_random(ids.random()), spec, now)
     }
 }

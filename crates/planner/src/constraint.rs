@@ -204,10 +204,10 @@ fn in_subnet(node: IpAddr, subnet: IpAddr, bits: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::{NodeId, Role};
+    use swarm_types::{NodeId, Role, Timestamp};
 
     fn node() -> Node {
-        let mut node = crate::testing::node(NodeId::from_random([7; 16]), "Alpha");
+        let mut node = swarm_fixtures::ready_node(NodeId::from_random([7; 16]), "Alpha", Timestamp::default());
         node.role = Role::Manager;
         node.api.spec.labels.insert("zone".into(), "East 1".into());
         node.api.description.engine.labels.insert("disk".into(), "ssd".into());

@@ -44,8 +44,6 @@ mod set_back;
 mod slots;
 pub mod statuses;
 mod template;
-#[cfg(test)]
-mod testing;
 mod up_to_date;
 mod updater;
 

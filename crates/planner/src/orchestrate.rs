@@ -243,27 +243,13 @@ impl<'w, 'a> Work<'w, 'a> {
         };
         let now = self.pass.now;
         let mut task = Task {
-            id: TaskId::from_random(self.pass.ids.random()),
-            version: swarm_types::Version::default(),
-            created_at: now,
-            updated_at: now,
             service_id: Some(self.id),
             slot,
             node_id,
-            spec: self.service().current.template,
             status: TaskStatus { timestamp: now, state: TaskState::Pending, ..TaskStatus::default() },
             desired_state: self.goal(),
-            start_after: None,
-            start_behind: None,
-            moving_until: None,
-            restarts: Vec::new(),
-            failures: Vec::new(),
-            replaced: false,
-            by_update: false,
-            running_since: None,
-            generic_resources: Vec::new(),
             job_iteration: self.service().job.map(|job| job.job_iteration),
-            attachments: Vec::new(),
+            ..Task::new(TaskId::from_random(self.pass.ids.random()), self.service().current.template, now)
         };
         finish(&mut task);
         if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {

@@ -356,10 +356,32 @@ pub struct StartBehind {
 }
 
 impl Task {
-    /// Whether it uses its node: it has one and has not ended.
+    /// Creates a task without a service, a node and a history. Its desired state is `running`.
     #[must_use]
-    pub fn is_placed(&self) -> bool {
-        self.node_id.is_some() && !self.status.state.is_terminal()
+    pub fn new(id: TaskId, spec: SpecId, now: Timestamp) -> Self {
+        Self {
+            id,
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            service_id: None,
+            slot: 0,
+            node_id: None,
+            spec,
+            status: TaskStatus::default(),
+            desired_state: TaskState::Running,
+            start_after: None,
+            start_behind: None,
+            moving_until: None,
+            restarts: Vec::new(),
+            failures: Vec::new(),
+            replaced: false,
+            by_update: false,
+            running_since: None,
+            generic_resources: Vec::new(),
+            job_iteration: None,
+            attachments: Vec::new(),
+        }
     }
 
     /// Host-mode ports it holds on its node once known, else those its template asks for are meant.

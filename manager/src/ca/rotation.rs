@@ -263,19 +263,8 @@ pub(super) mod tests {
             cert_issuer_subject: info.cert_issuer_subject,
             cert_issuer_public_key: info.cert_issuer_public_key,
         };
-        let api = Swarm {
-            id: ClusterId::from_random([1; 16]),
-            version: Version::default(),
-            created_at: NOW,
-            updated_at: NOW,
-            spec: SwarmSpec::default(),
-            tls_info,
-            root_rotation_in_progress: false,
-            data_path_port: 4789,
-            default_addr_pool: vec![],
-            subnet_size: 24,
-            join_tokens: Some(JoinTokens::default()),
-        };
+        let api =
+            Swarm { tls_info, join_tokens: Some(JoinTokens::default()), ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), NOW) };
         Cluster::new(api, root.key_pem().to_string())
     }
 

@@ -65,19 +65,10 @@ impl World {
         for n in [1, 2] {
             world.put_node(n, "ready").await;
         }
-        let template = SharedSpec {
-            id: SpecId::from_random([1; 16]),
-            service_id: None,
-            service_name: "web".into(),
-            service_labels: std::collections::BTreeMap::new(),
-            template: TaskSpec::default(),
-            endpoint: None,
-        };
+        let template = swarm_fixtures::spec(SpecId::from_random([1; 16]));
         world.put(Object::Spec(Arc::new(template))).await;
-        let spec = json!({"Name": "web", "TaskTemplate": {}, "Mode": {}});
-        let current = json!({"spec": spec, "template": SpecId::from_random([1; 16])});
-        let stored = json!({"id": service(), "version": {"Index": 0}, "created_at": Timestamp::from_nanos(1), "updated_at": Timestamp::from_nanos(1), "current": current});
-        world.put(Object::Service(Arc::new(serde_json::from_value(stored).expect("a service")))).await;
+        let stored = swarm_fixtures::service(service(), "web", SpecId::from_random([1; 16]), Timestamp::from_nanos(1));
+        world.put(Object::Service(Arc::new(stored))).await;
         world
     }
 
@@ -87,12 +78,9 @@ impl World {
     }
 
     async fn put_node(&self, n: u8, state: &str) {
-        let api = json!({
-            "ID": node(n), "Version": {"Index": 0}, "CreatedAt": "2026-01-01T00:00:00Z", "UpdatedAt": "2026-01-01T00:00:00Z",
-            "Spec": {"Role": "worker", "Availability": "active"}, "Description": {}, "Status": {"State": state},
-        });
+        let created_at = Timestamp::parse("2026-01-01T00:00:00Z").expect("a timestamp");
         let version = self.store.state().node(node(n)).map(|stored| stored.api.version);
-        let mut stored: swarm_state::Node = serde_json::from_value(json!({"api": api, "role": "worker"})).expect("a node");
+        let mut stored = swarm_fixtures::node(node(n), "", state.parse().expect("a node state"), created_at);
         stored.api.version = version.unwrap_or_default();
         self.put(Object::Node(Arc::new(stored))).await;
     }
@@ -100,11 +88,8 @@ impl World {
     /// A task that has a container.
     async fn put_task(&self, n: u8, on: u8) {
         let status = TaskStatus { state: TaskState::Running, container_status: Some(ContainerStatus::default()), ..TaskStatus::default() };
-        let stored: Task = serde_json::from_value(json!({
-            "id": task(n), "created_at": Timestamp::from_nanos(1), "updated_at": Timestamp::from_nanos(1), "service_id": service(),
-            "slot": 1, "node_id": node(on), "spec": SpecId::from_random([1; 16]), "status": status, "desired_state": "running",
-        }))
-        .expect("a task");
+        let new = swarm_fixtures::task(task(n), SpecId::from_random([1; 16]), Timestamp::from_nanos(1));
+        let stored = Task { service_id: Some(service()), node_id: Some(node(on)), status, ..new };
         self.put(Object::Task(Arc::new(stored))).await;
     }
 

@@ -78,17 +78,8 @@ mod tests {
     /// Nodes by number, wanted and actual role.
     fn state(nodes: &[(u8, Role, Role)]) -> State {
         let api = Swarm {
-            id: ClusterId::from_random([7; 16]),
-            version: Version::default(),
-            created_at: Timestamp::default(),
-            updated_at: Timestamp::default(),
-            spec: SwarmSpec::default(),
-            tls_info: TlsInfo::default(),
-            root_rotation_in_progress: false,
-            data_path_port: 4789,
-            default_addr_pool: vec![],
-            subnet_size: 24,
             join_tokens: Some(JoinTokens { worker: "w".into(), manager: "m".into() }),
+            ..swarm_fixtures::swarm(ClusterId::from_random([7; 16]), Timestamp::default())
         };
         let cluster = Cluster::new(api, String::new());
         let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster)))];

@@ -106,17 +106,9 @@ async fn world() -> World {
 
 fn swarm(id: ClusterId, root: &RootCa, at: Timestamp) -> Swarm {
     Swarm {
-        id,
-        version: Version::default(),
-        created_at: at,
-        updated_at: at,
-        spec: SwarmSpec::default(),
         tls_info: TlsInfo { trust_root: root.cert_pem().to_owned(), ..TlsInfo::default() },
-        root_rotation_in_progress: false,
-        data_path_port: 4789,
-        default_addr_pool: vec![],
-        subnet_size: 24,
         join_tokens: Some(JoinTokens { worker: "w".into(), manager: "m".into() }),
+        ..swarm_fixtures::swarm(id, at)
     }
 }
 

@@ -4,15 +4,7 @@ use swarm_types::{
 };
 
 fn task() -> AssignedTask {
-    AssignedTask {
-        id: TaskId::from_random([1; 16]),
-        spec: SpecId::from_random([2; 16]),
-        slot: 3,
-        desired_state: TaskState::Running,
-        recorded_state: TaskState::Assigned,
-        attachments: vec![],
-        generic_resources: vec![],
-    }
+    swarm_fixtures::assigned_task(TaskId::from_random([1; 16]), SpecId::from_random([2; 16]), 3)
 }
 
 fn payload<Id>(id: Id, data: &[u8], golang: bool) -> Arc<PayloadObject<Id>> {
@@ -43,14 +35,7 @@ fn made(secret: FileTarget, config: FileTarget, text: &str, golang: bool) -> Res
         ],
         ..ContainerSpec::default()
     };
-    let shared = SharedSpec {
-        id: SpecId::from_random([2; 16]),
-        service_id: Some(ServiceId::from_random([3; 16])),
-        service_name: "web".into(),
-        service_labels: [].into(),
-        template: TaskSpec::default(),
-        endpoint: None,
-    };
+    let shared = SharedSpec { service_id: Some(ServiceId::from_random([3; 16])), ..swarm_fixtures::spec(SpecId::from_random([2; 16])) };
     let held = HeldPayloads {
         secrets: [(secret_id, payload(secret_id, b"hidden", false))].into(),
         configs: [(config_id, payload(config_id, text.as_bytes(), golang))].into(),

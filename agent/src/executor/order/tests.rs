@@ -2,25 +2,15 @@ use super::*;
 use swarm_types::{BindOptions, EndpointSpec, NetworkAttachmentConfig, SpecId, TaskSpec, TaskState, VolumeOptions};
 
 fn task(slot: u64) -> AssignedTask {
-    AssignedTask {
-        id: TaskId::from_random([1; 16]),
-        spec: SpecId::from_random([2; 16]),
-        slot,
-        desired_state: TaskState::Running,
-        recorded_state: TaskState::Assigned,
-        attachments: vec![],
-        generic_resources: vec![],
-    }
+    swarm_fixtures::assigned_task(TaskId::from_random([1; 16]), SpecId::from_random([2; 16]), slot)
 }
 
 fn shared(spec: ContainerSpec) -> SharedSpec {
     SharedSpec {
-        id: SpecId::from_random([2; 16]),
         service_id: Some(ServiceId::from_random([3; 16])),
-        service_name: "web".into(),
         service_labels: [("tier".to_owned(), "front".to_owned())].into(),
         template: TaskSpec { container_spec: Some(spec), ..TaskSpec::default() },
-        endpoint: None,
+        ..swarm_fixtures::spec(SpecId::from_random([2; 16]))
     }
 }
 

@@ -7,26 +7,11 @@ fn owner() -> NodeId {
 }
 
 fn task(n: u8) -> AssignedTask {
-    AssignedTask {
-        id: TaskId::from_random([n; 16]),
-        spec: SpecId::from_random([1; 16]),
-        slot: n.into(),
-        desired_state: TaskState::Running,
-        recorded_state: TaskState::Assigned,
-        attachments: vec![],
-        generic_resources: vec![],
-    }
+    swarm_fixtures::assigned_task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), n.into())
 }
 
 fn spec() -> SharedSpec {
-    SharedSpec {
-        id: SpecId::from_random([1; 16]),
-        service_id: None,
-        service_name: "web".into(),
-        service_labels: BTreeMap::new(),
-        template: TaskSpec::default(),
-        endpoint: None,
-    }
+    swarm_fixtures::spec(SpecId::from_random([1; 16]))
 }
 
 fn complete(generation: u64, tasks: Vec<AssignedTask>) -> Assign {

@@ -191,12 +191,10 @@ pub(crate) fn spec_of(seed: u8, mut container: ContainerSpec) -> SharedSpec {
         container.image = IMAGE.into();
     }
     SharedSpec {
-        id: SpecId::from_random([seed; 16]),
-        service_id: None,
         service_name: format!("service{seed}"),
         service_labels: [("tier".to_owned(), "front".to_owned())].into(),
         template: TaskSpec { container_spec: Some(container), ..TaskSpec::default() },
-        endpoint: None,
+        ..swarm_fixtures::spec(SpecId::from_random([seed; 16]))
     }
 }
 
@@ -208,15 +206,7 @@ pub(crate) fn with_ports(spec: SharedSpec, ports: Vec<PortConfig>) -> SharedSpec
 pub(crate) fn task(spec: &SharedSpec, n: u8) -> AssignedTask {
     let mut random = [n; 16];
     random[..8].copy_from_slice(&spec.id.as_str().as_bytes()[17..]);
-    AssignedTask {
-        id: TaskId::from_random(random),
-        spec: spec.id,
-        slot: n.into(),
-        desired_state: TaskState::Running,
-        recorded_state: TaskState::Assigned,
-        attachments: vec![],
-        generic_resources: vec![],
-    }
+    swarm_fixtures::assigned_task(TaskId::from_random(random), spec.id, n.into())
 }
 
 pub(crate) fn desired(desired_state: TaskState, task: &AssignedTask) -> AssignedTask {

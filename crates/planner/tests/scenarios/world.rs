@@ -72,32 +72,7 @@ impl World {
         let number: u128 = name.trim_start_matches('n').parse().expect("nodes are called n1, n2 …");
         let id = NodeId::from_random((number << 64).to_be_bytes());
         self.names.insert(id, name.to_owned());
-        let node = Node {
-            api: swarm_types::Node {
-                id,
-                version: Version::default(),
-                created_at: self.now,
-                updated_at: self.now,
-                spec: NodeSpec::default(),
-                description: NodeDescription {
-                    hostname: name.to_owned(),
-                    platform: Platform { os: "linux".into(), architecture: "x86_64".into() },
-                    resources: Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 * GIB, generic_resources: vec![] },
-                    ..NodeDescription::default()
-                },
-                status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-                manager_status: None,
-            },
-            role: Role::Worker,
-            manager_addr: None,
-            raft_id: None,
-            certificate_until: Timestamp::default(),
-            state_since: self.now,
-            spec_version: Version::default(),
-            data_path_index: 0,
-            data_path_addr: None,
-            tunnel: None,
-        };
+        let node = swarm_fixtures::ready_node(id, name, self.now);
         self.commit(Actor::Operator, vec![Change::create(Object::Node(Arc::new(node)))]);
         id
     }
@@ -351,19 +326,7 @@ impl World {
     /// Sets how many tasks of a slot are kept.
     pub(crate) fn history_limit(&mut self, limit: i64) {
         let spec = SwarmSpec { orchestration: OrchestrationConfig { task_history_retention_limit: Some(limit) }, ..SwarmSpec::default() };
-        let api = Swarm {
-            id: ClusterId::from_random([1; 16]),
-            version: Version::default(),
-            created_at: self.now,
-            updated_at: self.now,
-            spec,
-            tls_info: TlsInfo::default(),
-            root_rotation_in_progress: false,
-            data_path_port: 0,
-            default_addr_pool: vec![],
-            subnet_size: 0,
-            join_tokens: None,
-        };
+        let api = Swarm { spec, data_path_port: 0, subnet_size: 0, ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), self.now) };
         let version = self.state.version(Key::Cluster).unwrap_or_default();
         let mut cluster = Cluster::new(api, String::new());
         cluster.api.version = version;

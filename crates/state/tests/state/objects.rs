@@ -27,38 +27,11 @@ pub(crate) fn version_of(state: &State, key: Key) -> Version {
 }
 
 pub(crate) fn node(number: u8) -> Node {
-    Node {
-        api: swarm_types::Node {
-            id: id(number),
-            version: Version::default(),
-            created_at: Timestamp::from_nanos(1),
-            updated_at: Timestamp::from_nanos(1),
-            spec: NodeSpec::default(),
-            description: NodeDescription { hostname: format!("n{number}"), ..NodeDescription::default() },
-            status: NodeStatus::default(),
-            manager_status: None,
-        },
-        role: Role::Worker,
-        manager_addr: None,
-        raft_id: None,
-        certificate_until: Timestamp::default(),
-        state_since: Timestamp::default(),
-        spec_version: Version::default(),
-        data_path_index: 0,
-        data_path_addr: None,
-        tunnel: None,
-    }
+    swarm_fixtures::node(id(number), &format!("n{number}"), NodeState::Unknown, Timestamp::from_nanos(1))
 }
 
 pub(crate) fn spec(number: u8, service_name: &str) -> SharedSpec {
-    SharedSpec {
-        id: id(number),
-        service_id: Some(id(1)),
-        service_name: service_name.to_owned(),
-        service_labels: BTreeMap::new(),
-        template: TaskSpec::default(),
-        endpoint: None,
-    }
+    SharedSpec { service_id: Some(id(1)), service_name: service_name.to_owned(), ..swarm_fixtures::spec(id(number)) }
 }
 
 pub(crate) fn payload<Id: Numbered>(number: u8, name: &str) -> PayloadObject<Id> {
@@ -72,61 +45,17 @@ pub(crate) fn payload<Id: Numbered>(number: u8, name: &str) -> PayloadObject<Id>
 }
 
 pub(crate) fn service(number: u8, name: &str, template: SpecId) -> Service {
-    let spec = Arc::new(ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() });
-    Service {
-        id: id(number),
-        version: Version::default(),
-        spec_version: Version::default(),
-        created_at: Timestamp::from_nanos(1),
-        updated_at: Timestamp::from_nanos(1),
-        current: StoredSpec { spec, template, registry_auth: None },
-        previous: None,
-        endpoint: Endpoint::default(),
-        update: None,
-        rollout: None,
-        job: None,
-    }
+    swarm_fixtures::service(id(number), name, template, Timestamp::from_nanos(1))
 }
 
 pub(crate) fn task(number: u8, service: ServiceId, spec: SpecId) -> Task {
-    Task {
-        id: id(number),
-        version: Version::default(),
-        created_at: Timestamp::from_nanos(1),
-        updated_at: Timestamp::from_nanos(1),
-        service_id: Some(service),
-        slot: u64::from(number),
-        node_id: None,
-        spec,
-        status: TaskStatus::default(),
-        desired_state: TaskState::Running,
-        start_after: None,
-        start_behind: None,
-        moving_until: None,
-        restarts: vec![],
-        failures: vec![],
-        replaced: false,
-        by_update: false,
-        running_since: None,
-        generic_resources: vec![],
-        job_iteration: None,
-        attachments: vec![],
-    }
+    Task { service_id: Some(service), slot: u64::from(number), ..swarm_fixtures::task(id(number), spec, Timestamp::from_nanos(1)) }
 }
 
 pub(crate) fn cluster() -> Cluster {
     let api = Swarm {
-        id: ClusterId::from_random([1; 16]),
-        version: Version::default(),
-        created_at: Timestamp::from_nanos(1),
-        updated_at: Timestamp::from_nanos(1),
-        spec: SwarmSpec::default(),
-        tls_info: TlsInfo::default(),
-        root_rotation_in_progress: false,
-        data_path_port: 4789,
-        default_addr_pool: vec![],
-        subnet_size: 24,
         join_tokens: Some(JoinTokens { worker: "worker".into(), manager: "manager".into() }),
+        ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), Timestamp::from_nanos(1))
     };
     Cluster { removed_nodes: BTreeMap::from([(id(9), Timestamp::from_nanos(5))]), ..Cluster::new(api, "key".into()) }
 }

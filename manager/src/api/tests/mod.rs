@@ -66,43 +66,19 @@ fn node_id(number: u8) -> NodeId {
 fn cluster() -> Cluster {
     let ca = RootCa::create(std::time::SystemTime::now()).unwrap();
     let api = Swarm {
-        id: ClusterId::from_random([1; 16]),
-        version: Version::default(),
-        created_at: Timestamp::from_nanos(1),
-        updated_at: Timestamp::from_nanos(1),
         spec: super::with_cluster_defaults(InitRequest::default().spec),
         tls_info: TlsInfo { trust_root: ca.roots().pem().to_owned(), ..TlsInfo::default() },
-        root_rotation_in_progress: false,
-        data_path_port: 4789,
         default_addr_pool: vec!["10.0.0.0/8".into()],
-        subnet_size: 24,
         join_tokens: Some(JoinTokens { worker: "worker-token".into(), manager: "manager-token".into() }),
+        ..swarm_fixtures::swarm(ClusterId::from_random([1; 16]), Timestamp::from_nanos(1))
     };
     Cluster::new(api, "secret key".into())
 }
 
 fn node(number: u8, hostname: &str, role: Role) -> Node {
-    Node {
-        api: swarm_types::Node {
-            id: node_id(number),
-            version: Version::default(),
-            created_at: Timestamp::from_nanos(1),
-            updated_at: Timestamp::from_nanos(1),
-            spec: NodeSpec { role, ..NodeSpec::default() },
-            description: NodeDescription { hostname: hostname.to_owned(), ..NodeDescription::default() },
-            status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-            manager_status: None,
-        },
-        role,
-        manager_addr: None,
-        raft_id: None,
-        certificate_until: Timestamp::default(),
-        state_since: Timestamp::default(),
-        spec_version: Version::default(),
-        data_path_index: 0,
-        data_path_addr: None,
-        tunnel: None,
-    }
+    let mut node = swarm_fixtures::node(node_id(number), hostname, NodeState::Ready, Timestamp::from_nanos(1));
+    (node.role, node.api.spec.role) = (role, role);
+    node
 }
 
 fn peer(number: u8, leader: bool, reachable: bool) -> Peer {
@@ -182,19 +158,8 @@ impl World {
     /// Adds a task of a service.
     async fn task(&self, number: u8, service: ServiceId, slot: u64, on: Option<u8>) -> TaskId {
         let id = TaskId::from_random([number; 16]);
-        // By its serde form, whose later fields all have defaults.
-        let task: Task = serde_json::from_value(json!({
-            "id": id,
-            "created_at": Timestamp::from_nanos(1),
-            "updated_at": Timestamp::from_nanos(1),
-            "service_id": service,
-            "slot": slot,
-            "node_id": on.map(node_id),
-            "spec": self.stored(service).current.template,
-            "status": TaskStatus { state: TaskState::Running, ..TaskStatus::default() },
-            "desired_state": TaskState::Running,
-        }))
-        .unwrap();
+        let mut task = swarm_fixtures::task(id, self.stored(service).current.template, Timestamp::from_nanos(1));
+        (task.service_id, task.slot, task.node_id, task.status.state) = (Some(service), slot, on.map(node_id), TaskState::Running);
         self.put(Object::Task(Arc::new(task))).await;
         id
     }

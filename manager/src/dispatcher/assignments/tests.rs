@@ -40,12 +40,9 @@ fn template(n: u8) -> Object {
     let reference = SecretReference { secret_id: secret(n).to_string(), ..SecretReference::default() };
     let container = ContainerSpec { secrets: vec![reference], ..ContainerSpec::default() };
     Object::Spec(Arc::new(SharedSpec {
-        id: spec_id(n),
-        service_id: None,
         service_name: String::new(),
-        service_labels: BTreeMap::new(),
         template: TaskSpec { container_spec: Some(container), ..TaskSpec::default() },
-        endpoint: None,
+        ..swarm_fixtures::spec(spec_id(n))
     }))
 }
 
@@ -58,27 +55,9 @@ fn payload(n: u8) -> Object {
 /// A task on a node with the template of a number, in a state.
 fn task(n: u8, on: u8, spec: u8, observed: TaskState) -> Task {
     Task {
-        id: TaskId::from_random([n; 16]),
-        version: Version::default(),
-        created_at: Timestamp::default(),
-        updated_at: Timestamp::default(),
-        service_id: None,
-        slot: 1,
         node_id: Some(node(on)),
-        spec: spec_id(spec),
         status: TaskStatus { state: observed, ..TaskStatus::default() },
-        desired_state: TaskState::Running,
-        start_after: None,
-        start_behind: None,
-        moving_until: None,
-        restarts: vec![],
-        failures: vec![],
-        replaced: false,
-        by_update: false,
-        running_since: None,
-        generic_resources: vec![],
-        job_iteration: None,
-        attachments: vec![],
+        ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(spec), Timestamp::default())
     }
 }
 

@@ -24,14 +24,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let mut world = Self { state: State::default(), journal: Journal::default() };
-        let spec = SharedSpec {
-            id: SpecId::from_random([1; 16]),
-            service_id: None,
-            service_name: "web".into(),
-            service_labels: BTreeMap::new(),
-            template: TaskSpec::default(),
-            endpoint: None,
-        };
+        let spec = swarm_fixtures::spec(SpecId::from_random([1; 16]));
         let mut objects = vec![Object::Spec(Arc::new(spec))];
         let at = swarm_types::Timestamp::default();
         objects.extend((0..4).map(|n| Object::Node(Arc::new(first_node(node(n), n.into(), "10.0.0.1:2377", Availability::Active, at)))));
@@ -61,12 +54,8 @@ impl World {
     fn task(&mut self, n: u8, on: u8, state: TaskState) {
         let attachment =
             Attachment { network: network(n % NETWORKS), addresses: vec![format!("10.0.{}.{n}/24", n % NETWORKS).parse().expect("one")] };
-        let task = serde_json::json!({
-            "id": TaskId::from_random([n; 16]), "version": swarm_types::Version::default(), "created_at": swarm_types::Timestamp::default(),
-            "updated_at": swarm_types::Timestamp::default(), "slot": 1, "node_id": node(on), "spec": SpecId::from_random([1; 16]),
-            "status": swarm_types::TaskStatus { state, ..Default::default() }, "desired_state": TaskState::Running,
-        });
-        let mut task = Task { attachments: vec![attachment], ..serde_json::from_value(task).expect("a task") };
+        let mut task = swarm_fixtures::task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), swarm_types::Timestamp::default());
+        (task.node_id, task.status.state, task.attachments) = (Some(node(on)), state, vec![attachment]);
         let stored = self.state.task(task.id).map(|task| task.version);
         task.version = stored.unwrap_or_default();
         self.put(if stored.is_some() { Actor::Agent } else { Actor::Planner }, vec![Object::Task(Arc::new(task))]);

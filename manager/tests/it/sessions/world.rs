@@ -90,53 +90,22 @@ pub(crate) async fn put(store: &Store, by: Actor, objects: Vec<Object>) {
 }
 
 fn stored_node(id: NodeId) -> Object {
-    let api = swarm_types::Node {
-        id,
-        version: Version::default(),
-        created_at: at(),
-        updated_at: at(),
-        spec: NodeSpec::default(),
-        description: NodeDescription::default(),
-        status: NodeStatus::default(),
-        manager_status: None,
-    };
-    let json = serde_json::json!({ "api": api, "role": "worker" });
-    Object::Node(Arc::new(serde_json::from_value::<Node>(json).expect("a node")))
+    Object::Node(Arc::new(swarm_fixtures::node(id, "", NodeState::Unknown, at())))
 }
 
 pub(crate) fn task(n: u8, on: NodeId) -> Task {
     let status = TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() };
-    let json = serde_json::json!({
-        "id": TaskId::from_random([n; 16]), "created_at": at(), "updated_at": at(), "slot": 1, "node_id": on,
-        "spec": spec_id(), "status": status, "desired_state": "running",
-    });
-    serde_json::from_value(json).expect("a task")
+    Task { node_id: Some(on), status, ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(), at()) }
 }
 
 pub(crate) async fn world() -> World {
     let (store, log, leadership) = LocalLog::store(State::default());
     let swarm = Swarm {
-        id: ClusterId::from_random([7; 16]),
-        version: Version::default(),
-        created_at: at(),
-        updated_at: at(),
-        spec: SwarmSpec::default(),
         tls_info: TlsInfo { trust_root: "ROOT".into(), ..TlsInfo::default() },
-        root_rotation_in_progress: false,
-        data_path_port: 4789,
-        default_addr_pool: vec![],
-        subnet_size: 24,
-        join_tokens: None,
+        ..swarm_fixtures::swarm(ClusterId::from_random([7; 16]), at())
     };
     let cluster = Cluster::new(swarm, String::new());
-    let spec = SharedSpec {
-        id: spec_id(),
-        service_id: None,
-        service_name: "web".into(),
-        service_labels: BTreeMap::new(),
-        template: TaskSpec::default(),
-        endpoint: None,
-    };
+    let spec = swarm_fixtures::spec(spec_id());
     let objects = vec![Object::Cluster(Arc::new(cluster)), stored_node(node(1)), stored_node(node(2)), Object::Spec(Arc::new(spec))];
     put(&store, Actor::Operator, objects).await;
     let link = Arc::new(Loop::default());
