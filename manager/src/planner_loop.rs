@@ -59,7 +59,7 @@ async fn lead(store: &Store) {
         } else {
             planner.plan(&state, now, &mut ids)
         };
-        let mut pause = plan.look_again_in.unwrap_or(IDLE_MAX).min(IDLE_MAX);
+        let mut pause = plan.next_pass_in.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         if !plan.changes.is_empty() {
             match store.propose_in_parts(Actor::Planner, plan.changes).await {
                 Ok(()) => overtaken = 0,

@@ -150,14 +150,14 @@ fn port_taken(state: &State, port: &PortConfig, holder: ServiceId) -> String {
 
 /// How many addresses of one kind a network has, the gateway and those that are never given left out, and how many are free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct FreeAddresses {
     /// For tasks and services.
     pub all: u128,
     /// Of those.
     pub free: u128,
 }
 
-impl Room {
+impl FreeAddresses {
     /// The IPv4 addresses of a network: the kind that runs out.
     #[must_use]
     pub fn of(state: &State, network: &Network) -> Self {
@@ -452,7 +452,7 @@ mod tests {
             doubtful: BTreeMap::new(),
             removed_at: None,
         };
-        assert_eq!(Room::of(&State::default(), &network), Room { all: 4, free: 4 });
+        assert_eq!(FreeAddresses::of(&State::default(), &network), FreeAddresses { all: 4, free: 4 });
     }
 
     #[test]

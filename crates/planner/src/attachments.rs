@@ -22,7 +22,7 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// A container that a node wants on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct ContainerAttachment {
     /// Its id in the engine.
     pub container: String,
     /// Its name.
@@ -37,7 +37,7 @@ pub struct Asked {
 
 /// The container cannot be on the network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AttachRefused {
+pub enum AttachError {
     /// No such network.
     #[error("network {0} not found")]
     NotFound(String),
@@ -84,16 +84,16 @@ pub struct AttachPlan {
 /// Attaches a container of a node.
 ///
 /// # Errors
-/// [`AttachRefused`]
+/// [`AttachError`]
 pub fn attach_container(
     state: &State,
     node: NodeId,
-    asked: &Asked,
+    asked: &ContainerAttachment,
     now: Timestamp,
     ids: &mut dyn IdSource,
-) -> Result<AttachPlan, AttachRefused> {
+) -> Result<AttachPlan, AttachError> {
     if state.node(node).is_none() {
-        return Err(AttachRefused::NoNode(node));
+        return Err(AttachError::NoNode(node));
     }
     let network = attachable_network(state, &asked.network).cloned()?;
     if let Some(task) = attachments_of(state, node).find(|t| is_for(t, &asked.container, network.id)) {
@@ -102,12 +102,12 @@ pub fn attach_container(
     }
     let names_bytes = asked.aliases.iter().chain([&asked.container, &asked.name]).map(String::len).sum();
     if names_bytes > NAMES_BYTES_MAX {
-        return Err(AttachRefused::LongNames(names_bytes));
+        return Err(AttachError::LongNames(names_bytes));
     }
     if attachments_of(state, node).map(|task| stored_bytes(state, task)).sum::<usize>() + names_bytes > NODE_BYTES_MAX {
-        return Err(AttachRefused::NodeLimit);
+        return Err(AttachError::NodeLimit);
     }
-    let addresses = addresses::choose(state, &network, &asked.addresses, now).map_err(AttachRefused::Address)?;
+    let addresses = addresses::choose(state, &network, &asked.addresses, now).map_err(AttachError::Address)?;
     let spec = spec_of(asked, network.id, ids);
     let attachment = Attachment { network: network.id, addresses };
     let task = task_of(asked, spec.id, node, attachment.clone(), now, ids);
@@ -120,9 +120,9 @@ pub fn attach_container(
 /// The network that somebody means by this id, name or beginning of an id, if containers may attach to it.
 ///
 /// # Errors
-/// [`AttachRefused`]
-pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Network>, AttachRefused> {
-    let not_found = || AttachRefused::NotFound(text.to_owned());
+/// [`AttachError`]
+pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Network>, AttachError> {
+    let not_found = || AttachError::NotFound(text.to_owned());
     let whole = NetworkId::parse(text).ok().and_then(|id| state.live_network(id)).or_else(|| state.network_named(text));
     let network = match whole {
         Some(network) => network,
@@ -132,13 +132,13 @@ pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Ne
             let first = begun.next().ok_or_else(not_found)?;
             match begun.count() {
                 0 => first,
-                more => return Err(AttachRefused::Ambiguous { network: text.to_owned(), found: more + 1 }),
+                more => return Err(AttachError::Ambiguous { network: text.to_owned(), found: more + 1 }),
             }
         }
     };
     match network.spec.attachable {
         true => Ok(network),
-        false => Err(AttachRefused::NotAttachable(network.spec.name.clone())),
+        false => Err(AttachError::NotAttachable(network.spec.name.clone())),
     }
 }
 
@@ -164,7 +164,7 @@ fn is_for(task: &Task, container: &str, network: NetworkId) -> bool {
     id == Some(container) && task.attachments.iter().any(|a| a.network == network)
 }
 
-fn spec_of(asked: &Asked, network: NetworkId, ids: &mut dyn IdSource) -> SharedSpec {
+fn spec_of(asked: &ContainerAttachment, network: NetworkId, ids: &mut dyn IdSource) -> SharedSpec {
     let aliases: BTreeSet<String> = asked.aliases.iter().chain([&asked.name]).filter(|a| !a.is_empty()).cloned().collect();
     let on = NetworkAttachmentConfig { target: network.to_string(), aliases: aliases.into_iter().collect(), ..Default::default() };
     let template = TaskSpec {
@@ -183,7 +183,14 @@ fn spec_of(asked: &Asked, network: NetworkId, ids: &mut dyn IdSource) -> SharedS
     }
 }
 
-fn task_of(asked: &Asked, spec: SpecId, node: NodeId, attachment: Attachment, now: Timestamp, ids: &mut dyn IdSource) -> Task {
+fn task_of(
+    asked: &ContainerAttachment,
+    spec: SpecId,
+    node: NodeId,
+    attachment: Attachment,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Task {
     let container = ContainerStatus { container_id: asked.container.clone(), ..ContainerStatus::default() };
     Task {
         node_id: Some(node),

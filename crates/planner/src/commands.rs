@@ -76,7 +76,7 @@ pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids:
 }
 
 /// Has the service that `changes` store pull with these credentials from now on, rather than with those it had.
-pub fn pull_with(changes: &mut [Change], auth: Option<Arc<RegistryAuth>>) {
+pub fn set_registry_auth(changes: &mut [Change], auth: Option<Arc<RegistryAuth>>) {
     for change in changes {
         if let Change::Put { object: Object::Service(service), .. } = change {
             Arc::make_mut(service).current.registry_auth.clone_from(&auth);

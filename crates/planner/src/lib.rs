@@ -47,13 +47,15 @@ mod template;
 mod up_to_date;
 mod updater;
 
-pub use addresses::Room;
-pub use attachments::{Asked, AttachPlan, AttachRefused, attach_container, attachable_network, detach_containers};
-pub use commands::{NODE_DELETED, NoPreviousSpec, new_service, pull_with, remove_node, remove_service, rollback_service, update_service};
+pub use addresses::FreeAddresses;
+pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
+pub use commands::{
+    NODE_DELETED, NoPreviousSpec, new_service, remove_node, remove_service, rollback_service, set_registry_auth, update_service,
+};
 pub use constraint::{Constraint, ConstraintError, parse_constraints};
 pub use defaults::insert_defaults;
 pub use job::size as job_size;
-pub use networks::{NetworkInUse, NetworkRefused, new_network, remove_network};
+pub use networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use plan::{CHANGES_PER_PASS_MAX, Plan, Refusal};
 pub use planner::Planner;
 pub use service_status::{replicas, service_status};

@@ -25,7 +25,7 @@ const REMOVED_KEPT: Duration = Duration::from_secs(60);
 
 /// A network that the cluster cannot have besides those it has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NetworkRefused {
+pub enum CreateNetworkError {
     /// Another one has the name.
     #[error("network with name {0} already exists")]
     NameTaken(String),
@@ -68,37 +68,37 @@ pub enum NetworkInUse {
 /// A new network, and what this relies on. Propose as `Actor::Operator`.
 ///
 /// # Errors
-/// [`NetworkRefused`]
+/// [`CreateNetworkError`]
 pub fn new_network(
     state: &State,
     checked: &CheckedNetwork,
     now: Timestamp,
     ids: &mut dyn IdSource,
-) -> Result<(NetworkId, Vec<Guard>, Vec<Change>), NetworkRefused> {
+) -> Result<(NetworkId, Vec<Guard>, Vec<Change>), CreateNetworkError> {
     let spec = checked.spec.clone();
     if state.network_named(&spec.name).is_some() {
-        return Err(NetworkRefused::NameTaken(spec.name));
+        return Err(CreateNetworkError::NameTaken(spec.name));
     }
     if let Some(present) = state.ingress().filter(|_| spec.ingress) {
-        return Err(NetworkRefused::IngressPresent(present.id));
+        return Err(CreateNetworkError::IngressPresent(present.id));
     }
     let mut subnets = checked.subnets.clone();
     let taken = |subnet: &Subnet| state.live_networks().flat_map(|n| &n.subnets).any(|other| overlap(&other.subnet, &subnet.subnet));
     if subnets.iter().any(taken) {
-        return Err(NetworkRefused::Overlap);
+        return Err(CreateNetworkError::Overlap);
     }
     if !subnets.iter().any(|s| s.subnet.addr().is_ipv4()) {
-        subnets.insert(0, chosen(choose(state, &subnets, ipv4_pools(state)).ok_or(NetworkRefused::NoSubnet("IPv4"))?));
+        subnets.insert(0, chosen(choose(state, &subnets, ipv4_pools(state)).ok_or(CreateNetworkError::NoSubnet("IPv4"))?));
     }
     if spec.ipv6_enabled && !subnets.iter().any(|s| s.subnet.addr().is_ipv6()) {
-        subnets.push(chosen(choose(state, &subnets, ipv6_pool(state)).ok_or(NetworkRefused::NoSubnet("IPv6"))?));
+        subnets.push(chosen(choose(state, &subnets, ipv6_pool(state)).ok_or(CreateNetworkError::NoSubnet("IPv6"))?));
     }
     let vni = match checked.vni {
         Some(vni) => match state.live_networks().find(|n| n.vni == vni) {
-            Some(other) => return Err(NetworkRefused::VniTaken { vni, name: other.spec.name.clone() }),
+            Some(other) => return Err(CreateNetworkError::VniTaken { vni, name: other.spec.name.clone() }),
             None => vni,
         },
-        None => choose_vni(state).ok_or(NetworkRefused::NoVni)?,
+        None => choose_vni(state).ok_or(CreateNetworkError::NoVni)?,
     };
     let id = NetworkId::from_random(ids.random());
     let network = Network {

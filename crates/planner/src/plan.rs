@@ -14,7 +14,7 @@ pub struct Plan {
     /// To propose as one batch by `Actor::Planner`; empty when nothing is to be done.
     pub changes: Vec<Change>,
     /// When the next pass is due though nothing changes until then; zero if this pass reached its bound.
-    pub look_again_in: Option<Duration>,
+    pub next_pass_in: Option<Duration>,
     /// Tasks that this pass looked at and could not place, and why.
     pub refusals: Vec<Refusal>,
 }

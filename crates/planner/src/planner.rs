@@ -158,7 +158,7 @@ impl Planner {
         if lead > LEAD_TOLERATED {
             let changes = set_back(state, &self.views, now, lead);
             if !changes.is_empty() {
-                return Plan { changes, look_again_in: Some(Duration::ZERO), refusals: Vec::new() };
+                return Plan { changes, next_pass_in: Some(Duration::ZERO), refusals: Vec::new() };
             }
         }
         self.latest = self.latest.max(now);
@@ -199,8 +199,8 @@ impl Planner {
         self.marks.join_timeout_due = remove_overdue(state, &self.unregistered, now, &mut changes);
         addresses::number_nodes(state, &self.unnumbered, &mut changes);
         self.forget_unused_specs(state, room.max(1), &mut changes);
-        let look_again_in = if is_bounded { Some(Duration::ZERO) } else { self.marks.next_due(now) };
-        Plan { changes, look_again_in, refusals }
+        let next_pass_in = if is_bounded { Some(Duration::ZERO) } else { self.marks.next_due(now) };
+        Plan { changes, next_pass_in, refusals }
     }
 
     /// A pass that only ends and deletes what removed services left behind, for a store that has no space for anything else. The next
@@ -222,7 +222,7 @@ impl Planner {
             service.as_ref().is_some_and(is_removed)
         });
         self.invalidate();
-        Plan { changes, look_again_in: Some(Duration::ZERO), refusals: Vec::new() }
+        Plan { changes, next_pass_in: Some(Duration::ZERO), refusals: Vec::new() }
     }
 
     fn observe_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {

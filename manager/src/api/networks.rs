@@ -14,7 +14,7 @@ use axum::body::Body;
 use http::{Response, StatusCode};
 use serde::Serialize;
 use std::{net::IpAddr, sync::Arc};
-use swarm_planner::{Room, new_network, remove_network};
+use swarm_planner::{FreeAddresses, new_network, remove_network};
 use swarm_state::{Key, Network, State};
 use swarm_types::{
     Actor, ENGINE_NETWORKS, EndpointMode, NetworkAttachmentConfig, NetworkCreate, NetworkCreated, NetworkId, ServiceId, ServiceSpec,
@@ -210,7 +210,7 @@ pub(super) fn shortages(state: &State, id: ServiceId) -> Vec<String> {
     };
     let has_vip = spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default() == EndpointMode::Vip;
     let short = |network: &Arc<Network>| {
-        let Room { all, free } = Room::of(state, network);
+        let FreeAddresses { all, free } = FreeAddresses::of(state, network);
         // Through its own tasks: with those of others there may be thousands.
         let of_tasks = state.tasks_of_service(id).flat_map(|task| task.attachments.iter().map(|a| (a, Key::Task(task.id))));
         let of_tasks =

@@ -16,7 +16,7 @@ use axum::body::Body;
 use http::{Response, StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
-use swarm_planner::{new_service, pull_with, remove_service, rollback_service, update_service};
+use swarm_planner::{new_service, remove_service, rollback_service, set_registry_auth, update_service};
 use swarm_state::{Guard, Key, Service, State, Table};
 use swarm_types::{
     Actor, PortConfig, RegistryAuth, ServiceId, ServiceSpec,
@@ -64,7 +64,7 @@ pub(super) async fn create(context: &Context, call: &Call) -> Result<Response<Bo
         guards.extend(check_networks(state, &spec)?);
         guards.extend(payloads::check_stored(state, spec.task_template.container_spec.as_ref())?);
         let (id, mut changes) = new_service(spec, Context::now(), &mut random);
-        pull_with(&mut changes, auth.clone());
+        set_registry_auth(&mut changes, auth.clone());
         Ok(Decision { by: Actor::Operator, guards, changes, answer: id })
     };
     let id = commit(&context.store, decide).await?;
@@ -136,7 +136,7 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
         let mut changes = update_service(service, spec, Context::now(), &mut random);
         let previous = || service.previous.as_ref().filter(|_| auth_of_previous).map(|previous| previous.registry_auth.clone());
         if let Some(auth) = auth.clone().map(Some).or_else(previous) {
-            pull_with(&mut changes, auth);
+            set_registry_auth(&mut changes, auth);
         }
         Ok(Decision { by: Actor::Operator, guards, changes, answer: service.id })
     };

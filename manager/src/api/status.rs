@@ -11,7 +11,7 @@ use axum::{
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use swarm_pki::ClockFault;
-use swarm_planner::{ConstraintError, NetworkInUse, NetworkRefused};
+use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
 use swarm_types::{
     NodeId, ServiceId,
     validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
@@ -115,7 +115,7 @@ pub enum ApiError {
     Network(#[from] InvalidNetwork),
     /// A network cannot be had besides those that are there.
     #[error(transparent)]
-    NetworkRefused(#[from] NetworkRefused),
+    CreateNetworkError(#[from] CreateNetworkError),
     /// Something needs the network.
     #[error(transparent)]
     NetworkInUse(#[from] NetworkInUse),
@@ -296,11 +296,11 @@ impl ApiError {
                 InvalidNetwork::IngressDriver => Told::Rpc(Unimplemented),
                 _ => Told::Rpc(InvalidArgument),
             },
-            Self::NetworkRefused(error) => match error {
-                NetworkRefused::NameTaken(_) => Told::Plain(StatusCode::CONFLICT),
-                NetworkRefused::IngressPresent(_) => Told::Rpc(AlreadyExists),
-                NetworkRefused::Overlap | NetworkRefused::VniTaken { .. } => Told::Rpc(InvalidArgument),
-                NetworkRefused::NoSubnet(_) | NetworkRefused::NoVni => Told::Rpc(FailedPrecondition),
+            Self::CreateNetworkError(error) => match error {
+                CreateNetworkError::NameTaken(_) => Told::Plain(StatusCode::CONFLICT),
+                CreateNetworkError::IngressPresent(_) => Told::Rpc(AlreadyExists),
+                CreateNetworkError::Overlap | CreateNetworkError::VniTaken { .. } => Told::Rpc(InvalidArgument),
+                CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => Told::Rpc(FailedPrecondition),
             },
             Self::ExplicitIngress(_) => Told::Rpc(InvalidArgument),
             Self::NetworkInUse(_) | Self::NoIngress => Told::Rpc(FailedPrecondition),

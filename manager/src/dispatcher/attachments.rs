@@ -3,7 +3,7 @@
 
 use super::{LeaderAnswer, leader::TRIES_MAX, leader::now, networks};
 use crate::store::{ProposeError, Store};
-use swarm_planner::{Asked, AttachPlan, AttachRefused, attach_container, attachable_network, detach_containers};
+use swarm_planner::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest, TaskAttachment};
 use swarm_state::Batch;
 use swarm_types::{Actor, NodeId};
@@ -28,15 +28,15 @@ pub(super) async fn find(store: &Store, request: &FindRequest) -> FindAnswer {
     };
     match attachable_network(&state, &request.network) {
         Ok(network) => FindAnswer::Found(Box::new(networks::node_network(network))),
-        Err(AttachRefused::NotFound(_)) => FindAnswer::Missing,
-        Err(ambiguous @ AttachRefused::Ambiguous { .. }) => FindAnswer::Ambiguous(ambiguous.to_string()),
+        Err(AttachError::NotFound(_)) => FindAnswer::Missing,
+        Err(ambiguous @ AttachError::Ambiguous { .. }) => FindAnswer::Ambiguous(ambiguous.to_string()),
         Err(refused) => FindAnswer::Refused(refused.to_string()),
     }
 }
 
 async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> AttachAnswer {
     let AttachRequest { container, name, network, addresses, aliases } = request;
-    let asked = Asked { container, name, network, addresses, aliases };
+    let asked = ContainerAttachment { container, name, network, addresses, aliases };
     for _ in 0..TRIES_MAX {
         let plan = match attach_container(&store.state(), node, &asked, now(), &mut rand::random::<[u8; 16]>) {
             Ok(plan) => plan,
@@ -62,7 +62,7 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
     AttachAnswer::Unavailable("the network kept changing".into())
 }
 
-fn attached(plan: AttachPlan, asked: &Asked) -> AttachAnswer {
+fn attached(plan: AttachPlan, asked: &ContainerAttachment) -> AttachAnswer {
     let attachment = TaskAttachment {
         network: plan.network.id,
         addresses: plan.attachment.addresses,

@@ -98,7 +98,7 @@ fn what_was_due_is_due_again_when_the_clock_goes_back_by_a_second() {
     assert!(world.step().contains("prepare web."));
     assert_eq!(world.step(), "");
     world.set_clock_back(1);
-    assert_eq!(world.plan().plan.look_again_in, Some(std::time::Duration::from_secs(1)));
+    assert_eq!(world.plan().plan.next_pass_in, Some(std::time::Duration::from_secs(1)));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn many_times_are_set_back_in_several_passes() {
     let mut world = World::with_nodes(3).service("web", 1500).settled();
     world.set_clock_back(TWO_HOURS);
     let plan = world.plan().plan;
-    assert_eq!((plan.changes.len(), plan.look_again_in), (CHANGES_PER_PASS_MAX, Some(std::time::Duration::ZERO)));
+    assert_eq!((plan.changes.len(), plan.next_pass_in), (CHANGES_PER_PASS_MAX, Some(std::time::Duration::ZERO)));
     world.step();
     assert_eq!(world.plan().plan.changes.len(), 1500 - CHANGES_PER_PASS_MAX);
     world.step();

@@ -141,7 +141,7 @@ fn a_large_service_comes_in_several_passes_without_a_gap() {
     loop {
         let planned = world.plan();
         if planned.plan.changes.is_empty() {
-            assert_ne!(planned.plan.look_again_in, Some(std::time::Duration::ZERO));
+            assert_ne!(planned.plan.next_pass_in, Some(std::time::Duration::ZERO));
             break;
         }
         assert!(planned.plan.changes.len() <= swarm_planner::CHANGES_PER_PASS_MAX);

@@ -95,7 +95,7 @@ fn a_task_that_does_not_stop_holds_its_successor_for_a_minute_only() {
     assert_eq!(world.step(), "stop web.1 on n1\nwait web.1: \n");
     world.advance(59);
     assert_eq!(world.step(), "");
-    assert_eq!(world.plan().plan.look_again_in, Some(std::time::Duration::from_secs(1)));
+    assert_eq!(world.plan().plan.next_pass_in, Some(std::time::Duration::from_secs(1)));
     world.advance(1);
     assert_eq!(world.step(), "start web.1 on n2\n");
 }
@@ -190,7 +190,7 @@ fn nodes_that_never_registered_are_removed_after_a_day() {
         });
     }
     world.settle();
-    assert_eq!(world.plan().plan.look_again_in, Some(std::time::Duration::from_secs(24 * 3600)));
+    assert_eq!(world.plan().plan.next_pass_in, Some(std::time::Duration::from_secs(24 * 3600)));
     world.advance(24 * 3600 - 1);
     assert_eq!(world.step(), "");
     world.advance(1);
@@ -215,7 +215,7 @@ fn after_a_day_the_tasks_of_a_dead_node_are_given_up() {
     world.down("n2");
     world.settle();
     world.advance(24 * 3600 - 1);
-    assert_eq!(world.plan().plan.look_again_in, Some(std::time::Duration::from_secs(1)));
+    assert_eq!(world.plan().plan.next_pass_in, Some(std::time::Duration::from_secs(1)));
     assert_eq!(world.step(), "");
     world.advance(1);
     assert_eq!(world.step(), "orphan web.2 on n2: node has been down for 24 hours\n");

@@ -294,7 +294,7 @@ impl Chaos {
         let planned = self.world.plan();
         assert_eq!(planned.text(), "");
         // Timers that lost their reason may be left, but none that keeps it busy.
-        assert!(planned.plan.look_again_in.is_none_or(|d| d > Duration::from_secs(3600)), "{:?}", planned.plan.look_again_in);
+        assert!(planned.plan.next_pass_in.is_none_or(|d| d > Duration::from_secs(3600)), "{:?}", planned.plan.next_pass_in);
         let in_use: BTreeSet<SpecId> = self.world.state.tasks().map(|t| t.spec).collect();
         for spec in self.world.state.specs() {
             assert!(in_use.contains(&spec.id) || self.world.state.spec_uses(spec.id) > 0, "template {} is left over", spec.id);

@@ -15,7 +15,7 @@ fn a_failed_task_is_replaced_after_five_seconds_by_one_that_is_prepared_at_once(
     world.step();
     world.agents_work();
     assert_eq!(world.tasks("web").lines().nth(1), Some("web.1 on n1 ready, wanted ready"));
-    assert_eq!(world.plan().plan.look_again_in, Some(FIVE_SECONDS));
+    assert_eq!(world.plan().plan.next_pass_in, Some(FIVE_SECONDS));
     world.advance(4);
     assert_eq!(world.step(), "");
     world.advance(1);
@@ -31,7 +31,7 @@ fn a_new_leader_goes_on_where_the_old_one_was() {
     world.step();
     world.advance(3);
     world.planner = swarm_planner::Planner::new(&world.state);
-    assert_eq!(world.plan().plan.look_again_in, Some(Duration::from_secs(2)));
+    assert_eq!(world.plan().plan.next_pass_in, Some(Duration::from_secs(2)));
     world.advance(2);
     assert_eq!(world.step(), "start web.1 on n1\n");
 }
@@ -73,7 +73,7 @@ fn a_task_that_cannot_be_prepared_is_tried_again_every_five_seconds_and_not_fast
     assert_eq!(world.step(), "");
     world.advance(1);
     assert_eq!(world.step(), "stop web.1 on n1\nprepare web.1 on n1\n");
-    assert_eq!(world.plan().plan.look_again_in, Some(FIVE_SECONDS));
+    assert_eq!(world.plan().plan.next_pass_in, Some(FIVE_SECONDS));
 }
 
 #[test]

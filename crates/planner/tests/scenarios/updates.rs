@@ -43,7 +43,7 @@ fn slots_are_replaced_one_after_the_other() {
     assert_eq!(world.spread("web"), [1, 1, 1]);
     // The last task is watched before the update counts as done.
     assert_eq!(world.update_status("web"), "updating: update in progress");
-    assert_eq!(world.plan().plan.look_again_in, Some(Duration::from_secs(5)));
+    assert_eq!(world.plan().plan.next_pass_in, Some(Duration::from_secs(5)));
     world.advance(5);
     assert_eq!(world.step(), "service web: update completed\n");
     let status = world.get("web").update.clone().expect("there is one");
