@@ -10,8 +10,8 @@ use std::{
 use swarm_planner::{Planner, new_service, record_statuses};
 use swarm_state::{Batch, Change, Node, Object, State};
 use swarm_types::{
-    Actor, IdSource, Node as ApiNode, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, ReplicatedService, ResourceRequirements,
-    Resources, Role, ServiceMode, ServiceSpec, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    Actor, IdSource, NodeId, NodeState, ReplicatedService, ResourceRequirements, Resources, ServiceMode, ServiceSpec, TaskSpec, TaskState,
+    TaskStatus, Timestamp,
 };
 
 fn main() {

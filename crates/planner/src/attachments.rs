@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use swarm_state::{Attachment, Change, Guard, Key, Network, Object, State, Task};
 use swarm_types::{
     ContainerStatus, IdSource, NetworkAttachmentConfig, NetworkId, NodeId, SharedSpec, SpecId, TaskId, TaskSpec, TaskState, TaskStatus,
-    Timestamp, Version,
+    Timestamp,
 };
 
 /// Runtime of such tasks, as Docker has it.

@@ -252,7 +252,7 @@ async fn finish(store: &Store, state: &State) -> Result<(), String> {
 pub(super) mod tests {
     use super::*;
     use crate::ca::{first_node, sign};
-    use swarm_types::{Availability, ClusterId, NodeId, Swarm, SwarmSpec, Version};
+    use swarm_types::{Availability, ClusterId, NodeId, Swarm};
 
     const NOW: Timestamp = Timestamp::from_nanos(7);
 

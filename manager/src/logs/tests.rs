@@ -3,14 +3,13 @@
 use super::*;
 use crate::store::testing::LocalLog;
 use futures_util::StreamExt as _;
-use serde_json::json;
 use std::convert::Infallible;
 use swarm_protocol::{
     FrameDecoder, LogNews, LogOptions, LogOrder, TaskLog, encode,
     logs::{Entry, PIECE_BYTES, put_entry},
 };
 use swarm_state::{Batch, Change, Object, State, Task};
-use swarm_types::{Actor, ContainerStatus, SharedSpec, SpecId, TaskSpec, TaskState, TaskStatus};
+use swarm_types::{Actor, ContainerStatus, SpecId, TaskState, TaskStatus};
 use tokio::time::{Instant, timeout};
 
 /// Notes who is called.

@@ -61,7 +61,7 @@ mod tests {
     use crate::ca::first_node;
     use std::sync::Arc;
     use swarm_state::{Batch, Change, Cluster, Object};
-    use swarm_types::{Actor, Availability, ClusterId, JoinTokens, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
+    use swarm_types::{Actor, Availability, ClusterId, JoinTokens, Swarm, Timestamp};
 
     const M: Role = Role::Manager;
     const W: Role = Role::Worker;

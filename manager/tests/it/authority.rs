@@ -28,7 +28,7 @@ use swarm_pki::{Allow, Credentials, LiveIdentity, NodeKey, NodeSubject, RootCa};
 use swarm_protocol::{AttachAnswer, AttachRequest};
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{
-    Actor, Availability, ClusterId, Config, ConfigId, JoinTokens, NodeId, PayloadSpec, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version,
+    Actor, Availability, ClusterId, Config, ConfigId, JoinTokens, NodeId, PayloadSpec, Role, Swarm, Timestamp, TlsInfo, Version,
     limits::{ENTRY_BYTES_MAX, NODE_MESSAGE_BYTES_MAX},
 };
 

@@ -1,7 +1,5 @@
 use super::*;
-use swarm_types::{
-    ConfigReference, Driver, PayloadObject, SecretReference, ServiceId, SpecId, TaskId, TaskSpec, TaskState, Timestamp, Version,
-};
+use swarm_types::{ConfigReference, Driver, PayloadObject, SecretReference, ServiceId, SpecId, TaskId, Timestamp, Version};
 
 fn task() -> AssignedTask {
     swarm_fixtures::assigned_task(TaskId::from_random([1; 16]), SpecId::from_random([2; 16]), 3)

@@ -1,5 +1,5 @@
 use super::*;
-use swarm_types::{BindOptions, EndpointSpec, NetworkAttachmentConfig, SpecId, TaskSpec, TaskState, VolumeOptions};
+use swarm_types::{BindOptions, EndpointSpec, NetworkAttachmentConfig, SpecId, TaskSpec, VolumeOptions};
 
 fn task(slot: u64) -> AssignedTask {
     swarm_fixtures::assigned_task(TaskId::from_random([1; 16]), SpecId::from_random([2; 16]), slot)

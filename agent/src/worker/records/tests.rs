@@ -1,6 +1,5 @@
 use super::*;
 use swarm_protocol::{Assign, PayloadOrders};
-use swarm_types::{TaskSpec, TaskState};
 
 fn owner() -> NodeId {
     NodeId::from_random([9; 16])

@@ -1,7 +1,7 @@
 //! Objects for the tests of the state, numbered so that each kind's ids are easy to name.
 
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_state::{Batch, Change, Cluster, Key, Node, Object, Service, State, StoredSpec, Task};
+use swarm_state::{Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
 
 /// Kinds of ids, made from a number.

@@ -25,10 +25,10 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_pki::RootCa;
-use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State, Task};
+use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State};
 use swarm_types::{
-    Actor, ClusterId, InitRequest, JoinTokens, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, ReadingId, RemoteManager, Role,
-    ServiceId, Swarm, TaskId, TaskState, TaskStatus, Timestamp, TlsInfo, Version,
+    Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, ReadingId, RemoteManager, Role, ServiceId, Swarm, TaskId, TaskState,
+    Timestamp, TlsInfo, Version,
 };
 use tokio::sync::watch;
 use tower::ServiceExt;

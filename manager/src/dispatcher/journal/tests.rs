@@ -1,9 +1,9 @@
 use super::*;
 use crate::ca::first_node;
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 use swarm_protocol::{AgentView, Assign, Generation, NetworkView, PayloadOrders};
-use swarm_state::{Attachment, Batch, Change, Event, Network, Object, Task};
-use swarm_types::{Actor, Availability, SharedSpec, SpecId, TaskId, TaskSpec, TaskState};
+use swarm_state::{Attachment, Batch, Change, Event, Network, Object};
+use swarm_types::{Actor, Availability, SpecId, TaskId, TaskState};
 
 const NETWORKS: u8 = 2;
 

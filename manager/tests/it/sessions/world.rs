@@ -3,7 +3,6 @@
 use axum::body::{Body, Bytes};
 use futures_util::StreamExt;
 use std::{
-    collections::BTreeMap,
     convert::Infallible,
     sync::{
         Arc, OnceLock,
@@ -17,11 +16,8 @@ use swarm_manager::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, encode};
-use swarm_state::{Batch, Change, Cluster, Node, Object, State, Task};
-use swarm_types::{
-    Actor, ClusterId, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, SharedSpec, SpecId, Swarm, SwarmSpec, TaskId, TaskSpec,
-    TaskState, TaskStatus, Timestamp, TlsInfo, Version,
-};
+use swarm_state::{Batch, Change, Cluster, Object, State, Task};
+use swarm_types::{Actor, ClusterId, NodeDescription, NodeId, NodeState, SpecId, Swarm, TaskId, TaskState, TaskStatus, Timestamp, TlsInfo};
 use tokio::sync::{mpsc, watch};
 
 /// Messages to the leader come back to the same dispatcher.
