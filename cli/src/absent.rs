@@ -1,23 +1,15 @@
-//! Reads JSON as Docker's own client does, to which `null` is as good as nothing.
+//! Decodes JSON like the docker CLI, which treats a `null` member as absent.
 //!
-//! Our daemon writes no `null` where a list or an object is meant; Docker's does.
+//! Our daemon never writes `null` for a list or an object, but dockerd does.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Reads an object from its text.
-///
-/// # Errors
-/// If the text is no JSON, or means something else.
 pub(crate) fn read_text<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
-    // Nearly always the text can be read as it is, which is faster.
+    // Direct decoding is faster and almost always succeeds.
     serde_json::from_slice(text).or_else(|_| read(serde_json::from_slice(text)?))
 }
 
-/// Reads an object from its JSON.
-///
-/// # Errors
-/// If it means something else.
 pub(crate) fn read<T: DeserializeOwned>(mut json: Value) -> serde_json::Result<T> {
     drop_nulls(&mut json);
     serde_json::from_value(json)

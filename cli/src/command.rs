@@ -1,4 +1,4 @@
-//! The command tree, and from the words of a command line to the command that runs.
+//! Defines the command tree and dispatches a command line to its command.
 
 use crate::failure::{Failure, Outcome};
 use crate::line::{self, Invocation};
@@ -26,7 +26,6 @@ struct Line {
     command: Root,
 }
 
-/// The commands at the top.
 #[derive(clap::Subcommand, Debug)]
 enum Root {
     /// Manage Swarm
@@ -75,20 +74,18 @@ enum Root {
     Help(HelpArgs),
 }
 
-/// Of `help`.
 #[derive(clap::Args, Debug)]
 struct HelpArgs {
     #[arg(hide = true)]
     command: Vec<String>,
 }
 
-/// The command tree.
 pub(crate) fn tree() -> clap::Command {
     let tree = line::docker_rules(Line::command());
     tree.mut_subcommand("service", |service| service.mut_subcommand("update", |update| update.mut_args(without_default)))
 }
 
-/// The flag with help that names no default: what an update does not name stays as it is.
+/// Removes the default from a flag's help, because `service update` leaves a value unchanged if its flag is absent.
 fn without_default(arg: clap::Arg) -> clap::Arg {
     let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     match help.rsplit_once(" (default ") {
@@ -97,10 +94,7 @@ fn without_default(arg: clap::Arg) -> clap::Arg {
     }
 }
 
-/// Runs what `words` (without the program's name) ask for.
-///
-/// # Errors
-/// On wrong words, and whatever the command meets.
+/// Runs a command line. `words` excludes the binary's name.
 pub(crate) fn run(mut words: Vec<String>) -> Outcome {
     let mut tree = tree();
     line::stop_flags_at_first_argument(&tree, &mut words);
@@ -118,7 +112,7 @@ pub(crate) fn run(mut words: Vec<String>) -> Outcome {
         return print_line(&format!("Swarm version {}", system::VERSION));
     }
     if found.command.has_subcommands() {
-        // A group alone does nothing; what it could do goes where it does not disturb a script.
+        // A group without a subcommand prints its help to standard error, so that scripts do not read it as output.
         warn(help.trim_end());
         return Ok(());
     }
@@ -127,7 +121,7 @@ pub(crate) fn run(mut words: Vec<String>) -> Outcome {
     start(parsed, &invocation)
 }
 
-/// The matches of the command that was found.
+/// Returns the matches of the innermost subcommand.
 fn deepest(matches: &ArgMatches) -> &ArgMatches {
     let mut deepest = matches;
     while let Some((_, inner)) = deepest.subcommand() {
@@ -143,7 +137,7 @@ fn start(line: Line, invocation: &Invocation) -> Outcome {
         Root::Man(args) => return system::man(&args, invocation, tree()),
         command => command,
     };
-    // One thread: a command waits far more than it computes, and a pool would cost more to start than most commands take.
+    // Commands are I/O-bound, and a thread pool takes longer to start than most commands take to run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
         let session = Session::open(&line.connection)?;
@@ -162,7 +156,7 @@ fn start(line: Line, invocation: &Invocation) -> Outcome {
             Root::Help(_) | Root::Completion(_) | Root::Man(_) => Ok(()),
         }
     });
-    // A read of standard input cannot be called off; nobody waits for it.
+    // A pending read of standard input cannot be cancelled, so the shutdown must not wait for it.
     runtime.shutdown_background();
     outcome
 }

@@ -1,20 +1,19 @@
-//! How a command ends when it does not end well: what to print and with which code to exit.
+//! The error of a command: a message and an exit code.
 
 use std::fmt;
 
-/// What a command gives back.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
-/// Exit code of any error at run time.
+/// Exit code for runtime errors.
 const RUNTIME: u8 = 1;
-/// Exit code of a command line that could not be read.
+/// Exit code for an invalid command line.
 const FLAGS: u8 = 125;
-/// Exit code of a `--format` template that could not be read.
+/// Exit code for an invalid `--format` template.
 const TEMPLATE: u8 = 64;
-/// Exit code when the reader of our output went away: 128 and the number of SIGPIPE.
+/// Exit code for a closed standard output: 128 + SIGPIPE.
 const BROKEN_PIPE: u8 = 141;
 
-/// A text for standard error and an exit code. An empty text prints nothing.
+/// A message for standard error and an exit code. An empty message is not printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     text: String,
@@ -22,32 +21,30 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// An error at run time.
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: RUNTIME }
     }
 
-    /// A command line that could not be read.
+    /// Reports an invalid command line.
     pub(crate) fn flags(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: FLAGS }
     }
 
-    /// A template that could not be read.
+    /// Reports an invalid template.
     pub(crate) fn template(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: TEMPLATE }
     }
 
-    /// The program ends with `code` and says nothing.
+    /// Exits with `code` and prints no message.
     pub(crate) fn silent(code: u8) -> Self {
         Self { text: String::new(), code }
     }
 
-    /// The exit code.
     pub(crate) fn code(&self) -> u8 {
         self.code
     }
 
-    /// The same error, said of `subject`; one that says nothing stays silent.
+    /// Prefixes the message with `subject`. A silent error stays silent.
     pub(crate) fn about(self, subject: &str) -> Self {
         if self.text.is_empty() {
             return self;
@@ -55,7 +52,7 @@ impl Failure {
         Self { text: format!("{subject}: {}", self.text), code: self.code }
     }
 
-    /// One failure out of those that a command with several targets met; none is success.
+    /// Combines errors, one per line, under the exit code of the first. Returns `Ok` for an empty list.
     pub(crate) fn join(failures: Vec<Self>) -> Outcome {
         let mut failures = failures.into_iter();
         let Some(mut all) = failures.next() else {
@@ -91,7 +88,7 @@ impl From<&str> for Failure {
     }
 }
 
-/// Errors of reading standard input and writing standard output.
+/// Converts errors on standard input and standard output.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         match error.kind() {

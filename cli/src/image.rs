@@ -1,8 +1,8 @@
-//! Names of images as tables show them.
+//! Formats image references for tables.
 
 use swarm_types::validate::ImageReference;
 
-/// Name and tag, without the digest. What is no image name, or has no tag, is shown as it is.
+/// Returns name and tag without the digest. An invalid or untagged reference is returned unchanged.
 pub(crate) fn shown(text: &str) -> String {
     match ImageReference::parse(text) {
         Ok(image) if image.tag.is_some() => ImageReference { digest: None, ..image }.familiar(),

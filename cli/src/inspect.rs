@@ -1,10 +1,9 @@
-//! `inspect`: objects as the server wrote them, or through a template.
+//! Output of the `inspect` commands: the daemon's JSON or a rendered template.
 
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
 use swarm_template::{MissingKey, ObjectKind, Template, client_functions, json};
 
-/// Flags of `inspect` commands.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct InspectFlags {
     #[arg(short = 'f', long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
@@ -14,23 +13,17 @@ pub(crate) struct InspectFlags {
     pub(crate) pretty: Option<bool>,
 }
 
-/// How objects are shown.
 pub(crate) enum Form {
-    /// As an indented JSON array.
+    /// An indented JSON array.
     Indented,
-    /// As a JSON array on one line.
+    /// A JSON array on one line.
     Compact,
-    /// For people.
+    /// The human-readable layout of `--pretty`.
     Pretty,
-    /// Through a template.
     Template(Box<Template>),
 }
 
 impl Form {
-    /// The form behind a format.
-    ///
-    /// # Errors
-    /// If it is no template.
     pub(crate) fn parse(format: &str) -> Outcome<Self> {
         match format {
             "" | "raw" => Ok(Self::Indented),
@@ -44,7 +37,7 @@ impl Form {
     }
 }
 
-/// Renders an object: first as Docker's client sees it, then, for what that does not know, as its plain JSON.
+/// Renders an object with its Go types, and falls back to the raw JSON if that fails.
 fn render(template: &Template, kind: ObjectKind, json: &str) -> Outcome<String> {
     let typed = kind.typed(json).map(|typed| template.render(&typed));
     if let Some(Ok(text)) = typed {
@@ -52,14 +45,14 @@ fn render(template: &Template, kind: ObjectKind, json: &str) -> Outcome<String> 
     }
     let raw = json::parse(json).map_err(|e| Failure::new(e.to_string()))?;
     let plain = template.clone().missing_key(MissingKey::Error).render(&raw);
-    // If neither has it, the first error tells more: it names types that are documented.
+    // If both attempts fail, the first error is more useful because it names documented types.
     plain.map_err(|error| match typed {
         Some(Err(first)) => Failure::new(format!("template parsing error: {first}")),
         _ => Failure::new(format!("template parsing error: {error}")),
     })
 }
 
-/// Collects objects and prints them, and then what failed.
+/// Collects the objects and the errors of one `inspect` command.
 pub(crate) struct Inspection {
     template: Option<Box<Template>>,
     compact: bool,
@@ -69,14 +62,14 @@ pub(crate) struct Inspection {
 }
 
 impl Inspection {
-    /// Of a form that is not for people.
+    /// The caller handles `Form::Pretty` itself.
     pub(crate) fn new(form: Form) -> Self {
         let compact = matches!(form, Form::Compact);
         let template = if let Form::Template(template) = form { Some(template) } else { None };
         Self { template, compact, objects: Vec::new(), rendered: String::new(), failures: Vec::new() }
     }
 
-    /// Takes the JSON of an object of this kind, or why there is none.
+    /// Adds the JSON of an object, or the error from fetching it.
     pub(crate) fn take(&mut self, kind: ObjectKind, json: Outcome<String>) {
         let shown = json.and_then(|json| {
             let Some(template) = &self.template else {
@@ -90,10 +83,7 @@ impl Inspection {
         self.failures.extend(shown.err());
     }
 
-    /// Prints everything.
-    ///
-    /// # Errors
-    /// All that failed.
+    /// Prints the objects and returns the collected errors.
     pub(crate) fn finish(self) -> Outcome {
         let text = match (&self.template, self.compact) {
             (Some(_), _) if self.rendered.is_empty() => Ok("\n".to_owned()),

@@ -1,10 +1,9 @@
-//! Lists: which format, and rows through it.
+//! Flags, format selection and cell formatting that the list commands share.
 
 use crate::failure::{Failure, Outcome};
 use crate::output::print;
 use swarm_template::{Formats, Header, Row, render_rows};
 
-/// Flags that all lists have.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct ListFlags {
     /// Only display IDs
@@ -17,31 +16,29 @@ pub(crate) struct ListFlags {
     pub(crate) filter: Vec<String>,
 }
 
-/// Help on `--format` of lists.
+/// Help for `--format` of list commands.
 pub(crate) const FORMAT_HELP: &str = "Format output using a custom template:
 'table':            Print output in table format with column headers (default)
 'table TEMPLATE':   Print output in table format using the given Go template
 'json':             Print in JSON format
 'TEMPLATE':         Print output using the given Go template";
 
-/// Help on `--format` of single objects.
+/// Help for `--format` of commands that print single objects.
 pub(crate) const INSPECT_FORMAT_HELP: &str = "Format output using a custom template:
 'json':             Print in JSON format
 'TEMPLATE':         Print output using the given Go template";
 
 impl ListFlags {
-    /// Whether only ids are wanted.
     pub(crate) fn is_quiet(&self) -> bool {
         self.quiet.unwrap_or_default()
     }
 
-    /// The format: as given, else the user's default, else a table.
     pub(crate) fn format<'a>(&'a self, default: &'a str) -> &'a str {
         choose(self.format.as_deref(), default, self.is_quiet())
     }
 }
 
-/// The format: as given, else the user's default unless only ids are wanted, else a table.
+/// Returns the `--format` value, else the default from `config.json` unless `quiet`, else `table`.
 pub(crate) fn choose<'a>(given: Option<&'a str>, default: &'a str, quiet: bool) -> &'a str {
     match given.filter(|format| !format.is_empty()) {
         Some(format) => format,
@@ -50,10 +47,6 @@ pub(crate) fn choose<'a>(given: Option<&'a str>, default: &'a str, quiet: bool) 
     }
 }
 
-/// Prints rows.
-///
-/// # Errors
-/// If the format is no template, or does not fit the rows.
 pub(crate) fn print_rows(
     formats: &'static Formats,
     format: &str,
@@ -65,13 +58,13 @@ pub(crate) fn print_rows(
     print(&text)
 }
 
-/// The first letter in upper case, the rest in lower case, as tables show words of the API.
+/// Converts the first letter to upper case and the rest to lower case.
 pub(crate) fn capitalized(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| format!("{}{}", first.to_uppercase(), letters.as_str().to_lowercase()))
 }
 
-/// As Go prints a time, in lower case but for the first letter, as Docker shows it.
+/// Formats a time as `--pretty` does: Go's layout in lower case.
 pub(crate) fn go_time(time: swarm_types::Timestamp) -> String {
     let shown = time.to_string().replacen('T', " ", 1);
     match shown.strip_suffix('Z') {
@@ -80,7 +73,7 @@ pub(crate) fn go_time(time: swarm_types::Timestamp) -> String {
     }
 }
 
-/// How long ago a point in time is.
+/// Formats the age of `time`, such as `3 hours ago`.
 pub(crate) fn ago(time: swarm_types::Timestamp, now: swarm_types::Timestamp) -> String {
     let nanos = i64::try_from(now.since(time).as_nanos()).unwrap_or(i64::MAX);
     format!("{} ago", swarm_template::human::duration(nanos))

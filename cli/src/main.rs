@@ -1,8 +1,7 @@
-//! The `swarm` program: a client of the Docker-Engine-compatible socket, and nothing more.
+//! The `swarm` binary: a client of the Docker Engine API.
 //!
-//! It turns flags into API calls and answers into text, in the words that users of Docker's own client know. It holds no
-//! cluster logic that the API does not offer, keeps nothing between two runs, and so can be of another version than the
-//! daemons it talks to.
+//! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic and keeps no state between
+//! runs, so its version may differ from the daemon's.
 
 mod absent;
 mod command;

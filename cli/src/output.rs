@@ -1,25 +1,19 @@
-//! Standard output and standard error.
+//! Writes to standard output and standard error, and measures the terminal.
 
 use crate::failure::Outcome;
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// Columns assumed where no terminal tells.
+/// Used if the terminal width is unknown.
 const WIDTH: usize = 80;
 
-/// Prints `text`, with control characters escaped if standard output is a terminal. Other hosts write some of the names and errors.
-///
-/// # Errors
-/// If standard output cannot be written.
+/// Prints `text`. Escapes control characters on a terminal, because some names and errors come from other hosts.
 pub(crate) fn print(text: &str) -> Outcome {
     draw(&if std::io::stdout().is_terminal() { escape_control(text) } else { text.into() })
 }
 
-/// Prints `text` unchanged. For texts whose control characters are the client's own.
-///
-/// # Errors
-/// If standard output cannot be written.
+/// Prints `text` without escaping. Use it only if the CLI itself generated all control characters.
 pub(crate) fn draw(text: &str) -> Outcome {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())?;
@@ -27,18 +21,14 @@ pub(crate) fn draw(text: &str) -> Outcome {
     Ok(())
 }
 
-/// Prints `text` and ends the line.
-///
-/// # Errors
-/// If standard output cannot be written.
 pub(crate) fn print_line(text: &str) -> Outcome {
     print(&format!("{text}\n"))
 }
 
-/// Prints `text` on standard error and ends the line.
+/// Prints a line to standard error.
 pub(crate) fn warn(text: &str) {
     let text = if std::io::stderr().is_terminal() { escape_control(text) } else { text.into() };
-    // Where nobody can read it there is nobody to tell.
+    // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
@@ -51,10 +41,8 @@ pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
     text.chars().map(|c| if is_escaped(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
-/// Waits for `next` as long as somebody reads standard output. The next write would tell that too, but may be far off.
-///
-/// # Errors
-/// As a write does if the reader is gone.
+/// Awaits `next`, but fails with a broken pipe as soon as the reader closes standard output. On an idle stream, the next write would detect
+/// this much later.
 pub(crate) async fn while_read<T>(next: impl Future<Output = T>) -> Outcome<T> {
     tokio::select! {
         biased;
@@ -66,7 +54,7 @@ pub(crate) async fn while_read<T>(next: impl Future<Output = T>) -> Outcome<T> {
 async fn no_reader() {
     // SAFETY: nothing here closes standard output or puts another file in its place.
     let out = unsafe { AsyncFd::register_with_interest(rustix::stdio::stdout(), Interest::ERROR) };
-    // A file has no reader to wait for, and cannot be watched.
+    // A regular file cannot be polled and has no reader that could close it.
     if let Ok(out) = out
         && out.ready(Interest::ERROR).await.is_ok()
     {
@@ -75,13 +63,12 @@ async fn no_reader() {
     std::future::pending().await
 }
 
-/// Columns of the terminal that standard output is; `None` if it is none.
+/// Returns the width of standard output, or `None` if it is not a terminal.
 pub(crate) fn terminal_width() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout()).ok()?;
     Some(if size.ws_col == 0 { WIDTH } else { usize::from(size.ws_col) })
 }
 
-/// Columns that help is wrapped to.
 pub(crate) fn help_width() -> usize {
     match rustix::termios::tcgetwinsize(rustix::stdio::stdin()) {
         Ok(size) if size.ws_col > 0 => usize::from(size.ws_col),

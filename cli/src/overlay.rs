@@ -1,16 +1,12 @@
-//! Changing an object without losing what this program does not know of it.
+//! Updates an object without dropping fields that this CLI does not know.
 //!
-//! A manager may be newer than this program. So an update does not send back what this program understood, but what the
-//! server sent, with the members changed that the user changed.
+//! A manager may be newer than the CLI. An update therefore sends back the daemon's own JSON, with only the user's changes applied.
 
 use crate::failure::{Failure, Outcome};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// `raw`, the JSON that `before` was read from, with what differs between `before` and `after` put in.
-///
-/// # Errors
-/// If either cannot be written as JSON.
+/// Applies the difference between `before` and `after` to `raw`, the JSON from which `before` was decoded.
 pub(crate) fn changed<T: Serialize>(mut raw: Value, before: &T, after: &T) -> Outcome<Value> {
     let json = |object: &T| serde_json::to_value(object).map_err(|e| Failure::new(e.to_string()));
     overlay(&mut raw, &json(before)?, &json(after)?);
@@ -22,7 +18,7 @@ fn overlay(raw: &mut Value, before: &Value, after: &Value) {
         return;
     }
     let empty = Map::new();
-    // What was absent may have been null, and what was an object may now hold only defaults.
+    // Only two objects can be merged. Any other value, such as `null`, is replaced.
     let (raw_map, after_map) = match (&mut *raw, after) {
         (Value::Object(raw), Value::Object(after)) => (raw, after),
         _ => {
@@ -38,7 +34,7 @@ fn overlay(raw: &mut Value, before: &Value, after: &Value) {
         match (raw_map.get_mut(key), before_map.get(key)) {
             (Some(raw), Some(before)) => overlay(raw, before, after),
             (Some(raw), None) => *raw = after.clone(),
-            // Left out by the server and unchanged: a default, left out again.
+            // The daemon omitted this default and it is unchanged, so it stays omitted.
             (None, Some(before)) if before == after => {}
             (None, _) => {
                 raw_map.insert(key.clone(), after.clone());

@@ -1,9 +1,8 @@
-//! Paths and queries of API calls.
+//! Builds the query strings of API requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-/// Writes text so that it can stand between two slashes or as a value of a query.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -17,12 +16,12 @@ pub(crate) fn escape(text: &str) -> String {
     escaped
 }
 
-/// Conditions for a list: several values of one key are alternatives, several keys must all hold.
+/// Filters of a list request. An object must match every key, and any one value of each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Filters(BTreeMap<String, BTreeSet<String>>);
 
 impl Filters {
-    /// From the values of `--filter`, each checked by [`check_filter`].
+    /// Parses `--filter` values that passed [`check_filter`].
     pub(crate) fn parse(given: &[String]) -> Self {
         let mut filters = Self::default();
         for text in given.iter().filter(|text| !text.is_empty()) {
@@ -32,17 +31,16 @@ impl Filters {
         filters
     }
 
-    /// Adds an alternative.
     pub(crate) fn add(&mut self, key: &str, value: &str) {
         self.0.entry(key.to_owned()).or_default().insert(value.to_owned());
     }
 
-    /// Removes all alternatives of a key and gives them.
+    /// Removes a key and returns its values.
     pub(crate) fn take(&mut self, key: &str) -> BTreeSet<String> {
         self.0.remove(key).unwrap_or_default()
     }
 
-    /// `path` with these filters and `more` in its query.
+    /// Returns `path` with a query string of these filters and the parameters in `more`.
     pub(crate) fn on(&self, path: &str, more: &[(&str, &str)]) -> String {
         let mut parts: Vec<String> = more.iter().map(|(key, value)| format!("{key}={}", escape(value))).collect();
         if !self.0.is_empty() {
@@ -65,9 +63,6 @@ impl Filters {
 }
 
 /// Checks one value of `--filter`.
-///
-/// # Errors
-/// If it has no `=`.
 pub(crate) fn check_filter(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains('=') { Ok(text.to_owned()) } else { Err("bad format of filter (expected name=value)".into()) }
 }

@@ -1,4 +1,4 @@
-//! The daemon that a command talks to, and the user's settings.
+//! State that all commands share: the API client and the user's configuration.
 
 use crate::absent;
 use crate::failure::{Failure, Outcome};
@@ -13,10 +13,10 @@ use swarm_client::{
 };
 use swarm_types::{RegistryAuth, SwarmInfo};
 
-/// The context that stands for flags and environment.
+/// The context that takes its endpoint from flags and environment variables.
 const DEFAULT_CONTEXT: &str = "default";
 
-/// The global flags: which daemon, and how to reach it.
+/// The global flags.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct Connection {
     /// Location of client config files (default "~/.docker")
@@ -48,9 +48,7 @@ pub(crate) struct Connection {
     tls_verify: Option<bool>,
 }
 
-/// One run of the program: the daemon and the settings.
 pub(crate) struct Session {
-    /// The daemon.
     pub(crate) api: Api,
     /// From `config.json`.
     pub(crate) config: ConfigFile,
@@ -59,10 +57,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Finds the daemon. It is not connected to before the first call.
-    ///
-    /// # Errors
-    /// If flags, variables or files name no endpoint.
+    /// Loads the configuration and resolves the endpoint. The first request opens the connection.
     pub(crate) fn open(connection: &Connection) -> Outcome<Self> {
         let levels = ["trace", "debug", "info", "warn", "warning", "error", "fatal", "panic"];
         if let Some(level) = connection.log_level.as_deref().filter(|level| !levels.contains(&level.to_lowercase().as_str())) {
@@ -70,7 +65,7 @@ impl Session {
         }
         let environment = Environment::of_process();
         let folder = config_dir(connection.config.as_deref(), &environment);
-        // A broken file must not keep anybody from looking at a cluster.
+        // An invalid file must not prevent access to the cluster.
         let config = ConfigFile::load(&folder).unwrap_or_else(|error| {
             warn(&format!("WARNING: {error}"));
             ConfigFile::default()
@@ -93,7 +88,7 @@ impl Session {
     }
 }
 
-/// Name of the context that [`resolve`] takes.
+/// Returns the name of the context that [`resolve`] selects.
 fn context(connection: &Connection, environment: &Environment, config: &ConfigFile) -> String {
     let host = || !connection.host.is_empty() || ["SWARM_HOST", "DOCKER_HOST"].iter().any(|key| environment.get(key).is_some());
     let current = Some(config.current_context.as_str()).filter(|name| !name.is_empty());
@@ -104,50 +99,34 @@ fn context(connection: &Connection, environment: &Environment, config: &ConfigFi
     }
 }
 
-/// Calls to the daemon.
+/// Sends requests to the daemon. Errors carry the daemon's message.
 pub(crate) struct Api {
     client: Client,
-    /// Whether the user named the API version to speak.
+    /// Whether `DOCKER_API_VERSION` is set.
     version_named: bool,
 }
 
 impl Api {
-    /// Reads an object.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
         decode(&self.client.get(path).send().await?.bytes().await?)
     }
 
-    /// As [`Api::get`], for what a registry tells only with credentials.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// Like [`Api::get`], with registry credentials.
     pub(crate) async fn get_with<T: DeserializeOwned>(&self, path: &str, auth: Option<&RegistryAuth>) -> Outcome<T> {
         decode(&authorized(self.client.get(path), auth).send().await?.bytes().await?)
     }
 
-    /// Reads an object as the daemon wrote it.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// Returns the raw response body.
     pub(crate) async fn get_text(&self, path: &str) -> Outcome<String> {
         Ok(self.client.get(path).send().await?.text().await?)
     }
 
-    /// Reads an answer piece by piece as it comes.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// Streams the response body.
     pub(crate) async fn get_stream(&self, path: &str) -> Outcome<swarm_client::BodyStream> {
         Ok(self.client.get(path).send().await?.stream())
     }
 
-    /// As [`Api::get_text`]; `None` if the daemon has no such object.
-    ///
-    /// # Errors
-    /// Everything else that the daemon refuses, in its words.
+    /// Like [`Api::get_text`], but returns `None` on 404.
     pub(crate) async fn find_text(&self, path: &str) -> Outcome<Option<String>> {
         match self.client.get(path).send().await {
             Ok(response) => Ok(Some(response.text().await?)),
@@ -156,21 +135,15 @@ impl Api {
         }
     }
 
-    /// Sends an object and reads the answer.
+    /// Posts JSON and decodes the response.
     ///
-    /// It is sent in the newest version that the daemon has, unless the user named one. The version an agent tells is that of
-    /// its engine, while the cluster knows more: fields newer than the engine would be lost on the way.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// The path has no API version unless the user pinned one. The agent advertises the version of its engine, but the cluster supports
+    /// newer fields, which a request with that version would lose.
     pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Outcome<T> {
         self.post_with(path, body, None).await
     }
 
-    /// As [`Api::post`], with credentials for a registry.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// Like [`Api::post`], with registry credentials.
     pub(crate) async fn post_with<T>(&self, path: &str, body: &impl Serialize, auth: Option<&RegistryAuth>) -> Outcome<T>
     where
         T: DeserializeOwned,
@@ -180,26 +153,16 @@ impl Api {
         Ok(request.fetch().await?)
     }
 
-    /// Sends an object, if any, and an empty answer is expected.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// Posts an optional JSON body and discards the response body.
     pub(crate) async fn post_empty(&self, path: &str, body: Option<&impl Serialize>) -> Outcome {
         Ok(with_body(self.client.post(path), body).finish().await?)
     }
 
-    /// Deletes an object.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
     pub(crate) async fn delete(&self, path: &str) -> Outcome {
         Ok(self.client.delete(path).finish().await?)
     }
 
-    /// What the daemon's host is to a swarm.
-    ///
-    /// # Errors
-    /// What the daemon refuses, in its words.
+    /// Returns the `Swarm` section of `/info`.
     pub(crate) async fn swarm_info(&self) -> Outcome<SwarmInfo> {
         #[derive(serde::Deserialize)]
         struct Info {
@@ -210,15 +173,12 @@ impl Api {
         Ok(info.swarm)
     }
 
-    /// The API version in use; the newest one if the daemon cannot be asked.
+    /// Returns the negotiated API version, or the newest if the daemon is unreachable.
     pub(crate) async fn version(&self) -> ApiVersion {
         self.client.version().await.unwrap_or(swarm_client::NEWEST_API_VERSION)
     }
 
-    /// A connection for whoever speaks HTTP by himself.
-    ///
-    /// # Errors
-    /// If there is none.
+    /// Opens a raw connection to the daemon.
     pub(crate) async fn dial(&self) -> Result<swarm_client::Connection, ConnectError> {
         self.client.dial().await
     }

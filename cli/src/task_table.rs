@@ -1,4 +1,4 @@
-//! The table of tasks that `node ps` and `service ps` print.
+//! The task table that `node ps`, `service ps` and `stack ps` print.
 
 use crate::failure::Outcome;
 use crate::image;
@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_template::{Formats, Header, Row, ellipsis, natural};
 use swarm_types::{Node, Service, Task, Timestamp};
 
-/// Flags of commands that print tasks.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct TaskFlags {
     /// Only display task IDs
@@ -38,20 +37,16 @@ const FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-/// Errors in the table are cut to this many columns.
+/// Errors are truncated to this many columns.
 const ERROR_WIDTH: usize = 30;
 
-/// Names of services and nodes, by id. What has no name here is shown by its id.
+/// Service and node names by id. The table shows the id if a name is missing.
 #[derive(Debug, Default)]
 struct Names {
     services: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
 }
 
-/// Prints tasks.
-///
-/// # Errors
-/// If the format does not fit. Names that cannot be found are no error.
 pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, session: &Session) -> Outcome {
     let quiet = flags.quiet.unwrap_or_default();
     let names = if flags.no_resolve.unwrap_or_default() { Names::default() } else { resolve(&tasks, session).await };
@@ -71,7 +66,7 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, session: &S
     print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, cut, format.starts_with("table"), now))
 }
 
-/// Asks for each service and node once, with one list call for each kind unless there is only one.
+/// Fetches the names with at most one request for services and one for nodes.
 async fn resolve(tasks: &[Task], session: &Session) -> Names {
     let services: BTreeSet<String> = tasks.iter().filter_map(|task| task.service_id).map(|id| id.to_string()).collect();
     let nodes: BTreeSet<String> = tasks.iter().filter_map(|task| task.node_id).map(|id| id.to_string()).collect();
@@ -88,7 +83,7 @@ async fn resolve(tasks: &[Task], session: &Session) -> Names {
     }
 }
 
-// A service or node that cannot be read, as it may be gone by now, is shown by its id: that is no error.
+// Errors are ignored because the object may have been removed. The table then shows its id.
 async fn all_services(ids: &BTreeSet<String>, session: &Session) -> Vec<Service> {
     match ids.iter().collect::<Vec<_>>()[..] {
         [] => Vec::new(),
@@ -107,7 +102,7 @@ async fn all_nodes(ids: &BTreeSet<String>, session: &Session) -> Vec<Node> {
 
 fn rows(tasks: Vec<Task>, names: &Names, cut: bool, indent: bool, now: Timestamp) -> Vec<Row> {
     let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (name(&task, names), task)).collect();
-    // Tasks of one slot stand together, the newest first.
+    // Group the tasks by slot, newest first.
     named.sort_by(|(a_name, a), (b_name, b)| natural::compare(a_name, b_name).then_with(|| b.created_at.cmp(&a.created_at)));
     let mut previous = String::new();
     named

@@ -1,19 +1,15 @@
-//! Points in time as users write them.
+//! Parses the values of `--since` and `--until`.
 
 use crate::failure::{Failure, Outcome};
 use swarm_template::duration;
 use swarm_types::Timestamp;
 
-/// The value of a flag of this name as the daemon reads it: seconds since the Unix epoch.
-///
-/// # Errors
-/// If it is neither such a number nor a span nor a date.
+/// Converts the value of `flag` to seconds since the Unix epoch, which the API expects.
 pub(crate) fn seconds(flag: &str, text: &str, now: Timestamp) -> Outcome<String> {
     time(text, now).map_err(|error| Failure::new(format!("invalid value for {flag:?}: {error}")))
 }
 
-/// A point in time as the daemon reads it: seconds since the Unix epoch. Given is such a number, a span before now, or a
-/// date with as many parts as one likes, in local time if it names no zone.
+/// Accepts a Unix timestamp, a duration before `now`, or a date with optional time. A date without a zone is local time.
 fn time(text: &str, now: Timestamp) -> Result<String, String> {
     if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Ok(text.to_owned());
@@ -29,7 +25,7 @@ fn date(text: &str) -> Result<jiff::Timestamp, String> {
     if let Ok(time) = text.parse() {
         return Ok(time);
     }
-    // `2026-01-02`, `2026-01-02T15` and `2026-01-02T15:04` are understood too.
+    // `2026-01-02`, `2026-01-02T15` and `2026-01-02T15:04` are also valid.
     let padded = match text.len() {
         13 => format!("{text}:00:00"),
         16 => format!("{text}:00"),

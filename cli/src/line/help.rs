@@ -1,14 +1,14 @@
-//! Help in the form that Docker's users know.
+//! Renders help in the layout of the docker CLI.
 
 use clap::{Arg, Command};
 use std::fmt::Write as _;
 
-/// Narrower than this, a flag's description is not wrapped beside the flag.
+/// With fewer columns than this, a description starts on the line below its flag.
 const NARROWEST: usize = 24;
-/// A last line may be this much longer than the others, so that no single word is left over.
+/// The last line may be this much longer than the others, which avoids a line with a single word.
 const SLOP: usize = 5;
 
-/// Help on the command found at `path`, wrapped to `width` columns.
+/// Renders the help of the command at `path`, wrapped to `width` columns.
 pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
     let mut text = format!("Usage:  {path}");
     if command.has_subcommands() {
@@ -81,7 +81,7 @@ fn name(arg: &Arg) -> String {
         Some(letter) => format!("  -{letter}, --{long}"),
         None => format!("      --{long}"),
     };
-    // A flag that may stand alone is a switch; its type is not shown.
+    // A flag with an optional value is a boolean, and help omits its type.
     if arg.get_action().takes_values() && !arg.is_require_equals_set() {
         for kind in arg.get_value_names().unwrap_or_default() {
             let _ = write!(text, " {kind}");

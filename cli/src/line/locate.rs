@@ -1,20 +1,19 @@
-//! Which command a line of words belongs to, found without parsing its flags' values.
+//! Finds the subcommand of a command line without parsing flag values.
 
 use clap::{Arg, Command};
 
-/// The deepest command that the words name.
+/// The innermost subcommand that a command line names.
 pub(crate) struct Located<'a> {
-    /// The command.
     pub(crate) command: &'a Command,
-    /// Its words, from the program's name on.
+    /// The full name, such as `swarm service create`.
     pub(crate) path: String,
-    /// Index of the first word after its name.
+    /// Index of the first word after the command's name.
     pub(crate) start: usize,
-    /// Its index among the words, where the first argument that is no flag stands; `None` if there is none.
+    /// Index of the first positional argument.
     first_argument: Option<usize>,
 }
 
-/// Finds the command that `words` (without the program's name) belong to.
+/// `words` excludes the binary's name.
 pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> Located<'a> {
     let mut found = Located { command: root, path: root.get_name().to_owned(), start: 0, first_argument: None };
     let mut index = 0;
@@ -42,9 +41,9 @@ pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> Located<'a> {
     found
 }
 
-/// Puts `--` before the first argument of a command whose flags end there.
+/// Inserts `--` before the first positional argument if the command accepts no flags after it.
 ///
-/// Such a command (`service create IMAGE [COMMAND] [ARG...]`) is marked by a last argument that takes all the rest.
+/// A trailing variadic argument marks such a command: `service create IMAGE [COMMAND] [ARG...]`.
 pub(crate) fn stop_flags_at_first_argument(root: &Command, words: &mut Vec<String>) {
     let found = locate(root, words);
     let takes_rest = found.command.get_positionals().any(Arg::is_trailing_var_arg_set);

@@ -1,7 +1,4 @@
-//! The command line: which commands there are, and the words Docker uses for its mistakes and its help.
-//!
-//! clap does the parsing; what differs from the flag parser that Docker's users know (when flags end, what a wrong value
-//! is called, how help looks) is bridged here, in one place.
+//! Adapts clap to the conventions of the docker CLI: where flags end, how errors are worded, and how help is laid out.
 
 mod help;
 mod locate;
@@ -14,13 +11,13 @@ pub(crate) use usage::{Invocation, explain, use_line};
 
 use clap::{Arg, ArgAction, Command};
 
-/// Name of the flag that asks for help, on every command.
+/// Name of the help flag, which every command has.
 pub(crate) const HELP: &str = "help";
 
-/// Makes every command of the tree read flags as Docker does.
+/// Configures every command of the tree to parse flags like Docker.
 ///
-/// The last of a repeated flag counts, a value may begin with a hyphen, and `--help` is a flag like any other: a mistake in
-/// another flag comes first.
+/// The last occurrence of a flag wins, and a value may begin with a hyphen. `--help` is an ordinary flag, so an error in another flag takes
+/// precedence.
 pub(crate) fn docker_rules(command: Command) -> Command {
     command
         .disable_help_flag(true)

@@ -1,4 +1,4 @@
-//! What is wrong with a command line, in Docker's words.
+//! Reports usage errors with Docker's messages.
 
 use crate::failure::{Failure, Outcome};
 use crate::line::locate;
@@ -6,30 +6,26 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
-/// The command that runs, for messages about how it was called.
+/// Describes the running command for usage errors.
 #[derive(Debug, Clone)]
 pub(crate) struct Invocation {
-    /// Its words, such as `swarm service create`.
+    /// The full name, such as `swarm service create`.
     pub(crate) path: String,
-    /// How to call it: `swarm service create [OPTIONS] IMAGE [COMMAND] [ARG...]`.
+    /// The usage line, such as `swarm service create [OPTIONS] IMAGE [COMMAND] [ARG...]`.
     pub(crate) usage: String,
-    /// What it does.
     pub(crate) about: String,
-    /// Whether any flag was given.
     pub(crate) has_flags: bool,
-    /// Its help.
     pub(crate) help: String,
 }
 
 impl Invocation {
-    /// Of the command found at `path`, called with `matches`.
     pub(crate) fn new(path: &str, command: &Command, matches: &ArgMatches, help: String) -> Self {
         let given = |arg: &Arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
         let has_flags = command.get_arguments().any(|arg| !arg.is_positional() && given(arg));
         Self { has_flags, help, ..Self::failed(path, command) }
     }
 
-    /// Of a command whose flags could not be read.
+    /// Describes a command whose flags failed to parse.
     fn failed(path: &str, command: &Command) -> Self {
         Self {
             path: path.to_owned(),
@@ -45,7 +41,7 @@ impl Invocation {
         if args.is_empty() { Ok(()) } else { Err(self.wrong_args("accepts no arguments")) }
     }
 
-    /// Checks that there is exactly one argument, and gives it.
+    /// Checks that there is exactly one argument, and returns it.
     pub(crate) fn one_arg<'a>(&self, args: &'a [String]) -> Outcome<&'a str> {
         match args {
             [only] => Ok(only),
@@ -53,17 +49,17 @@ impl Invocation {
         }
     }
 
-    /// Checks that there is an argument.
+    /// Checks that there is at least one argument.
     pub(crate) fn some_args(&self, args: &[String]) -> Outcome {
         if args.is_empty() { Err(self.wrong_args("requires at least 1 argument")) } else { Ok(()) }
     }
 
-    /// A flag that cannot be read; the text names it.
+    /// Reports an invalid flag. `text` names the flag.
     pub(crate) fn flag_error(&self, text: &str) -> Failure {
         Failure::flags(format!("{text}\n\nUsage:  {}\n\nRun '{} --help' for more information", self.usage, self.path))
     }
 
-    /// A wrong number of arguments; the text says what is wrong.
+    /// Reports a wrong number of arguments.
     pub(crate) fn wrong_args(&self, what: &str) -> Failure {
         let program = self.path.split(' ').next().unwrap_or_default();
         Failure::new(format!(
@@ -73,14 +69,14 @@ impl Invocation {
     }
 }
 
-/// The line that tells how to call a command. A group of commands has only its path there.
+/// Returns the usage line of a command. For a command group it is only the path.
 pub(crate) fn use_line(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let rest = usage.strip_prefix("Usage:").unwrap_or(&usage).trim();
     if command.has_subcommands() && path.contains(' ') || rest.is_empty() { path.to_owned() } else { format!("{path} {rest}") }
 }
 
-/// Translates what clap found wrong with `words`.
+/// Translates a clap error into Docker's message.
 pub(crate) fn explain(root: &Command, words: &[String], error: &clap::Error) -> Failure {
     let found = locate(root, words);
     let invocation = Invocation::failed(&found.path, found.command);
@@ -128,7 +124,7 @@ fn unknown_flag(arg: &str, words: &[String]) -> String {
         return format!("unknown flag: --{}", long.split('=').next().unwrap_or(long));
     }
     let letter = arg.chars().nth(1).unwrap_or('-');
-    // clap tells the letter, Docker also what stands after it.
+    // clap reports only the letter. Docker also prints the rest of the word.
     let short = |word: &&String| word.starts_with('-') && !word.starts_with("--") && word.contains(letter);
     let rest = words.iter().find(short).and_then(|word| word.find(letter).map(|at| format!("-{}", &word[at..])));
     format!("unknown shorthand flag: {letter:?} in {}", rest.as_deref().unwrap_or(arg))
@@ -144,7 +140,7 @@ fn missing_value(flag: Option<&Arg>, shown: &str, words: &[String]) -> String {
     }
 }
 
-/// The flag that clap shows as `--name <type>`.
+/// Finds the flag that clap displays as `--name <type>`.
 fn find_arg<'a>(command: &'a Command, shown: &str) -> Option<&'a Arg> {
     let name = shown.split([' ', '=', '[']).next()?.trim_start_matches('-');
     command.get_arguments().find(|arg| arg.get_long() == Some(name) || arg.get_short().is_some_and(|letter| letter.to_string() == name))

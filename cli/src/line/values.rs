@@ -1,11 +1,7 @@
-//! Values of flags, read as Docker's flag parser reads them and refused in its words.
+//! Parses generic flag values with the syntax and the error messages of Go's `strconv`, like the docker CLI.
 
 use std::fmt::Display;
 
-/// `true` or `false` in any of Go's spellings.
-///
-/// # Errors
-/// Go's text on anything else.
 pub(crate) fn switch(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
@@ -14,27 +10,18 @@ pub(crate) fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
-/// A whole number from zero on: decimal, or with `0x`, `0o`, `0b` or a leading `0` in another base.
-///
-/// # Errors
-/// Go's text on anything else.
+/// Parses an unsigned integer. The prefixes `0x`, `0o`, `0b` and `0` select the base.
 pub(crate) fn uint(text: &str) -> Result<u64, String> {
     digits(text).map_err(|why| number_error("ParseUint", text, &why))
 }
 
-/// As [`uint`], up to 32 bits.
-///
-/// # Errors
-/// Go's text on anything else.
+/// Like [`uint`], limited to 32 bits.
 pub(crate) fn uint32(text: &str) -> Result<u32, String> {
     let number = uint(text)?;
     u32::try_from(number).map_err(|_| number_error("ParseUint", text, &OUT_OF_RANGE))
 }
 
-/// A whole number with an optional sign, otherwise as [`uint`].
-///
-/// # Errors
-/// Go's text on anything else.
+/// Like [`uint`], with an optional sign.
 pub(crate) fn int(text: &str) -> Result<i64, String> {
     let (negative, rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -45,28 +32,18 @@ pub(crate) fn int(text: &str) -> Result<i64, String> {
     number.and_then(|n| i64::try_from(n).map_err(|_| OUT_OF_RANGE)).map_err(|why| number_error("ParseInt", text, &why))
 }
 
-/// A number with or without a fraction.
-///
-/// # Errors
-/// Go's text on anything else.
 pub(crate) fn float(text: &str) -> Result<f32, String> {
     text.parse().map_err(|_| number_error("ParseFloat", text, &SYNTAX))
 }
 
-/// A whole decimal number from zero on, as arguments (not flags) hold them.
-///
-/// # Errors
-/// Go's text on anything else.
+/// Parses an unsigned integer in base 10 only, as positional arguments require.
 pub(crate) fn decimal(text: &str) -> Result<u64, String> {
     let number =
         if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() { text.parse().map_err(|_| OUT_OF_RANGE) } else { Err(SYNTAX) };
     number.map_err(|why| number_error("ParseUint", text, &why))
 }
 
-/// A port number, for the messages of `--publish`.
-///
-/// # Errors
-/// The reason alone.
+/// Parses a port number. The error is the bare reason, which `--publish` embeds in its own message.
 pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
     match decimal(text) {
         Ok(number) if number <= 0xffff => Ok(u32::try_from(number).unwrap_or(u32::MAX)),
@@ -80,10 +57,6 @@ pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Words(pub(crate) Vec<String>);
 
-/// Splits into words as a shell does.
-///
-/// # Errors
-/// On an open quote or a backslash at the end.
 pub(crate) fn words(text: &str) -> Result<Words, String> {
     shlex::split(text).map(Words).ok_or_else(|| {
         let end = if text.ends_with('\\') { "after escape character" } else { "when expecting closing quote" };
@@ -98,7 +71,7 @@ fn number_error(function: &str, text: &str, why: &dyn Display) -> String {
     format!("strconv.{function}: parsing {text:?}: {why}")
 }
 
-/// Digits in the base that their prefix tells. Underscores may separate digits only after a prefix.
+/// Parses digits in the base of their prefix. Underscores are allowed only after a prefix.
 fn digits(text: &str) -> Result<u64, &'static str> {
     let lower = text.to_ascii_lowercase();
     let (base, rest) = match lower.as_bytes() {

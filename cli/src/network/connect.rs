@@ -1,4 +1,4 @@
-//! `network connect` and `network disconnect`: containers of this host that are no tasks.
+//! `network connect` and `network disconnect`: attach and detach standalone containers of this host.
 
 use crate::failure::Outcome;
 use crate::line::{Invocation, values};
@@ -6,7 +6,6 @@ use crate::query::escape;
 use crate::session::Session;
 use serde_json::{Map, Value, json};
 
-/// Of `network connect`.
 #[derive(clap::Args, Debug, Default)]
 pub(crate) struct ConnectArgs {
     /// Add network-scoped alias for the container
@@ -34,7 +33,6 @@ pub(crate) struct ConnectArgs {
     args: Vec<String>,
 }
 
-/// Of `network disconnect`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DisconnectArgs {
     /// Force the container to disconnect from a network
@@ -44,7 +42,7 @@ pub(crate) struct DisconnectArgs {
     args: Vec<String>,
 }
 
-/// `KEY=VALUE`.
+/// Parses `KEY=VALUE`.
 fn option(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
@@ -52,7 +50,7 @@ fn option(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `CONTAINER[:ALIAS]`, with the container's name for an alias where there is none.
+/// Parses `CONTAINER[:ALIAS]`. The alias defaults to the container's name.
 fn link(text: &str) -> Result<String, String> {
     let parts: Vec<&str> = text.split(':').collect();
     match parts[..] {
@@ -62,27 +60,19 @@ fn link(text: &str) -> Result<String, String> {
     }
 }
 
-/// Puts a container on a network.
-///
-/// # Errors
-/// On what the daemon refuses.
 pub(super) async fn connect(args: &ConnectArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let [network, container] = &args.args[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let body = json!({"Container": container, "EndpointConfig": endpoint(args)});
     session.api.post_empty(&format!("/networks/{}/connect", escape(network)), Some(&body)).await
 }
 
-/// Takes a container off a network.
-///
-/// # Errors
-/// On what the daemon refuses.
 pub(super) async fn disconnect(args: &DisconnectArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let [network, container] = &args.args[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let body = json!({"Container": container, "Force": args.force.unwrap_or_default()});
     session.api.post_empty(&format!("/networks/{}/disconnect", escape(network)), Some(&body)).await
 }
 
-/// Only what was said: engines refuse addresses on networks that choose them, empty ones too.
+/// Includes only the flags that were set. The engine rejects even empty addresses on networks that assign addresses themselves.
 fn endpoint(args: &ConnectArgs) -> Value {
     let mut addresses = Map::new();
     let texts = [("IPv4Address", &args.ip), ("IPv6Address", &args.ip6)];

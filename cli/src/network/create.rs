@@ -1,4 +1,4 @@
-//! `network create`.
+//! `network create`: builds the request from the flags and prints the new network's id.
 
 use crate::failure::{Failure, Outcome};
 use crate::line::{Invocation, values};
@@ -9,7 +9,6 @@ use ipnet::IpNet;
 use std::net::IpAddr;
 use swarm_types::{ConfigSource, Ipam, IpamConfig, NetworkCreate, NetworkCreated};
 
-/// Of `network create`.
 #[derive(clap::Args, Debug, Default)]
 pub(crate) struct CreateArgs {
     /// Driver to manage the Network (default "bridge")
@@ -67,10 +66,6 @@ pub(crate) struct CreateArgs {
     args: Vec<String>,
 }
 
-/// Creates a network and prints its id.
-///
-/// # Errors
-/// On addresses that do not fit together, and on what the daemon refuses.
 pub(super) async fn create(args: &CreateArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let name = invocation.one_arg(&args.args)?;
     let body = request(name, args)?;
@@ -105,7 +100,7 @@ fn request(name: &str, args: &CreateArgs) -> Outcome<NetworkCreate> {
     })
 }
 
-/// The subnets, each with the range, gateway and other addresses that lie in it.
+/// Groups ranges, gateways and auxiliary addresses by subnet.
 fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
     if args.subnet.len() < args.ip_range.len() || args.subnet.len() < args.gateway.len() {
         return Err("every ip-range or gateway must have a corresponding subnet".into());
@@ -139,13 +134,13 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
     Ok(subnets.into_iter().map(|(_, config)| config).collect())
 }
 
-/// The subnet that an address, or the beginning of a range, lies in.
+/// Finds the subnet that contains an address or the start of a range.
 fn matching<'a>(subnets: &'a mut [(IpNet, IpamConfig)], text: &str) -> Option<&'a mut IpamConfig> {
     let address: IpAddr = text.split_once('/').map_or(text, |(address, _)| address).parse().ok()?;
     subnets.iter_mut().find(|(net, _)| net.contains(&address)).map(|(_, config)| config)
 }
 
-/// Reads `key=value`; a key alone has an empty value.
+/// Parses `KEY=VALUE`. A bare key has an empty value.
 fn pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     Ok((key.to_owned(), value.to_owned()))

@@ -1,4 +1,4 @@
-//! `network diagnose`: what each node holds of networks, beside what it should hold.
+//! `network diagnose`: compares the observed and the desired network state of each node.
 
 use crate::failure::Outcome;
 use crate::line::Invocation;
@@ -15,7 +15,7 @@ const FORMATS: Formats = Formats {
     raw_quiet: None,
     quiet: "{{.Node}}",
 };
-/// Kinds of entries as the API names them, and their columns.
+/// Maps the API's entry kinds to column names.
 const KINDS: [(&str, &str); 8] = [
     ("devices", "Devices"),
     ("addresses", "Addresses"),
@@ -27,7 +27,6 @@ const KINDS: [(&str, &str); 8] = [
     ("names", "Names"),
 ];
 
-/// Of `network diagnose`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DiagnoseArgs {
     /// Format output: 'table', 'json' (all that is known, a node a line), or a Go template for each row
@@ -37,10 +36,7 @@ pub(crate) struct DiagnoseArgs {
     networks: Vec<String>,
 }
 
-/// Asks all nodes and shows what they answer: how many entries there are of how many, and below the table which are wrong.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
+/// Prints the observed and desired entry counts of all nodes, followed by the entries that differ.
 pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let query = match args.networks.as_slice() {
         [] => String::new(),
@@ -73,7 +69,7 @@ fn header() -> Header {
     Header::new(first.into_iter().chain(kinds))
 }
 
-/// A row for each network of a node; one without a network for a node that has none, or says nothing.
+/// Returns one row per network. A node without networks or without a response gets one row with an empty network.
 fn rows(node: &NodeDiagnosis) -> Vec<Row> {
     let repaired = if node.error.is_empty() { node.repaired.to_string() } else { String::new() };
     let row = |network: &NetworkDiagnosis, status: String| {
@@ -100,7 +96,7 @@ fn status(network: &NetworkDiagnosis) -> String {
     if is_right { "ok" } else { "wrong" }.to_owned()
 }
 
-/// What is not as it should be, a line each, after an empty one; nothing if everything is.
+/// Returns a blank line and one line per problem, or an empty string if there are no problems.
 fn complaints(nodes: &[NodeDiagnosis]) -> String {
     let mut lines = Vec::new();
     for node in nodes {

@@ -1,4 +1,4 @@
-//! `network ls`.
+//! `network ls`: lists networks by name.
 
 use crate::failure::Outcome;
 use crate::line::{Invocation, values};
@@ -8,7 +8,7 @@ use crate::session::Session;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::Network;
 
-/// Digits of an id that tables show.
+/// Length of a truncated id.
 const SHORT_ID: usize = 12;
 
 const FORMATS: Formats = Formats {
@@ -18,7 +18,6 @@ const FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-/// Of `network ls`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     #[command(flatten)]
@@ -30,10 +29,6 @@ pub(crate) struct LsArgs {
     args: Vec<String>,
 }
 
-/// Lists networks.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
 pub(super) async fn ls(args: &LsArgs, invocation: &Invocation, session: &Session) -> Outcome {
     invocation.no_args(&args.args)?;
     let flags = &args.list;

@@ -1,4 +1,4 @@
-//! Commands about networks: those of the cluster, and those of the host, which the agent shows together.
+//! The `network` commands. The agent presents cluster networks and the host's local networks together.
 
 mod connect;
 mod create;
@@ -20,7 +20,6 @@ use ls::LsArgs;
 use remove::{PruneArgs, RmArgs};
 use swarm_template::ObjectKind;
 
-/// Commands about networks, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum NetworkCommand {
     /// Connect a container to a network
@@ -49,7 +48,6 @@ pub(crate) enum NetworkCommand {
     Prune(PruneArgs),
 }
 
-/// Of `inspect`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct InspectArgs {
     #[arg(short = 'f', long, value_name = "string", help = INSPECT_FORMAT_HELP)]
@@ -61,10 +59,6 @@ pub(crate) struct InspectArgs {
     networks: Vec<String>,
 }
 
-/// Runs a command about networks.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(crate) async fn run(command: NetworkCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         NetworkCommand::Connect(args) => connect::connect(&args, invocation, session).await,

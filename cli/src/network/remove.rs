@@ -12,7 +12,6 @@ const INGRESS_WARNING: &str =
     "WARNING! Without the routing-mesh network no service can publish ports on all nodes.\nAre you sure you want to continue?";
 const PRUNE_WARNING: &str = "WARNING! This will remove all custom networks that nothing uses.\nAre you sure you want to continue?";
 
-/// Of `network rm`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Do not error if the network does not exist
@@ -22,7 +21,6 @@ pub(crate) struct RmArgs {
     networks: Vec<String>,
 }
 
-/// Of `network prune`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct PruneArgs {
     /// Do not prompt for confirmation
@@ -35,10 +33,7 @@ pub(crate) struct PruneArgs {
     args: Vec<String>,
 }
 
-/// Removes networks, the routing mesh's only if the user says so once more.
-///
-/// # Errors
-/// All that could not be removed.
+/// Removes networks. Removing the ingress network requires confirmation.
 pub(super) async fn rm(args: &RmArgs, invocation: &Invocation, session: &Session) -> Outcome {
     invocation.some_args(&args.networks)?;
     let mut failures = Vec::new();
@@ -52,7 +47,7 @@ pub(super) async fn rm(args: &RmArgs, invocation: &Invocation, session: &Session
     Failure::join(failures)
 }
 
-/// Whether it was removed.
+/// Returns whether the network was removed.
 async fn remove(word: &str, force: bool, session: &Session) -> Outcome<bool> {
     let path = format!("/networks/{}", escape(word));
     match session.api.find_text(&path).await? {
@@ -63,17 +58,14 @@ async fn remove(word: &str, force: bool, session: &Session) -> Outcome<bool> {
             }
         }
         None if force => return Ok(false),
-        // The daemon says so in its own words.
+        // The DELETE below returns the daemon's own error message.
         None => {}
     }
     session.api.delete(&path).await?;
     Ok(true)
 }
 
-/// Removes networks that nothing uses, after asking.
-///
-/// # Errors
-/// On what the daemon refuses.
+/// Removes unused networks after confirmation.
 pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, session: &Session) -> Outcome {
     #[derive(serde::Deserialize)]
     struct Pruned {
@@ -97,7 +89,7 @@ pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, session: &S
     print_line("")
 }
 
-/// Asks on standard input; only `y` is yes, and the end of input is no.
+/// Prompts on standard input. Only `y` confirms; end of input declines.
 fn is_confirmed(question: &str) -> Outcome<bool> {
     print(&format!("{question} [y/N] "))?;
     std::io::stdout().flush()?;

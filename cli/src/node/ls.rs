@@ -1,4 +1,4 @@
-//! `node ls`.
+//! `node ls`: lists nodes by hostname.
 
 use crate::failure::Outcome;
 use crate::list::{ListFlags, capitalized, print_rows};
@@ -16,10 +16,6 @@ const FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-/// Lists nodes.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
 pub(super) async fn ls(flags: &ListFlags, session: &Session) -> Outcome {
     let mut nodes: Vec<Node> = session.api.get(&Filters::parse(&flags.filter).on("/nodes", &[])).await?;
     // Only needed to mark this node and to compare certificates.

@@ -1,4 +1,4 @@
-//! Commands about nodes.
+//! The `node` commands.
 
 mod ls;
 mod pretty;
@@ -16,7 +16,6 @@ use crate::task_table::{TaskFlags, print_tasks};
 use swarm_template::ObjectKind;
 use swarm_types::{Node, Task};
 
-/// The commands, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum NodeCommand {
     /// List nodes in the swarm
@@ -42,7 +41,6 @@ pub(crate) enum NodeCommand {
     Demote(NodesArgs),
 }
 
-/// Of `ls`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     #[command(flatten)]
@@ -51,7 +49,6 @@ pub(crate) struct LsArgs {
     args: Vec<String>,
 }
 
-/// Of `inspect`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct InspectArgs {
     #[command(flatten)]
@@ -60,7 +57,6 @@ pub(crate) struct InspectArgs {
     nodes: Vec<String>,
 }
 
-/// Of `ps`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct PsArgs {
     #[command(flatten)]
@@ -69,7 +65,6 @@ pub(crate) struct PsArgs {
     nodes: Vec<String>,
 }
 
-/// Of `rm`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Force remove a node from the swarm
@@ -79,17 +74,12 @@ pub(crate) struct RmArgs {
     nodes: Vec<String>,
 }
 
-/// Of commands that take nodes and nothing else.
 #[derive(clap::Args, Debug)]
 pub(crate) struct NodesArgs {
     #[arg(hide = true)]
     nodes: Vec<String>,
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         NodeCommand::Ls(args) => {
@@ -111,17 +101,14 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, session: 
     }
 }
 
-/// The node meant by a word: `self` is the one that answers.
-///
-/// # Errors
-/// If `self` is in no swarm.
+/// Replaces `self` with the id of the daemon's node. Other references are returned unchanged.
 pub(crate) async fn reference(word: &str, session: &Session) -> Outcome<String> {
     if word != "self" {
         return Ok(word.to_owned());
     }
     let info = session.api.swarm_info().await?;
     if info.node_id.is_empty() {
-        // A call for managers only tells what is wrong, in the daemon's words.
+        // A manager-only request fails with the daemon's explanation of why this host has no node id.
         let _: Vec<Node> = session.api.get("/nodes").await?;
         return Err("node ID not found in /info".into());
     }

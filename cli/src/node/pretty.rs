@@ -1,4 +1,4 @@
-//! `node inspect --pretty`.
+//! Renders `node inspect --pretty`.
 
 use crate::list::{capitalized, go_time};
 use std::collections::BTreeMap;
@@ -7,7 +7,6 @@ use swarm_types::{Node, TlsInfo};
 
 const NANO: i64 = 1_000_000_000;
 
-/// A node for people.
 pub(super) fn pretty(node: &Node) -> String {
     let mut text = format!("ID:\t\t\t{}", node.id);
     if !node.spec.name.is_empty() {

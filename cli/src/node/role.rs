@@ -6,10 +6,7 @@ use crate::output::{print_line, warn};
 use crate::session::Session;
 use swarm_types::{NodeState, Role};
 
-/// Asks for `role` on each node, up to the first one that fails.
-///
-/// # Errors
-/// On what the daemon refuses.
+/// Sets the desired role of each node. Stops at the first error.
 pub(super) async fn change(nodes: &[String], role: Role, session: &Session) -> Outcome {
     for name in nodes {
         let mut node = stored(name, session).await?;

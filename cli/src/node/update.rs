@@ -1,4 +1,4 @@
-//! `node update`.
+//! `node update`: changes the availability, role and labels of a node.
 
 use crate::failure::{Failure, Outcome};
 use crate::line::Invocation;
@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use swarm_types::{NodeId, Version};
 
-/// Of `update`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
     /// Role of the node ("worker", "manager")
@@ -29,7 +28,7 @@ pub(crate) struct UpdateArgs {
     nodes: Vec<String>,
 }
 
-/// A node as far as its update needs it; the spec as the server wrote it.
+/// The fields of a node that an update needs. The spec stays raw JSON to preserve unknown fields.
 #[derive(Debug, Deserialize)]
 pub(super) struct Stored {
     #[serde(rename = "ID")]
@@ -42,27 +41,17 @@ pub(super) struct Stored {
     pub(super) status: swarm_types::NodeStatus,
 }
 
-/// Reads a node by what the user calls it.
-///
-/// # Errors
-/// If there is none.
+/// Reads a node by name or id.
 pub(super) async fn stored(node: &str, session: &Session) -> Outcome<Stored> {
     session.api.get(&format!("/nodes/{}", escape(node))).await
 }
 
-/// Writes the spec back.
-///
-/// # Errors
-/// If the node changed meanwhile, and on what the daemon refuses.
+/// Writes the spec back. Fails if the node changed after it was read.
 pub(super) async fn store(node: &Stored, session: &Session) -> Outcome {
     let path = format!("/nodes/{}/update?version={}", node.id, node.version.index);
     session.api.post_empty(&path, Some(&node.spec)).await
 }
 
-/// Changes availability, role and labels of a node.
-///
-/// # Errors
-/// On what the daemon refuses, and if a label to remove is not there.
 pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let name = invocation.one_arg(&args.nodes)?;
     let mut node = stored(name, session).await?;
@@ -72,7 +61,7 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, session: 
 }
 
 fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> Outcome {
-    // Words are sent as they are: the daemon says which ones it does not know.
+    // The daemon validates the values.
     for (key, word) in [("Role", &args.role), ("Availability", &args.availability)] {
         if let Some(word) = word {
             spec.insert(key.to_owned(), word.as_str().into());

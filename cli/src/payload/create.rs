@@ -10,12 +10,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use swarm_types::{Driver, Labels, PayloadSpec};
 
-/// Bytes that are read of a secret: more than the daemon takes, so that it says what is wrong.
+/// The read limits exceed the daemon's size limits, so the daemon rejects oversized data with its own message.
 const SECRET_BYTES_READ: u64 = 2 * 500 * 1024;
-/// Bytes that are read of a config, likewise.
 const CONFIG_BYTES_READ: u64 = 2 * 1000 * 1024;
 
-/// Of `secret create`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SecretCreateArgs {
     /// Secret labels
@@ -31,7 +29,6 @@ pub(crate) struct SecretCreateArgs {
     args: Vec<String>,
 }
 
-/// Of `config create`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ConfigCreateArgs {
     /// Config labels
@@ -45,9 +42,6 @@ pub(crate) struct ConfigCreateArgs {
 }
 
 /// Creates a secret and prints its id.
-///
-/// # Errors
-/// On contents that cannot be read, and on what the daemon refuses.
 pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let (name, file) = match args.args.as_slice() {
         [name] => (name, ""),
@@ -72,9 +66,6 @@ pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, ses
 }
 
 /// Creates a config and prints its id.
-///
-/// # Errors
-/// On contents that cannot be read, and on what the daemon refuses.
 pub(super) async fn config(args: &ConfigCreateArgs, invocation: &Invocation, session: &Session) -> Outcome {
     let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let data = read(file, CONFIG_BYTES_READ).map_err(|why| Failure::new(format!("error reading content from {file:?}: {why}")))?;
@@ -115,7 +106,7 @@ fn secret_bytes(file: &str) -> Outcome<Vec<u8>> {
     }
 }
 
-/// The beginning of a file, or of standard input for `-`.
+/// Reads up to `bytes_max` bytes from a file, or from standard input for `-`.
 fn read(file: &str, bytes_max: u64) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut from: Box<dyn Read> = match file {

@@ -19,10 +19,6 @@ const SECRET_FORMATS: Formats = Formats {
 const CONFIG_FORMATS: Formats =
     Formats { table: "table {{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}", raw: None, raw_quiet: None, quiet: "{{.ID}}" };
 
-/// Lists secrets.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
 pub(super) async fn secrets(flags: &ListFlags, session: &Session) -> Outcome {
     let mut secrets: Vec<Secret> = session.api.get(&Filters::parse(&flags.filter).on(Kind::Secret.path(), &[])).await?;
     secrets.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
@@ -30,10 +26,6 @@ pub(super) async fn secrets(flags: &ListFlags, session: &Session) -> Outcome {
     print_rows(&SECRET_FORMATS, format, flags.is_quiet(), &header(), secrets.iter().map(|secret| secret_row(secret, now)))
 }
 
-/// Lists configs.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
 pub(super) async fn configs(flags: &ListFlags, session: &Session) -> Outcome {
     let mut configs: Vec<Config> = session.api.get(&Filters::parse(&flags.filter).on(Kind::Config.path(), &[])).await?;
     configs.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));

@@ -1,4 +1,4 @@
-//! Commands about secrets and configs, which differ in little but their words.
+//! The `secret` and `config` commands, which share most of their code.
 
 mod create;
 mod ls;
@@ -15,7 +15,6 @@ use crate::session::Session;
 use create::{ConfigCreateArgs, SecretCreateArgs};
 use swarm_template::ObjectKind;
 
-/// Commands about secrets, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SecretCommand {
     /// Create a secret from a file or STDIN as content
@@ -32,7 +31,6 @@ pub(crate) enum SecretCommand {
     Rm(RmArgs),
 }
 
-/// Commands about configs, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
     /// Create a config from a file or STDIN
@@ -49,7 +47,6 @@ pub(crate) enum ConfigCommand {
     Rm(RmArgs),
 }
 
-/// Of `ls`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     #[command(flatten)]
@@ -58,7 +55,6 @@ pub(crate) struct LsArgs {
     args: Vec<String>,
 }
 
-/// Of `inspect`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct InspectArgs {
     #[command(flatten)]
@@ -67,14 +63,12 @@ pub(crate) struct InspectArgs {
     objects: Vec<String>,
 }
 
-/// Of `rm`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     #[arg(hide = true)]
     objects: Vec<String>,
 }
 
-/// What a command is about.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Secret,
@@ -82,7 +76,6 @@ enum Kind {
 }
 
 impl Kind {
-    /// Where the API has them.
     fn path(self) -> &'static str {
         match self {
             Self::Secret => "/secrets",
@@ -91,10 +84,6 @@ impl Kind {
     }
 }
 
-/// Runs a command about secrets.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         SecretCommand::Create(args) => create::secret(&args, invocation, session).await,
@@ -104,10 +93,6 @@ pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, 
     }
 }
 
-/// Runs a command about configs.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(crate) async fn run_config(command: ConfigCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         ConfigCommand::Create(args) => create::config(&args, invocation, session).await,

@@ -1,10 +1,9 @@
-//! `secret inspect --pretty` and `config inspect --pretty`.
+//! Renders `secret inspect --pretty` and `config inspect --pretty`.
 
 use crate::list::go_time;
 use std::fmt::Write as _;
 use swarm_types::{Config, Labels, Secret};
 
-/// A secret for people.
 pub(super) fn secret(secret: &Secret) -> String {
     let spec = &secret.spec;
     let driver = spec.driver.as_ref().map_or("", |driver| driver.name.as_str());
@@ -18,7 +17,6 @@ pub(super) fn secret(secret: &Secret) -> String {
     )
 }
 
-/// A config for people, its contents included.
 pub(super) fn config(config: &Config) -> String {
     let spec = &config.spec;
     format!(

@@ -1,4 +1,4 @@
-//! `service create`.
+//! `service create`: builds the spec, resolves names and the image, and waits for convergence unless detached.
 
 use super::environment::own_variable;
 use super::flags::CreateFlags;
@@ -9,7 +9,6 @@ use crate::output::{print_line, warn};
 use crate::session::Session;
 use serde::Deserialize;
 
-/// What the daemon answers.
 #[derive(Debug, Deserialize)]
 struct Created {
     #[serde(rename = "ID")]
@@ -18,10 +17,6 @@ struct Created {
     warnings: Option<Vec<String>>,
 }
 
-/// Creates a service and waits until it has converged, unless told not to.
-///
-/// # Errors
-/// On contradictory flags and on what the daemon refuses.
 pub(super) async fn create(flags: &CreateFlags, command: &[String], session: &Session) -> Outcome {
     let (image, args) = command.split_first().ok_or("there is no image")?;
     let mut spec = spec::build(flags, image, args, &own_variable)?;

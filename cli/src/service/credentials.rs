@@ -1,4 +1,4 @@
-//! Credentials for the registry of an image, from `config.json` and the helpers that it names.
+//! Looks up registry credentials in `config.json` and its credential helpers.
 
 use crate::failure::{Failure, Outcome};
 use crate::session::Session;
@@ -6,24 +6,21 @@ use docker_credential::{CredentialRetrievalError, DockerCredential};
 use serde_json::{Value, json};
 use swarm_types::{RegistryAuth, validate::ImageReference};
 
-/// The name of Docker's own registry in `config.json`.
+/// The key of Docker Hub in `config.json`.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
-/// What the registry of the image wants to see, as it is sent to the daemon; `None` if nothing is known for it.
-///
-/// # Errors
-/// If a helper fails, or what is stored cannot be read.
+/// Returns the credentials for the image's registry, or `None` if none are stored.
 pub(crate) fn of_image(image: &str, session: &Session) -> Outcome<Option<RegistryAuth>> {
-    // What is no image name is for the daemon to refuse.
+    // The daemon rejects invalid image references.
     let Ok(image) = ImageReference::parse(image) else { return Ok(None) };
     let server = if image.domain == "docker.io" { DOCKER_HUB } else { &image.domain };
     Ok(of_server(server, &session.config.other)?.map(|json| RegistryAuth::of_json(&json)))
 }
 
-/// The credentials as the engine's API writes them.
+/// Returns the credentials as the Engine API's JSON.
 fn of_server(server: &str, config: &impl serde::Serialize) -> Outcome<Option<Value>> {
     let config = serde_json::to_vec(config).map_err(|error| Failure::new(error.to_string()))?;
-    // `docker login` writes plain host names; older versions and other tools wrote addresses.
+    // `docker login` stores bare host names. Older versions and other tools stored URLs.
     for key in [server.to_owned(), format!("https://{server}"), format!("http://{server}")] {
         match docker_credential::get_credential_from_reader(config.as_slice(), &key) {
             Ok(DockerCredential::IdentityToken(token)) => return Ok(Some(json!({"identitytoken": token, "serveraddress": server}))),
@@ -31,7 +28,7 @@ fn of_server(server: &str, config: &impl serde::Serialize) -> Outcome<Option<Val
                 return Ok(Some(json!({"username": username, "password": password, "serveraddress": server})));
             }
             Err(CredentialRetrievalError::NoCredentialConfigured) => {}
-            // Helpers answer like this for registries that they do not know.
+            // Credential helpers report an unknown registry with this text.
             Err(CredentialRetrievalError::HelperFailure { stdout, .. }) if stdout.contains("credentials not found") => {}
             Err(error) => return Err(Failure::new(format!("error getting credentials - err: {error}"))),
         }

@@ -1,17 +1,17 @@
-//! Environment variables of a new service: from files, then from flags, then from the client's own environment.
+//! Collects a service's environment from `--env-file`, `--env` and the CLI's own environment.
 
 use crate::failure::{Failure, Outcome};
 use swarm_compose::env_file;
 
-/// The value of a variable of this process.
+/// Looks up an environment variable.
 pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The variable of this process called `key`, if it has one that is text.
+/// Returns `None` if the variable is unset or not UTF-8.
 pub(crate) fn own_variable(key: &str) -> Option<String> {
     std::env::var(key).ok()
 }
 
-/// Puts in the value of this process's variable where only a key is given.
+/// Expands a bare `KEY` to `KEY=VALUE` if `lookup` has a value.
 pub(crate) fn fill_in(variable: &str, lookup: Lookup<'_>) -> String {
     if variable.contains('=') {
         return variable.to_owned();
@@ -19,10 +19,7 @@ pub(crate) fn fill_in(variable: &str, lookup: Lookup<'_>) -> String {
     lookup(variable).map_or_else(|| variable.to_owned(), |value| format!("{variable}={value}"))
 }
 
-/// Reads the variables of `files`, then those of `flags`; a later one replaces an earlier one of the same name.
-///
-/// # Errors
-/// On files that cannot be read or hold something else.
+/// Reads the variables of `files`, then of `flags`. A later variable replaces an earlier one of the same name.
 pub(crate) fn collect(files: &[String], flags: &[String], lookup: Lookup<'_>) -> Outcome<Vec<String>> {
     let mut all = Vec::new();
     for path in files {
@@ -40,12 +37,11 @@ pub(crate) fn collect(files: &[String], flags: &[String], lookup: Lookup<'_>) ->
     Ok(kept)
 }
 
-/// The name of a variable.
 pub(crate) fn key(variable: &str) -> &str {
     variable.split('=').next().unwrap_or_default()
 }
 
-/// Why a file cannot be read, as Go says it.
+/// Formats the error like Go's `os.Open`.
 pub(crate) fn open_error(path: &str, error: &std::io::Error) -> String {
     let why = match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),

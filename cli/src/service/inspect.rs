@@ -1,4 +1,4 @@
-//! `service inspect`.
+//! `service inspect`: prints services with the daemon's defaults filled in.
 
 use super::pretty;
 use crate::absent;
@@ -10,10 +10,6 @@ use crate::session::Session;
 use swarm_template::ObjectKind;
 use swarm_types::{Network, Service, Timestamp};
 
-/// Shows services, with the defaults that the server fills in.
-///
-/// # Errors
-/// If a service is missing; the others are shown.
 pub(super) async fn inspect(flags: &InspectFlags, services: &[String], session: &Session) -> Outcome {
     let pretty = flags.pretty.unwrap_or_default();
     let format = match flags.format.as_deref().filter(|format| !format.is_empty()) {
@@ -44,7 +40,7 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], session: 
     inspection.finish()
 }
 
-/// Puts names in place of the networks' ids, as far as these are there.
+/// Replaces the ids of existing networks with their names.
 async fn name_networks(service: &mut Service, session: &Session) -> Outcome {
     let used = &mut service.spec.task_template.networks;
     if used.is_empty() {

@@ -1,4 +1,4 @@
-//! `service ls`.
+//! `service ls`: lists services with their replica counts and published ports.
 
 use crate::failure::Outcome;
 use crate::image;
@@ -15,31 +15,20 @@ const FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-/// Lists services.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
 pub(super) async fn ls(flags: &ListFlags, session: &Session) -> Outcome {
     let services = matching(flags, &Filters::parse(&flags.filter), session).await?;
     show(flags, &services, session)
 }
 
-/// The services that `filters` let through, in the order of their names.
-///
-/// # Errors
-/// On what the daemon refuses.
+/// Fetches the services that match `filters`, sorted by name.
 pub(crate) async fn matching(flags: &ListFlags, filters: &Filters, session: &Session) -> Outcome<Vec<Service>> {
-    // Counting tasks is work for the daemon that ids do not need.
+    // `--quiet` prints only ids, so the daemon need not count tasks.
     let more: &[(&str, &str)] = if flags.is_quiet() { &[] } else { &[("status", "true")] };
     let mut services: Vec<Service> = session.api.get(&filters.on("/services", more)).await?;
     services.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
     Ok(services)
 }
 
-/// Prints services.
-///
-/// # Errors
-/// If the format does not fit.
 pub(crate) fn show(flags: &ListFlags, services: &[Service], session: &Session) -> Outcome {
     let format = flags.format(&session.config.services_format);
     print_rows(&FORMATS, format, flags.is_quiet(), &header(), services.iter().map(row))
@@ -84,7 +73,7 @@ fn replicas(service: &Service) -> String {
         return format!("{counts} ({}/{total} completed)", status.completed_tasks);
     }
     if mode.global_job.is_some() {
-        // Desired are those that are not complete yet.
+        // `desired_tasks` excludes completed tasks.
         let total = status.desired_tasks + status.completed_tasks;
         return format!("{counts} ({}/{total} completed)", status.completed_tasks);
     }
@@ -92,7 +81,7 @@ fn replicas(service: &Service) -> String {
     if mode.replicated.is_some() && max > 0 { format!("{counts} (max {max} per node)") } else { counts }
 }
 
-/// Ports that follow each other on the nodes, and those in the tasks that go with them.
+/// Consecutive published ports and their target ports.
 #[derive(Clone, Copy)]
 struct Range {
     published: (u32, u32),
@@ -109,7 +98,7 @@ impl Range {
         }
     }
 
-    /// Takes `port` in if it goes on where the range ends: on both sides, or always to the same port of the tasks.
+    /// Extends the range if `port` continues it, either with the next target port or with the range's single target port.
     fn take(&mut self, port: &PortConfig) -> bool {
         let follows = |port: u32, end: u32| port.checked_sub(end).is_some_and(|step| step <= 1);
         let many_targets = self.target.0 != self.target.1;
@@ -132,7 +121,7 @@ impl Range {
     }
 }
 
-/// The ports on the routing mesh; those that follow each other are one range.
+/// Formats the routing mesh ports, with consecutive ports merged into ranges.
 fn ports(ports: &[PortConfig]) -> String {
     let mut ports: Vec<&PortConfig> =
         ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port > 0).collect();

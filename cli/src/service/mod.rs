@@ -1,4 +1,4 @@
-//! Commands about services.
+//! The `service` commands.
 
 mod create;
 pub(crate) mod credentials;
@@ -27,7 +27,6 @@ use crate::session::Session;
 use crate::task_table::TaskFlags;
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 
-/// The commands, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum ServiceCommand {
     /// Create a new service
@@ -59,7 +58,6 @@ pub(crate) enum ServiceCommand {
     Rm(RmArgs),
 }
 
-/// Of `create`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct CreateArgs {
     #[command(flatten)]
@@ -69,7 +67,6 @@ pub(crate) struct CreateArgs {
     command: Vec<String>,
 }
 
-/// Of `ls`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     #[command(flatten)]
@@ -78,7 +75,6 @@ pub(crate) struct LsArgs {
     args: Vec<String>,
 }
 
-/// Of `logs`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LogsArgs {
     #[command(flatten)]
@@ -87,7 +83,6 @@ pub(crate) struct LogsArgs {
     target: Vec<String>,
 }
 
-/// Of `ps`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct PsArgs {
     #[command(flatten)]
@@ -96,7 +91,6 @@ pub(crate) struct PsArgs {
     services: Vec<String>,
 }
 
-/// Of `inspect`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct InspectArgs {
     #[command(flatten)]
@@ -105,7 +99,6 @@ pub(crate) struct InspectArgs {
     services: Vec<String>,
 }
 
-/// Of `update`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
     #[command(flatten)]
@@ -114,7 +107,6 @@ pub(crate) struct UpdateArgs {
     services: Vec<String>,
 }
 
-/// Of `scale`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
@@ -123,7 +115,6 @@ pub(crate) struct ScaleArgs {
     services: Vec<String>,
 }
 
-/// Of `rollback`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RollbackArgs {
     #[command(flatten)]
@@ -132,17 +123,12 @@ pub(crate) struct RollbackArgs {
     services: Vec<String>,
 }
 
-/// Of `rm`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     #[arg(hide = true)]
     services: Vec<String>,
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         ServiceCommand::Create(args) => {

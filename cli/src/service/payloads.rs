@@ -1,4 +1,4 @@
-//! Secrets and configs of a service: from their names on the command line to references that the daemon takes.
+//! Resolves the secret and config names on the command line to references with ids.
 
 use super::flags::{CredentialFlag, FileFlag};
 use crate::failure::{Failure, Outcome};
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{ConfigReference, ContainerSpec, SecretReference};
 
-/// A secret or config as far as its id is needed.
+/// The id and name of a secret or config.
 #[derive(Deserialize)]
 struct Stored {
     #[serde(rename = "ID")]
@@ -23,16 +23,12 @@ struct Named {
     name: String,
 }
 
-/// What a service gets and loses.
 pub(super) struct Change<'a> {
     pub(super) add: &'a [FileFlag],
     pub(super) remove: &'a [String],
 }
 
-/// Changes the secrets of a container.
-///
-/// # Errors
-/// If one does not exist, or two of the new ones go to one place.
+/// Removes and adds secrets. Fails if a new secret does not exist or two new secrets share a target.
 pub(super) async fn secrets(change: Change<'_>, container: &mut ContainerSpec, session: &Session) -> Outcome {
     container.secrets.retain(|secret| !change.remove.contains(&secret.secret_name));
     let ids = ids("secret", change.add, session).await?;
@@ -42,10 +38,7 @@ pub(super) async fn secrets(change: Change<'_>, container: &mut ContainerSpec, s
     Ok(())
 }
 
-/// Changes the configs of a container.
-///
-/// # Errors
-/// If one does not exist, or two of the new ones go to one place.
+/// Like [`secrets`], for configs.
 pub(super) async fn configs(change: Change<'_>, container: &mut ContainerSpec, session: &Session) -> Outcome {
     container.configs.retain(|config| !change.remove.contains(&config.config_name));
     let ids = ids("config", change.add, session).await?;
@@ -55,10 +48,7 @@ pub(super) async fn configs(change: Change<'_>, container: &mut ContainerSpec, s
     Ok(())
 }
 
-/// Sets the account that containers of Windows have, or takes it away.
-///
-/// # Errors
-/// If the config that describes it does not exist.
+/// Sets or removes the Windows credential spec.
 pub(super) async fn credential(flag: Option<&CredentialFlag>, container: &mut ContainerSpec, session: &Session) -> Outcome {
     let Some(flag) = flag else { return Ok(()) };
     let ids = ids_of("config", flag.config().into_iter(), session).await?;
@@ -70,7 +60,7 @@ pub(super) async fn credential(flag: Option<&CredentialFlag>, container: &mut Co
     Ok(())
 }
 
-/// The ids of all that is named.
+/// Returns ids by name. Fails on unknown names and duplicate targets.
 async fn ids(kind: &str, given: &[FileFlag], session: &Session) -> Outcome<BTreeMap<String, String>> {
     let mut targets = BTreeSet::new();
     if let Some(double) = given.iter().find(|flag| !targets.insert(&flag.file.name)) {
@@ -83,10 +73,7 @@ async fn ids(kind: &str, given: &[FileFlag], session: &Session) -> Outcome<BTree
     }
 }
 
-/// The ids of those that there are of the secrets or configs called `names`, by name. Nobody is asked for none.
-///
-/// # Errors
-/// On what the daemon refuses.
+/// Returns the ids of the existing secrets or configs among `names`. Sends no request if `names` is empty.
 pub(crate) async fn ids_of(kind: &str, names: impl Iterator<Item = &str>, session: &Session) -> Outcome<BTreeMap<String, String>> {
     let mut filters = Filters::default();
     let mut names = names.peekable();

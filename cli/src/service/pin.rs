@@ -1,7 +1,7 @@
-//! Pins an image to a digest, so that every node runs the same one.
+//! Pins an image to a digest, so that every node runs the same image.
 //!
-//! The registry is asked through the daemon. If it does not answer, or not in time, that is a warning: each node then looks
-//! for itself, which is all there is to do for images that only the hosts have.
+//! The daemon queries the registry. An error or a timeout is only a warning, because the image may exist only on the hosts. Each node then
+//! resolves the tag itself.
 
 use crate::session::Session;
 use serde::Deserialize;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, Placement, Platform, RegistryAuth, TaskSpec};
 
-/// Longer than this the registry is not waited for: creation goes on without it.
+/// After this timeout the command continues without a digest.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// What the daemon says of an image in its registry.
+/// Response of `GET /distribution/{name}/json`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Distribution {
@@ -26,7 +26,7 @@ struct Descriptor {
     digest: String,
 }
 
-/// A platform as images name it, which is not how nodes write it.
+/// An OCI platform. Its JSON differs from a node's `Platform`.
 #[derive(Debug, Deserialize)]
 struct ImagePlatform {
     #[serde(default)]
@@ -35,17 +35,16 @@ struct ImagePlatform {
     os: String,
 }
 
-/// Gives the image a tag if it has none and, if `resolve` says so, its digest and platforms. Gives a warning if the registry
-/// does not tell.
+/// Adds the default tag and, if `resolve`, the digest and the platforms. Returns a warning if the registry lookup fails.
 pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&RegistryAuth>, session: &Session) -> Option<String> {
     let container = task.container_spec.get_or_insert_with(ContainerSpec::default);
-    // What is no image name is for the daemon to refuse.
+    // The daemon rejects invalid image references.
     let mut image = ImageReference::parse(&container.image).ok()?.with_default_tag();
     container.image = image.familiar();
     if !resolve {
         return None;
     }
-    // An image name has no character that a path may not have.
+    // A valid image reference needs no escaping in a path.
     let path = format!("/distribution/{}/json", container.image);
     let asked = tokio::time::timeout(ANSWER_MAX, session.api.get_with::<Distribution>(&path, auth)).await;
     let Ok(Ok(answer)) = asked else {
@@ -60,7 +59,7 @@ pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&Regist
     None
 }
 
-/// Each platform once. `arm` fits any node, as nodes name their variant; `unknown` is no platform but an attestation.
+/// Deduplicates platforms. `arm` becomes a wildcard because nodes report a specific variant. `unknown` marks an attestation and is dropped.
 fn platforms(given: Vec<ImagePlatform>) -> Vec<Platform> {
     let mut platforms: Vec<Platform> = Vec::new();
     for ImagePlatform { architecture, os } in given {

@@ -1,4 +1,4 @@
-//! `service inspect --pretty`.
+//! Renders `service inspect --pretty`.
 
 use crate::list::ago;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use swarm_types::{
 
 const NANO: f64 = 1e9;
 
-/// A service for people. Times are told from `now` on.
+/// Times are printed relative to `now`.
 pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     let spec = &service.spec;
     let task = &spec.task_template;
@@ -47,7 +47,7 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     out.0
 }
 
-/// Text of lines, each after a line break.
+/// Builds text in which a line break precedes each line.
 struct Out(String);
 
 impl Out {
@@ -56,14 +56,14 @@ impl Out {
         self.0.push_str(text);
     }
 
-    /// A line if there is something to tell.
+    /// Adds a line unless `text` is empty.
     fn some(&mut self, label: &str, text: &str) {
         if !text.is_empty() {
             self.line(&format!("{label}{text}"));
         }
     }
 
-    /// A title and a line for each pair; nothing if there are none.
+    /// Adds a title and one line per pair, unless `pairs` is empty.
     fn pairs(&mut self, title: &str, indent: &str, between: &str, pairs: &BTreeMap<String, String>) {
         if pairs.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! `service ps`.
+//! `service ps`: lists the tasks of services.
 
 use crate::failure::{Failure, Outcome};
 use crate::node;
@@ -7,10 +7,7 @@ use crate::session::Session;
 use crate::task_table::{TaskFlags, print_tasks};
 use swarm_types::{Service, Task};
 
-/// Lists the tasks of services. Those that are not found are told after the table of the others.
-///
-/// # Errors
-/// If none is found, or a prefix means several.
+/// Unknown services are reported after the table.
 pub(super) async fn ps(flags: &TaskFlags, services: &[String], session: &Session) -> Outcome {
     let mut by_id = Filters::default();
     let mut by_name = Filters::default();
@@ -38,7 +35,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], session: &Session
             filters.add("node", &node::reference(&word, session).await?);
         }
         let tasks: Vec<Task> = session.api.get(&filters.on("/tasks", &[])).await?;
-        // As Docker has it: whole ids here, short ones from `node ps` and `stack ps`.
+        // Docker prints full ids here, but truncated ids in `node ps` and `stack ps`.
         let mut flags = flags.clone();
         if flags.quiet == Some(true) {
             flags.no_trunc = Some(true);
@@ -48,7 +45,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], session: &Session
     Failure::join(missing)
 }
 
-/// The id of the service that a word means: its full id, its name, or the beginning of its id.
+/// Resolves a full id, a name or an id prefix, in that order.
 fn find(word: &str, by_id: &[Service], by_name: &[Service]) -> Outcome<Option<String>> {
     let exact = by_id.iter().find(|service| service.id.as_str() == word);
     let named = || by_name.iter().find(|service| service.spec.name == word);

@@ -1,4 +1,4 @@
-//! `service rollback`, which `service update --rollback` means too.
+//! `service rollback` and `service update --rollback`.
 
 use super::flags::WaitFlags;
 use super::progress;
@@ -7,11 +7,7 @@ use crate::failure::Outcome;
 use crate::output::{print_line, warn};
 use crate::session::Session;
 
-/// Puts a service back to its previous spec and waits until it has converged, unless told not to. The cluster knows the
-/// previous spec; doing it twice goes forth again.
-///
-/// # Errors
-/// If the service was never updated, and if the rollback is paused after failures.
+/// Restores the previous spec, which the cluster stores, and waits for convergence unless detached. A second rollback undoes the first.
 pub(super) async fn rollback(wait: WaitFlags, service: &str, session: &Session) -> Outcome {
     for warning in Stored::read(service, session).await?.roll_back(session).await? {
         warn(&warning);

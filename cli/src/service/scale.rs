@@ -1,4 +1,4 @@
-//! `service scale`.
+//! `service scale`: sets the replica counts of services.
 
 use super::progress;
 use super::update::Stored;
@@ -7,10 +7,7 @@ use crate::line::{Invocation, values};
 use crate::output::{print_line, warn};
 use crate::session::Session;
 
-/// Changes the number of tasks of services, going on past failures, and then waits for each, unless told not to.
-///
-/// # Errors
-/// All that failed.
+/// Scales every service even if some fail, then waits for each unless `detach`.
 pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation, session: &Session) -> Outcome {
     let pairs = args.iter().map(|arg| specifier(arg, invocation)).collect::<Outcome<Vec<_>>>()?;
     let mut failures = Vec::new();

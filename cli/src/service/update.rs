@@ -1,4 +1,4 @@
-//! `service update`.
+//! `service update`: merges the flags into the stored spec and waits for convergence unless detached.
 
 use super::environment::own_variable;
 use super::flags::UpdateFlags;
@@ -14,19 +14,18 @@ use serde::Deserialize;
 use serde_json::Value;
 use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version};
 
-/// A service as far as its update needs it.
+/// The fields of a service that an update needs. Writes fail if the service changed after it was read.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Stored {
     #[serde(rename = "ID")]
     id: ServiceId,
     #[serde(rename = "Version")]
     version: Version,
-    /// As the server wrote it.
+    /// The daemon's JSON, including fields that the CLI does not know.
     #[serde(rename = "Spec")]
     raw: Value,
 }
 
-/// What the daemon answers to an update.
 #[derive(Deserialize)]
 struct Updated {
     #[serde(rename = "Warnings", default)]
@@ -34,26 +33,16 @@ struct Updated {
 }
 
 impl Stored {
-    /// Reads a service by what the user calls it.
-    ///
-    /// # Errors
-    /// If there is none.
+    /// Reads a service by name or id.
     pub(crate) async fn read(service: &str, session: &Session) -> Outcome<Self> {
         session.api.get(&format!("/services/{}", escape(service))).await
     }
 
-    /// Its spec, as far as this program knows it.
-    ///
-    /// # Errors
-    /// If it is not what this program knows.
     pub(crate) fn spec(&self) -> Outcome<ServiceSpec> {
         absent::read(self.raw.clone()).map_err(|e| Failure::new(format!("cannot read the service's spec: {e}")))
     }
 
-    /// Writes the spec back with what differs between `before` and `after`, and prints the daemon's warnings.
-    ///
-    /// # Errors
-    /// If the service changed meanwhile, and on what the daemon refuses.
+    /// Applies the difference between `before` and `after` to the stored spec. Returns the daemon's warnings.
     pub(super) async fn store(
         self,
         before: &ServiceSpec,
@@ -67,20 +56,14 @@ impl Stored {
         Ok(updated.warnings.unwrap_or_default())
     }
 
-    /// Puts `spec` in the place of what is stored, and gives the daemon's warnings.
-    ///
-    /// # Errors
-    /// If the service changed meanwhile, and on what the daemon refuses.
+    /// Replaces the whole spec. Returns the daemon's warnings.
     pub(crate) async fn replace(self, spec: &ServiceSpec, auth: Option<&RegistryAuth>, session: &Session) -> Outcome<Vec<String>> {
         let path = format!("/services/{}/update?registryAuthFrom=spec&version={}", self.id, self.version.index);
         let updated: Updated = session.api.post_with(&path, spec, auth).await?;
         Ok(updated.warnings.unwrap_or_default())
     }
 
-    /// Has the daemon put the previous spec back, and gives its warnings.
-    ///
-    /// # Errors
-    /// If there is none, or the service changed meanwhile.
+    /// Restores the previous spec. Returns the daemon's warnings.
     pub(super) async fn roll_back(self, session: &Session) -> Outcome<Vec<String>> {
         let path = format!("/services/{}/update?rollback=previous&version={}", self.id, self.version.index);
         let updated: Updated = session.api.post(&path, &self.raw).await?;
@@ -88,10 +71,6 @@ impl Stored {
     }
 }
 
-/// Updates a service and waits until it has converged, unless told not to.
-///
-/// # Errors
-/// On contradictory flags and on what the daemon refuses.
 pub(super) async fn update(flags: &UpdateFlags, service: &str, session: &Session) -> Outcome {
     if flags.rollback == Some(true) {
         if flags.has_others_than_rollback() {

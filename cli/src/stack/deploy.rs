@@ -1,4 +1,4 @@
-//! `stack deploy`.
+//! `stack deploy`: creates and updates the objects of a stack.
 
 use super::rm::NamedNetwork;
 use super::{DeployArgs, files, of_stack};
@@ -15,21 +15,15 @@ use swarm_compose::{IMAGE_LABEL, Stack, StackNetwork, StackService};
 use swarm_types::validate::PREDEFINED_NETWORKS;
 use swarm_types::{LocalNodeState, NetworkCreated, PayloadSpec, RegistryAuth, SCOPE_SWARM, Service, ServiceSpec, Version};
 
-/// When the registry is asked for the digest of an image.
+/// When to query the registry for an image's digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Resolve {
-    /// Always.
     Always,
-    /// If the file names another image than before.
+    /// Only if the compose file names a different image than before.
     Changed,
-    /// Never.
     Never,
 }
 
-/// Reads `--resolve-image`.
-///
-/// # Errors
-/// On other words.
 pub(super) fn resolve_mode(text: &str) -> Result<Resolve, String> {
     match text {
         "always" => Ok(Resolve::Always),
@@ -49,11 +43,7 @@ impl fmt::Display for Resolve {
     }
 }
 
-/// Makes a stack what its files say: what is missing is made, services that are there are updated.
-///
-/// # Errors
-/// On compose files that make no sense, and on what the daemon refuses: what was made until then stays. With `--detach=false` also
-/// on services that do not converge.
+/// Creates missing objects and updates existing ones. After an error, the objects created so far remain.
 pub(super) async fn deploy(args: &DeployArgs, name: &str, session: &Session) -> Outcome {
     let project = args.files.load(true)?;
     let stack = project.stack(name, &files::surroundings(&[])).map_err(|error| Failure::new(error.to_string()))?;
@@ -90,13 +80,13 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, session: &Session) -> 
     progress::wait_for_all(&ids, args.quiet.unwrap_or_default(), session).await
 }
 
-/// The services of the stack that are there, by name.
+/// Returns the deployed services of the stack by name.
 async fn existing(name: &str, session: &Session) -> Outcome<BTreeMap<String, Service>> {
     let services: Vec<Service> = session.api.get(&of_stack(Filters::default(), name).on("/services", &[])).await?;
     Ok(services.into_iter().map(|service| (service.spec.name.clone(), service)).collect())
 }
 
-/// Removes services that the files no longer have.
+/// Removes services that the compose files no longer define.
 async fn prune(stack: &Stack, there: &BTreeMap<String, Service>, session: &Session) -> Outcome {
     let mut failures = Vec::new();
     for (name, service) in there.iter().filter(|(name, _)| stack.services.iter().all(|wanted| wanted.spec.name != **name)) {
@@ -108,7 +98,7 @@ async fn prune(stack: &Stack, there: &BTreeMap<String, Service>, session: &Sessi
     Failure::join(failures)
 }
 
-/// Checks that networks from elsewhere are there and reach all nodes.
+/// Checks that the external networks exist and have swarm scope.
 async fn check_external(names: &[String], session: &Session) -> Outcome {
     #[derive(Deserialize)]
     struct Found {
@@ -147,7 +137,7 @@ async fn create_networks(networks: &[StackNetwork], stack: &str, session: &Sessi
     Ok(())
 }
 
-/// A stored secret or config, as far as its update needs it.
+/// The fields of a secret or config that an update needs.
 #[derive(Deserialize)]
 struct StoredPayload {
     #[serde(rename = "ID")]
@@ -156,7 +146,7 @@ struct StoredPayload {
     version: Version,
 }
 
-/// Makes a secret or config. One that is there can only get other labels: other bytes are refused by the daemon.
+/// Creates or updates a secret or config. Only the labels can change: the daemon rejects different data.
 async fn store_payload(kind: &str, spec: &PayloadSpec, session: &Session) -> Outcome {
     let name = &spec.name;
     let Some(text) = session.api.find_text(&format!("/{kind}s/{}", escape(name))).await? else {
@@ -170,7 +160,7 @@ async fn store_payload(kind: &str, spec: &PayloadSpec, session: &Session) -> Out
     updated.map_err(|failure| failure.about(&format!("failed to update {kind} {name}")))
 }
 
-/// Ids of the secrets and configs that services of a stack name.
+/// Ids, by name, of the secrets and configs that the stack's services use.
 #[derive(Default)]
 struct Payloads {
     secrets: BTreeMap<String, String>,
@@ -201,7 +191,7 @@ impl Payloads {
     }
 }
 
-/// Makes or updates a service; gives its id.
+/// Creates or updates a service and returns its id.
 async fn store_service(
     mut service: StackService,
     there: &BTreeMap<String, Service>,
@@ -228,11 +218,11 @@ async fn store_service(
         return Ok(answer.id);
     };
     print_line(&format!("Updating service {name} (id: {})", stored.id))?;
-    // Read again: what is kept of it has to be of the version that is replaced.
+    // The fields that are carried over must come from the version being replaced, so read the service again.
     let fresh = Stored::read(stored.id.as_str(), session).await?;
     let before = fresh.spec()?;
     let warning = keep_image(spec, &before, resolve, auth, session).await;
-    // A forced restart of before must not be taken back, or the next one would do nothing.
+    // Resetting the counter of an earlier `--force` would make the next `--force` ineffective.
     spec.task_template.force_update = before.task_template.force_update;
     let warnings = fresh.replace(spec, auth, session).await;
     let warnings = warnings.map_err(|failure| failure.about(&format!("failed to update service {name}")))?;
@@ -240,7 +230,7 @@ async fn store_service(
     Ok(stored.id.to_string())
 }
 
-/// Takes the image that the service has, digest and all, where the registry is not to be asked.
+/// Pins the image. If the image is unchanged and `resolve` allows it, reuses the deployed digest and platforms instead.
 async fn keep_image(
     spec: &mut ServiceSpec,
     before: &ServiceSpec,
@@ -264,7 +254,6 @@ async fn keep_image(
     None
 }
 
-/// What the daemon answers to a new service.
 #[derive(Debug, Deserialize, Serialize)]
 struct Answer {
     #[serde(rename = "ID")]

@@ -1,4 +1,4 @@
-//! Compose files as the command line names them.
+//! Loads the compose files that the command line names.
 
 use crate::failure::{Failure, Outcome};
 use crate::service::environment::{open_error, own_variable};
@@ -6,10 +6,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use swarm_compose::{Project, Source, Surroundings, load};
 
-/// Profiles that are wanted, in the environment.
+/// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
 
-/// Which compose files.
 #[derive(clap::Args, Debug)]
 pub(super) struct FileFlags {
     /// Path to a Compose file, or "-" to read from stdin
@@ -21,10 +20,7 @@ pub(super) struct FileFlags {
 }
 
 impl FileFlags {
-    /// Reads the files, later ones laid over earlier ones.
-    ///
-    /// # Errors
-    /// If there is none, and on everything that is wrong in them.
+    /// Loads and merges the files. Later files override earlier ones.
     pub(super) fn load(&self, interpolate: bool) -> Outcome<Project> {
         if self.compose_file.iter().all(|file| file.is_empty()) {
             return Err("specify a Compose file (with --compose-file)".into());
@@ -45,7 +41,7 @@ impl FileFlags {
     }
 }
 
-/// What compose files see of this host.
+/// Gives the compose loader access to this host's environment variables and files.
 pub(super) fn surroundings(profiles: &[String]) -> Surroundings<'_> {
     Surroundings { variables: &own_variable, read: &read, interpolate: true, profiles }
 }
@@ -57,7 +53,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     })
 }
 
-/// A file, or standard input for `-`, which can only be the first.
+/// Reads a file. `-` means standard input, but only as the first file.
 fn source(file: &str, first: bool) -> Outcome<Source> {
     let here = std::env::current_dir()?;
     if file == "-" && first {

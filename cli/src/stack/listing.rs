@@ -1,4 +1,4 @@
-//! `stack ls`.
+//! `stack ls`: counts services by their stack namespace label.
 
 use super::NAMESPACE_LABEL;
 use crate::failure::Outcome;
@@ -11,10 +11,6 @@ use swarm_types::Service;
 
 const FORMATS: Formats = Formats { table: "table {{.Name}}\t{{.Services}}", raw: None, raw_quiet: None, quiet: "{{.Name}}" };
 
-/// Lists stacks: the names in the labels of services, and how many services have each.
-///
-/// # Errors
-/// On what the daemon refuses, and if the format does not fit.
 pub(super) async fn ls(format: Option<&str>, session: &Session) -> Outcome {
     let mut filters = Filters::default();
     filters.add("label", NAMESPACE_LABEL);

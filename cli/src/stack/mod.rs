@@ -1,4 +1,4 @@
-//! Commands about stacks: services, networks, secrets and configs that compose files describe and a label holds together.
+//! The `stack` commands. A stack is the set of services, networks, secrets and configs that share a namespace label.
 
 mod deploy;
 mod files;
@@ -16,7 +16,6 @@ use files::FileFlags;
 use swarm_compose::{NAMESPACE_LABEL, Surroundings};
 use swarm_types::Task;
 
-/// The commands, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum StackCommand {
     /// Outputs the final config file, after doing merges and interpolations
@@ -39,7 +38,6 @@ pub(crate) enum StackCommand {
     Services(ServicesArgs),
 }
 
-/// Of `config`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ConfigArgs {
     #[command(flatten)]
@@ -51,7 +49,6 @@ pub(crate) struct ConfigArgs {
     args: Vec<String>,
 }
 
-/// Of `deploy`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DeployArgs {
     #[command(flatten)]
@@ -75,7 +72,6 @@ pub(crate) struct DeployArgs {
     stacks: Vec<String>,
 }
 
-/// Of `ls`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     #[arg(long, value_name = "string", help = crate::list::FORMAT_HELP)]
@@ -84,7 +80,6 @@ pub(crate) struct LsArgs {
     args: Vec<String>,
 }
 
-/// Of `ps`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct PsArgs {
     #[command(flatten)]
@@ -93,7 +88,6 @@ pub(crate) struct PsArgs {
     stacks: Vec<String>,
 }
 
-/// Of `rm`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Do not wait for stack removal (default true)
@@ -103,7 +97,6 @@ pub(crate) struct RmArgs {
     stacks: Vec<String>,
 }
 
-/// Of `services`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ServicesArgs {
     #[command(flatten)]
@@ -112,10 +105,6 @@ pub(crate) struct ServicesArgs {
     stacks: Vec<String>,
 }
 
-/// Runs a command about stacks.
-///
-/// # Errors
-/// On wrong arguments, on compose files that make no sense, and on what the daemon refuses.
 pub(crate) async fn run(command: StackCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         StackCommand::Config(args) => {
@@ -151,10 +140,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, session:
     }
 }
 
-/// Checks the name of a stack.
-///
-/// # Errors
-/// If it is empty or nothing but quotes.
+/// Rejects a name that consists only of quotes and whitespace.
 fn name(stack: &str) -> Outcome<&str> {
     if stack.trim_matches(|c: char| c == '\'' || c == '"' || c.is_whitespace()).is_empty() {
         return Err(Failure::new(format!("invalid stack name: {stack:?}")));
@@ -162,7 +148,7 @@ fn name(stack: &str) -> Outcome<&str> {
     Ok(stack)
 }
 
-/// Finds what belongs to a stack.
+/// Adds a filter for the stack's namespace label.
 fn of_stack(mut filters: Filters, stack: &str) -> Filters {
     filters.add("label", &format!("{NAMESPACE_LABEL}={stack}"));
     filters

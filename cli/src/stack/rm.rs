@@ -1,4 +1,4 @@
-//! `stack rm`.
+//! `stack rm`: removes all objects of a stack.
 
 use super::{nothing_found, of_stack};
 use crate::failure::{Failure, Outcome};
@@ -9,31 +9,23 @@ use serde::Deserialize;
 use std::time::Duration;
 use swarm_types::{Config, Secret, Service, Task, TaskState};
 
-/// How often the tasks of a removed stack are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A network, as far as its removal needs it.
 #[derive(Debug, Deserialize)]
 pub(super) struct NamedNetwork {
-    /// Its id.
     #[serde(rename = "Id")]
     pub(super) id: String,
-    /// Its name.
     #[serde(rename = "Name")]
     pub(super) name: String,
 }
 
-/// Something to remove: what it is called here, its name, and its path.
 struct Doomed {
     kind: &'static str,
     name: String,
     path: String,
 }
 
-/// Removes stacks, one after the other. A failure of one does not keep the others.
-///
-/// # Errors
-/// If something could not be removed.
+/// Removes the stacks in turn and continues after errors.
 pub(super) async fn rm(stacks: &[String], detach: bool, session: &Session) -> Outcome {
     let mut failures = Vec::new();
     for stack in stacks {
@@ -65,7 +57,7 @@ async fn remove(stack: &str, detach: bool, session: &Session) -> Outcome {
     if detach { Ok(()) } else { wait_for_tasks(stack, session).await }
 }
 
-/// All of a stack, in the order in which it can go: first what uses the rest.
+/// Lists the objects of a stack in removal order. Services come first because they use the others.
 async fn everything(stack: &str, session: &Session) -> Outcome<Vec<Doomed>> {
     let list = |path: &str| of_stack(Filters::default(), stack).on(path, &[]);
     let (services, secrets, configs, networks) = (list("/services"), list("/secrets"), list("/configs"), list("/networks"));
@@ -82,7 +74,7 @@ async fn everything(stack: &str, session: &Session) -> Outcome<Vec<Doomed>> {
     Ok(all)
 }
 
-/// Waits until no task of the stack runs any more.
+/// Waits until all tasks of the stack have stopped.
 async fn wait_for_tasks(stack: &str, session: &Session) -> Outcome {
     loop {
         let tasks: Vec<Task> = session.api.get(&of_stack(Filters::default(), stack).on("/tasks", &[])).await?;

@@ -1,4 +1,4 @@
-//! The root certificate of the cluster: showing it, and replacing it.
+//! `ca`: prints and rotates the cluster's root certificate.
 
 use super::{external_ca::external_ca, stored_spec};
 use crate::failure::{Failure, Outcome};
@@ -11,10 +11,8 @@ use std::time::Duration;
 use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Between two looks at a change of the root.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// Of `ca`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct CaArgs {
     /// Path to the PEM-formatted root CA certificate to use for the new cluster
@@ -42,19 +40,11 @@ pub(crate) struct CaArgs {
     args: Vec<String>,
 }
 
-/// The text of a PEM file.
-///
-/// # Errors
-/// If it cannot be read or holds no PEM.
 fn pem_file(path: &str) -> Result<String, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("open {path}: {error}"))?;
     if text.contains("-----BEGIN ") { Ok(text) } else { Err("file contents must be in PEM format".to_owned()) }
 }
 
-/// Runs the command.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(super) async fn run(args: &CaArgs, invocation: &Invocation, session: &Session) -> Outcome {
     invocation.no_args(&args.args)?;
     let swarm: Swarm = session.api.get("/swarm").await?;
@@ -109,7 +99,7 @@ fn show(swarm: &Swarm) -> Outcome {
     print_line(root)
 }
 
-/// Waits until the root has been replaced; `None` when interrupted. The change goes on in the cluster then.
+/// Waits for the rotation to finish. Returns `None` on SIGINT; the rotation then continues in the cluster.
 async fn until_rotated(quiet: bool, session: &Session) -> Outcome<Option<Swarm>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
@@ -135,13 +125,12 @@ async fn until_rotated(quiet: bool, session: &Session) -> Outcome<Option<Swarm>>
     }
 }
 
-/// Whether a node has a certificate of the wanted key.
+/// Whether the node's certificate has the desired issuer.
 fn is_issued(wanted: &TlsInfo, node: &Node) -> bool {
     let own = &node.description.tls_info;
     own.cert_issuer_public_key == wanted.cert_issuer_public_key && own.cert_issuer_subject == wanted.cert_issuer_subject
 }
 
-/// Whether a node trusts the wanted root.
 fn trusts(wanted: &TlsInfo, node: &Node) -> bool {
     node.description.tls_info.trust_root == wanted.trust_root
 }
@@ -152,7 +141,7 @@ fn progress(swarm: &Swarm, nodes: &[Node]) -> Vec<Shown> {
     let count = |is_done: fn(&TlsInfo, &Node) -> bool| nodes.iter().filter(|node| is_done(wanted, node)).count();
     let line = |id: &str, text: String| Shown::Line { id: id.to_owned(), text, bar: None };
     let mut shown = vec![line("  rotated TLS certificates", format!("{} out of {all} nodes", count(is_issued)))];
-    // Until certificates are all there, nodes trust the root that is on its way out, and are right to.
+    // The trust root stays the old one until all nodes have new certificates.
     let trusting = if swarm.root_rotation_in_progress { 0 } else { count(trusts) };
     shown.push(line("  rotated CA certificates", format!("{trusting} out of {all} nodes")));
     shown

@@ -1,12 +1,8 @@
-//! `--external-ca`: a CA outside the cluster.
+//! Parses `--external-ca protocol=cfssl,url=URL[,cacert=FILE][,OPTION=VALUE]`.
 
 use crate::service::flags::csv;
 use swarm_types::ExternalCa;
 
-/// Reads `protocol=cfssl,url=URL[,cacert=FILE][,OPTION=VALUE]`.
-///
-/// # Errors
-/// If protocol or URL are missing, or the certificate cannot be read.
 pub(crate) fn external_ca(text: &str) -> Result<ExternalCa, String> {
     let mut ca = ExternalCa::default();
     for field in csv::fields(text)? {

@@ -1,10 +1,10 @@
-//! The flags of commands about the cluster as a whole.
+//! Flags that `init`, `join` and `update` share.
 
 use crate::line::values;
 use crate::service::flags::parse::duration;
 use swarm_types::{Availability, ExternalCa, Nanos, SwarmSpec};
 
-/// Settings of the cluster.
+/// Flags for the cluster spec.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct SpecFlags {
     /// Enable manager autolocking (requiring an unlock key to start a stopped manager)
@@ -34,7 +34,7 @@ pub(crate) struct SpecFlags {
 }
 
 impl SpecFlags {
-    /// Changes what was given. `ca_cert` is for external CAs that name no certificate of their own.
+    /// Applies the flags that are set. `ca_cert` is the default certificate for external CAs.
     pub(crate) fn merge(&self, spec: &mut SwarmSpec, ca_cert: &str) {
         let autolock = &mut spec.encryption_config.auto_lock_managers;
         *autolock = self.autolock.unwrap_or(*autolock);
@@ -55,7 +55,7 @@ impl SpecFlags {
     }
 }
 
-/// Where a node listens, what it tells others, and what it takes.
+/// Flags for the addresses and the availability of a new node.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct NodeFlags {
     /// Listen address (format: "<ip|interface>[:port]") (default 0.0.0.0:2377)
@@ -76,15 +76,10 @@ const LISTEN_ADDR: &str = "0.0.0.0:2377";
 const LISTEN_PORT: &str = "2377";
 
 impl NodeFlags {
-    /// Where to listen.
     pub(crate) fn listen_addr(&self) -> String {
         self.listen_addr.clone().unwrap_or_else(|| LISTEN_ADDR.to_owned())
     }
 
-    /// The availability that was asked for.
-    ///
-    /// # Errors
-    /// On other words.
     pub(crate) fn availability(&self) -> Result<Availability, String> {
         let Some(word) = self.availability.as_deref() else {
             return Ok(Availability::default());
@@ -93,10 +88,7 @@ impl NodeFlags {
     }
 }
 
-/// An address to listen on; what is left out is `0.0.0.0` and 2377.
-///
-/// # Errors
-/// If it has another scheme than `tcp` or a port that is no number.
+/// Parses a listen address. The host defaults to `0.0.0.0` and the port to 2377.
 pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
     let address = text.strip_prefix("tcp://").unwrap_or(text);
     if address.is_empty() {
@@ -124,10 +116,7 @@ pub(crate) fn listen_addr(text: &str) -> Result<String, String> {
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// Networks in CIDR form, separated by commas.
-///
-/// # Errors
-/// On anything else.
+/// Parses comma-separated CIDR subnets.
 pub(crate) fn pools(text: &str) -> Result<Pools, String> {
     text.split(',')
         .map(|pool| cidr(pool.trim()).ok_or_else(|| format!("invalid string being converted to CIDR: {}", pool.trim())))
@@ -135,11 +124,11 @@ pub(crate) fn pools(text: &str) -> Result<Pools, String> {
         .map(Pools)
 }
 
-/// Networks of one flag.
+/// The subnets of one `--default-addr-pool`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Pools(pub(crate) Vec<String>);
 
-/// The network that an address in CIDR form is in.
+/// Parses a CIDR address and clears its host bits.
 fn cidr(text: &str) -> Option<String> {
     let (address, prefix) = text.split_once('/')?;
     let address: std::net::IpAddr = address.parse().ok()?;

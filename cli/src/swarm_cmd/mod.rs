@@ -1,4 +1,4 @@
-//! Commands about the cluster as a whole: make it, join it, leave it, change it.
+//! The cluster commands: `init`, `join`, `join-token`, `leave`, `update`, `ca`, `unlock` and `unlock-key`.
 
 mod ca;
 mod external_ca;
@@ -16,7 +16,6 @@ use flags::{NodeFlags, Pools, SpecFlags};
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec, Version};
 use unlock::{UnlockArgs, UnlockKeyArgs, print_how_to_unlock};
 
-/// The commands, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SwarmCommand {
     /// Display and rotate the root CA
@@ -45,7 +44,6 @@ pub(crate) enum SwarmCommand {
     Update(UpdateArgs),
 }
 
-/// Of `init`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct InitArgs {
     #[command(flatten)]
@@ -68,7 +66,6 @@ pub(crate) struct InitArgs {
     args: Vec<String>,
 }
 
-/// Of `join`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct JoinArgs {
     #[command(flatten)]
@@ -80,7 +77,6 @@ pub(crate) struct JoinArgs {
     args: Vec<String>,
 }
 
-/// Of `join-token`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct JoinTokenArgs {
     /// Rotate join token
@@ -93,7 +89,6 @@ pub(crate) struct JoinTokenArgs {
     args: Vec<String>,
 }
 
-/// Of `leave`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct LeaveArgs {
     /// Force this node to leave the swarm, ignoring warnings
@@ -103,7 +98,6 @@ pub(crate) struct LeaveArgs {
     args: Vec<String>,
 }
 
-/// Of `update`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
     #[command(flatten)]
@@ -112,10 +106,6 @@ pub(crate) struct UpdateArgs {
     args: Vec<String>,
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// On wrong arguments and on what the daemon refuses.
 pub(crate) async fn run(command: SwarmCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         SwarmCommand::Ca(args) => ca::run(&args, invocation, session).await,
@@ -129,7 +119,6 @@ pub(crate) async fn run(command: SwarmCommand, invocation: &Invocation, session:
     }
 }
 
-/// Role of a node, for the text that tells how to add one.
 #[derive(Clone, Copy)]
 enum Joining {
     Worker,
@@ -234,7 +223,7 @@ async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, session: &Ses
     print_how_to_join(session, &info.node_id, joining).await
 }
 
-/// Tells how to add a node, if this node is a manager that others can reach.
+/// Prints the join command if `node` is a manager.
 async fn print_how_to_join(session: &Session, node: &str, joining: Joining) -> Outcome {
     let node: Node = session.api.get(&format!("/nodes/{}", escape(node))).await?;
     let swarm: Swarm = session.api.get("/swarm").await?;
@@ -274,7 +263,7 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, session: &Session) -
     Ok(())
 }
 
-/// The cluster's version and its spec as the server wrote it.
+/// Returns the cluster's version and its spec as raw JSON.
 async fn stored_spec(session: &Session) -> Outcome<(Version, serde_json::Value)> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "PascalCase")]

@@ -1,4 +1,4 @@
-//! Locked managers: giving them the unlock key, showing and rotating it.
+//! `unlock` and `unlock-key`: unlock a manager, and print or rotate the unlock key.
 
 use super::stored_spec;
 use crate::failure::{Failure, Outcome};
@@ -10,14 +10,12 @@ use serde::{Deserialize, Serialize};
 use std::io::{BufRead as _, Write as _};
 use swarm_types::{LocalNodeState, Swarm};
 
-/// Of `unlock`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct UnlockArgs {
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-/// Of `unlock-key`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct UnlockKeyArgs {
     /// Rotate unlock key
@@ -30,7 +28,7 @@ pub(crate) struct UnlockKeyArgs {
     args: Vec<String>,
 }
 
-/// Body of `POST /swarm/unlock`, answer of `GET /swarm/unlockkey`.
+/// Request body of `POST /swarm/unlock` and response body of `GET /swarm/unlockkey`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Key {
@@ -50,7 +48,7 @@ pub(super) async fn unlock(args: &UnlockArgs, invocation: &Invocation, session: 
     session.api.post_empty("/swarm/unlock", Some(&key)).await
 }
 
-/// Reads the key from standard input; a terminal shows nothing of it.
+/// Reads the key from standard input, with terminal echo disabled.
 fn read_key() -> Outcome<String> {
     let stdin = std::io::stdin();
     let read = || -> std::io::Result<String> {
@@ -96,7 +94,6 @@ pub(super) async fn unlock_key(args: &UnlockKeyArgs, invocation: &Invocation, se
     if quiet { print_line(&unlock_key) } else { print(&how_to_unlock(&unlock_key)) }
 }
 
-/// Tells how to unlock a manager, with the cluster's key.
 pub(super) async fn print_how_to_unlock(session: &Session) -> Outcome {
     let Key { unlock_key } = session.api.get("/swarm/unlockkey").await?;
     print("\n")?;

@@ -1,15 +1,10 @@
-//! `system dial-stdio`: standard input and output as a connection to the daemon, which is what `ssh://` runs on the far side.
+//! `system dial-stdio`: connects standard input and output to the daemon. `ssh://` endpoints run it on the remote host.
 
 use crate::failure::{Failure, Outcome};
 use crate::session::Session;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, split, stdin, stdout};
 
-/// Passes bytes on in both directions until the daemon has nothing more to say.
-///
-/// The end of standard input is passed on too, and the answer to what came before it is waited for.
-///
-/// # Errors
-/// If there is no connection, or it breaks.
+/// Copies bytes in both directions until the daemon closes the connection. EOF on standard input only half-closes it.
 pub(super) async fn dial_stdio(session: &Session) -> Outcome {
     let connection = session.api.dial().await;
     let connection = connection.map_err(|e| Failure::new(format!("failed to open the raw stream connection: {e}")))?;
@@ -22,7 +17,7 @@ pub(super) async fn dial_stdio(session: &Session) -> Outcome {
             end?;
             downwards.await
         }
-        // Not waiting for standard input: a terminal never ends by itself.
+        // Do not wait for standard input, because a terminal never reaches EOF by itself.
         end = &mut downwards => end,
     }
 }

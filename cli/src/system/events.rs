@@ -1,4 +1,4 @@
-//! `events`: what happens on the daemon's host and in its cluster.
+//! `events`: streams host and cluster events, one per line.
 
 use crate::failure::{Failure, Outcome};
 use crate::line::Invocation;
@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use swarm_template::{ObjectKind, Template, client_functions};
 use swarm_types::Timestamp;
 
-/// Of `events`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct EventsArgs {
     /// Filter output based on conditions provided
@@ -30,10 +29,6 @@ pub(crate) struct EventsArgs {
     args: Vec<String>,
 }
 
-/// Prints events as they come, one a line.
-///
-/// # Errors
-/// On a template or a time that cannot be read, and if the daemon refuses or the stream breaks.
 pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, session: &Session) -> Outcome {
     invocation.no_args(&args.args)?;
     let form = Form::parse(args.format.as_deref().unwrap_or_default())?;
@@ -60,17 +55,15 @@ pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, session: 
     Ok(())
 }
 
-/// How an event is shown.
 enum Form {
-    /// A line for people.
+    /// The default, human-readable line.
     Line,
-    /// As the daemon wrote it.
+    /// The daemon's JSON, unchanged.
     Json,
-    /// Through a template.
     Template(Box<Template>),
 }
 
-/// The parts of an event that the line for people has.
+/// The fields that the default format prints.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[derive(Default)]
@@ -85,7 +78,6 @@ struct Event {
     nanos: i64,
 }
 
-/// The object of an event.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Actor {
@@ -119,7 +111,7 @@ impl Form {
     }
 }
 
-/// As Docker prints it: local time with nanoseconds, what happened to what, and the attributes in order.
+/// Formats an event like Docker: local time with nanoseconds, type, action, id and sorted attributes.
 fn line(event: &Event) -> String {
     let nanos = if event.nanos == 0 { event.seconds.saturating_mul(1_000_000_000) } else { event.nanos };
     let time = jiff::Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What is made from the command tree: completion scripts and the manual.
+//! Generates completion scripts and manual pages from the command tree.
 
 use crate::failure::{Failure, Outcome};
 use crate::line::{Invocation, use_line};
@@ -8,24 +8,18 @@ use clap::{Arg, Command};
 use clap_complete::Shell;
 use std::fs;
 
-/// Of `completion`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct CompletionArgs {
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-/// Of `man`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ManArgs {
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-/// Prints the completion script of a shell for the command tree.
-///
-/// # Errors
-/// On shells without one.
 pub(crate) fn completion(args: &CompletionArgs, invocation: &Invocation, tree: &mut Command) -> Outcome {
     let shell = match invocation.one_arg(&args.args)? {
         "bash" => Shell::Bash,
@@ -38,17 +32,14 @@ pub(crate) fn completion(args: &CompletionArgs, invocation: &Invocation, tree: &
     print(&script(shell, tree))
 }
 
-/// Writes a manual page for every command of the tree into a folder, which is made if need be.
-///
-/// # Errors
-/// When a file cannot be written.
+/// Writes a manual page for every command into a directory, which is created if necessary.
 pub(crate) fn man(args: &ManArgs, invocation: &Invocation, tree: Command) -> Outcome {
     let folder = invocation.one_arg(&args.args)?;
     fs::create_dir_all(folder).map_err(|error| Failure::new(format!("could not make {folder}: {error}")))?;
     clap_mangen::generate_to(called(tree, "swarm"), folder).map_err(|error| Failure::new(format!("could not write to {folder}: {error}")))
 }
 
-/// The tree with the words that flags take, as their help lists them: `("active", "pause", "drain")`.
+/// Adds the possible values that a flag's help lists, such as `("active", "pause", "drain")`.
 fn with_words(command: Command) -> Command {
     let words = |help: &str| -> Vec<String> {
         let listed = help.split_once("(\"").and_then(|(_, rest)| rest.split_once("\")")).map(|(listed, _)| listed);
@@ -61,7 +52,7 @@ fn with_words(command: Command) -> Command {
     command.mut_args(with_words).mut_subcommands(self::with_words)
 }
 
-/// The tree with usage lines that say the whole command, which help puts before them by itself.
+/// Prefixes each usage line with the command's path, as the help renderer does.
 fn called(command: Command, path: &str) -> Command {
     let mut usage = use_line(path, &command);
     if usage == path && command.has_subcommands() {
@@ -83,7 +74,7 @@ fn script(shell: Shell, tree: &mut Command) -> String {
 mod tests {
     use super::*;
 
-    /// The words of every command that help shows, and its flags.
+    /// Collects the path and the flags of every visible command.
     fn commands(command: &Command, path: &str, found: &mut Vec<(String, Vec<String>)>) {
         let flags = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(|arg| arg.get_long().map(str::to_owned));
         found.push((path.to_owned(), flags.collect()));

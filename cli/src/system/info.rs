@@ -1,4 +1,4 @@
-//! `info`.
+//! `info`: prints engine and swarm information in Docker's layout.
 
 use super::{FormatArgs, VERSION};
 use crate::absent;
@@ -11,10 +11,6 @@ use std::fmt::Write as _;
 use swarm_template::{Inspector, ObjectKind, Struct, Value, human};
 use swarm_types::{LocalNodeState, Swarm, SwarmInfo};
 
-/// Shows what the daemon says of itself and of the swarm.
-///
-/// # Errors
-/// If the daemon does not answer, and if the format does not fit.
 pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, session: &Session) -> Outcome {
     invocation.no_args(&args.args)?;
     match args.format.as_deref().filter(|format| !format.is_empty()) {
@@ -37,7 +33,7 @@ pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, session: &S
     }
 }
 
-/// The answer to `/info`: the engine's part as it is, and the swarm's.
+/// The `/info` response as raw JSON, and its decoded `Swarm` section.
 struct Info {
     json: Json,
     swarm: SwarmInfo,
@@ -55,7 +51,7 @@ impl Info {
         Ok(Self { json: serde_json::from_str(json).map_err(wrong)?, swarm: part.swarm })
     }
 
-    /// For templates: the members of the answer, and what this program adds.
+    /// Returns the template data: the response plus `ClientInfo`.
     fn typed(&self, session: &Session) -> Value {
         let mut info = Struct::new("system.dockerInfo");
         for (key, member) in self.json.as_object().into_iter().flatten() {
@@ -194,7 +190,7 @@ impl Info {
     }
 }
 
-/// Lines out of members of the answer.
+/// Writes fields of the response as lines.
 struct Out<'a> {
     json: &'a Json,
     text: String,
@@ -235,7 +231,7 @@ fn shown(json: &Json) -> String {
     }
 }
 
-/// The swarm's part; nothing of a host that is in none.
+/// Writes the swarm section, which is empty for an inactive or locked node.
 fn swarm(out: &mut String, info: &SwarmInfo) {
     if matches!(info.local_node_state, LocalNodeState::Inactive | LocalNodeState::Locked) {
         return;

@@ -1,4 +1,4 @@
-//! Commands about the daemon, the connection to it, and this program itself.
+//! The `system` commands, `version`, `completion` and `man`.
 
 mod dial_stdio;
 mod events;
@@ -15,10 +15,8 @@ use crate::failure::Outcome;
 use crate::line::Invocation;
 use crate::session::Session;
 
-/// The version of this program.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The commands of the group, with their flags and arguments.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SystemCommand {
     /// Proxy the stdio stream to the daemon connection. Should not be invoked manually
@@ -32,14 +30,12 @@ pub(crate) enum SystemCommand {
     Info(FormatArgs),
 }
 
-/// Of `dial-stdio`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DialStdioArgs {
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-/// Of commands that show one object.
 #[derive(clap::Args, Debug)]
 pub(crate) struct FormatArgs {
     #[arg(short = 'f', long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
@@ -48,10 +44,6 @@ pub(crate) struct FormatArgs {
     args: Vec<String>,
 }
 
-/// Runs one of the commands of the group.
-///
-/// # Errors
-/// On wrong arguments, and if the daemon does not answer.
 pub(crate) async fn run(command: SystemCommand, invocation: &Invocation, session: &Session) -> Outcome {
     match command {
         SystemCommand::DialStdio(args) => {

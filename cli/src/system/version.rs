@@ -1,4 +1,4 @@
-//! `version`.
+//! `version`: prints the versions of the CLI and the daemon.
 
 use super::{FormatArgs, VERSION};
 use crate::failure::{Failure, Outcome};
@@ -9,10 +9,7 @@ use serde_json::Value as Json;
 use std::fmt::Write as _;
 use swarm_template::{Functions, List, ObjectKind, Struct, Template, Value, client_functions};
 
-/// Shows the versions of this program and of the daemon.
-///
-/// # Errors
-/// If the daemon does not answer; this program's version is shown nevertheless.
+/// Prints the CLI's version even if the daemon is unreachable.
 pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, session: &Session) -> Outcome {
     invocation.no_args(&args.args)?;
     let template = match args.format.as_deref().filter(|format| !format.is_empty()) {
@@ -49,7 +46,7 @@ fn os_arch() -> (&'static str, &'static str) {
     (std::env::consts::OS, arch)
 }
 
-/// This program as `docker version` calls it.
+/// Returns the `Client` template data with the field names of `docker version`.
 fn client(context: &str, api_version: &str) -> Struct {
     let (os, arch) = os_arch();
     Struct::new("system.clientVersion")
@@ -63,7 +60,7 @@ fn client(context: &str, api_version: &str) -> Struct {
 }
 
 const SERVER: &str = "types.Version";
-/// Texts of the daemon's answer: the Go field and the JSON member, if it has another name.
+/// String fields of the response: the Go name and the JSON name.
 const SERVER_TEXTS: [(&str, &str); 9] = [
     ("Version", "Version"),
     ("APIVersion", "ApiVersion"),
@@ -94,7 +91,7 @@ fn server(json: &Json) -> Value {
     server.optional_field("Experimental", json.get("Experimental").and_then(Json::as_bool).unwrap_or_default()).into()
 }
 
-/// The engine's time of building as Docker's client shows it.
+/// Reformats build times like the docker CLI.
 fn with_readable_times(mut server: Json) -> Json {
     for component in server.get_mut("Components").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Some(Json::String(built)) = component.pointer_mut("/Details/BuildTime")
@@ -165,7 +162,6 @@ fn engine(out: &mut String, details: &Json) {
     row(out, 2, "Experimental", &experimental);
 }
 
-/// A label and its text in columns.
 fn row(out: &mut String, indent: usize, label: &str, text: &str) {
     let label = format!("{}{label}:", " ".repeat(indent));
     let _ = writeln!(out, "{}", format!("{label:19} {text}").trim_end());

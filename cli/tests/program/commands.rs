@@ -1,4 +1,4 @@
-//! What commands print, how they end, and what they ask of the daemon.
+//! Tests the output, exit codes and API requests of commands.
 
 use crate::support::cluster::{daemon, id};
 use crate::support::{Daemon, Run};

@@ -1,4 +1,4 @@
-//! How the command line and the settings are read.
+//! Tests command-line parsing and `config.json`.
 
 use crate::support::Run;
 use crate::support::cluster::{daemon, id};

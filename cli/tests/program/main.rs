@@ -1,4 +1,4 @@
-//! The program as its users see it, run against a daemon that answers from a table.
+//! Runs the `swarm` binary against a fake daemon.
 
 mod commands;
 mod lines;

@@ -1,4 +1,4 @@
-//! Commands about stacks, against a daemon that remembers what was made.
+//! Tests the `stack` commands against a stateful fake daemon.
 
 use crate::support::{Call, Daemon, Run};
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ configs:
   text: {content: hello}
 ";
 
-/// A daemon that keeps what is created, by path and name. Services of the image `broken:1` do not converge.
+/// Returns a daemon that stores created objects. Services with the image `broken:1` never converge.
 fn daemon() -> Daemon {
     let kept: Mutex<Vec<(String, Value)>> = Mutex::default();
     Daemon::new(move |call: &Call| {
@@ -98,7 +98,7 @@ fn all_services_are_waited_for_and_failures_name_theirs() {
     let (daemon, folder) = (daemon(), tempfile::tempdir().expect("a folder"));
     let path = file(&folder, "services: {a: {image: 'broken:1'}, b: {image: x}, c: {image: 'broken:1'}}");
     let run = daemon.run(&format!("stack deploy --detach=false --resolve-image never -c {path} s"));
-    // The network is the first thing that is made.
+    // The network is created first and takes id 0.
     let id = |number: u32| format!("s{number}").repeat(13)[..25].to_owned();
     assert_eq!(run.err, format!("{}: service update paused: it broke\n{}: service update paused: it broke\n", id(1), id(3)));
     assert_eq!(run.code, 1);

@@ -1,4 +1,4 @@
-//! Commands that last: waiting for a service, and passing a connection on.
+//! Tests long-running commands: waiting for convergence, and `dial-stdio`.
 
 use crate::support::cluster::id;
 use crate::support::{Call, Daemon, Run};
@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// A daemon whose new service has one task: in the state that `state` gives for each look.
+/// Returns a daemon whose service has one task. `state` maps the poll number to the task's state.
 fn converging(state: impl Fn(u32) -> &'static str + Send + Sync + 'static) -> Daemon {
     let looks = AtomicU32::new(0);
     let head = |letter| {
@@ -59,12 +59,12 @@ fn a_new_service_is_waited_for() {
     assert_eq!(daemon.run("service create --no-resolve-image -q img"), Run::ok(&format!("{service}\n")));
 }
 
-/// Runs the program and interrupts it while it waits.
+/// Runs the CLI and sends SIGINT while it waits.
 fn interrupted(daemon: &Daemon, line: &str) -> Run {
     let mut command = daemon.command(line);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
     let started = Instant::now();
-    // At the second look, what the first one saw is printed.
+    // By the second poll, the CLI has printed the result of the first.
     let looks = || daemon.calls().iter().filter(|call| call.route == "GET /tasks").count();
     while looks() < 2 {
         assert!(started.elapsed() < Duration::from_secs(120), "the program did not look twice");
@@ -92,7 +92,7 @@ fn an_interrupt_ends_the_waiting_but_not_the_change() {
 
 #[test]
 fn an_interrupt_ends_the_waiting_for_all_services() {
-    // In the end they run, lest a program that goes on waiting does so for ever.
+    // The tasks eventually run, so that the test does not hang if the CLI ignores the signal.
     let daemon = converging(|look| if look < 100 { "preparing" } else { "running" });
     assert_eq!(
         interrupted(&daemon, "service scale a=2 b=2"),
@@ -110,7 +110,7 @@ fn dial_stdio_passes_bytes_on_in_both_directions() {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("starts");
     let mut stdin = child.stdin.take().expect("is piped");
     stdin.write_all(b"GET /v1.50/info HTTP/1.1\r\nHost: x\r\n\r\n").expect("is read");
-    // The end of standard input reaches the daemon, which closes the connection after its answer.
+    // EOF reaches the daemon, which closes the connection after its response.
     drop(stdin);
     let mut answer = String::new();
     child.stdout.take().expect("is piped").read_to_string(&mut answer).expect("is text");

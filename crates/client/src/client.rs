@@ -1,4 +1,4 @@
-//! The client itself: version negotiation and the exchange of one request and answer.
+//! Negotiates the API version and sends requests over pooled connections.
 
 use std::fmt;
 use std::io;
@@ -26,14 +26,13 @@ use swarm_types::ApiVersion;
 /// The newest API version that this client supports.
 pub const NEWEST_API_VERSION: ApiVersion = ApiVersion::new(1, 51);
 
-/// What a client does beyond connecting.
 #[derive(Clone, Debug, Default)]
 pub struct ClientOptions {
-    /// Speak this version instead of negotiating one (`DOCKER_API_VERSION`).
+    /// Disables version negotiation (`DOCKER_API_VERSION`).
     pub version: Option<ApiVersion>,
     /// Headers to send with every request, such as those of `config.json`.
     pub headers: Vec<(String, String)>,
-    /// What to call ourselves; `swarm/<version>` if `None`.
+    /// Defaults to `swarm/<version>`.
     pub user_agent: Option<String>,
 }
 
@@ -53,28 +52,24 @@ struct Inner {
 
 type Connector = BoxCloneSyncService<Uri, PoolIo, ConnectError>;
 
-/// What a daemon says about itself in answer to `/_ping`.
+/// The response headers of `/_ping`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ping {
-    /// The newest API version it speaks.
+    /// The newest API version that the daemon supports.
     pub api_version: Option<ApiVersion>,
-    /// Its operating system.
     pub os_type: String,
-    /// Whether its experimental features are on.
     pub experimental: bool,
-    /// Its part in the swarm: `inactive`, `pending`, `error`, `locked`, `active/manager` or
-    /// `active/worker`; empty if it does not say.
+    /// `inactive`, `pending`, `error`, `locked`, `active/manager` or `active/worker`. Empty if the header is absent.
     pub swarm: String,
 }
 
 impl Client {
-    /// A client of `endpoint`. It connects with the first request.
+    /// Creates a client. The first request opens the connection.
     pub fn new(endpoint: Endpoint) -> Client {
         Client::with_options(endpoint, ClientOptions::default())
     }
 
-    /// A client of `endpoint` with `options`. Headers that HTTP does not allow are left out, as
-    /// docker does.
+    /// Like [`Client::new`]. Invalid headers are skipped, as in Docker.
     pub fn with_options(endpoint: Endpoint, options: ClientOptions) -> Client {
         let target = endpoint.clone();
         let connector = tower::service_fn(move |_: Uri| {
@@ -98,15 +93,11 @@ impl Client {
         Client { inner: Arc::new(Inner { endpoint, headers, pinned: options.version, negotiated: OnceCell::new(), pool }) }
     }
 
-    /// The endpoint.
     pub fn endpoint(&self) -> &Endpoint {
         &self.inner.endpoint
     }
 
-    /// The API version in use: the newest that both sides know. Asks the daemon once.
-    ///
-    /// # Errors
-    /// [`ClientError`] when the daemon cannot be asked; the next call asks again.
+    /// Returns the pinned API version, or else the newest that both sides support. A successful negotiation is cached.
     pub async fn version(&self) -> Result<ApiVersion, ClientError> {
         if let Some(pinned) = self.inner.pinned {
             return Ok(pinned);
@@ -118,60 +109,50 @@ impl Client {
         negotiated.await.copied()
     }
 
-    /// Asks the daemon about itself.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a daemon that answers with an error still counts as an answer.
+    /// Pings the daemon. A response with an error status still counts as success.
     pub async fn ping(&self) -> Result<Ping, ClientError> {
         let ping = |method| self.exchange(method, "/_ping", HeaderMap::new(), Bytes::new());
         let head = ping(Method::HEAD).await?;
         if head.status().is_success() {
             return Ok(Ping::of(head.headers()));
         }
-        // A proxy in between may not let HEAD through.
+        // A proxy may block HEAD.
         Ok(Ping::of(ping(Method::GET).await?.headers()))
     }
 
-    /// A request to build and send.
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
         RequestBuilder::new(self.clone(), method, path)
     }
 
-    /// A GET request. `path` starts with a slash and has no API version.
+    /// `path` starts with a slash and has no API version.
     pub fn get(&self, path: &str) -> RequestBuilder {
         self.request(Method::GET, path)
     }
 
-    /// A POST request.
     pub fn post(&self, path: &str) -> RequestBuilder {
         self.request(Method::POST, path)
     }
 
-    /// A PUT request.
     pub fn put(&self, path: &str) -> RequestBuilder {
         self.request(Method::PUT, path)
     }
 
-    /// A DELETE request.
     pub fn delete(&self, path: &str) -> RequestBuilder {
         self.request(Method::DELETE, path)
     }
 
-    /// A connection of its own to the daemon, for whoever speaks HTTP himself (`dial-stdio`).
-    ///
-    /// # Errors
-    /// [`ConnectError`]
+    /// Opens a raw connection outside the pool, for `dial-stdio`.
     pub async fn dial(&self) -> Result<Connection, ConnectError> {
         dial(&self.inner.endpoint).await
     }
 
-    /// Sends a request to `path` and waits for the head of the answer.
+    /// Sends a request and waits for the response head.
     pub(crate) async fn exchange(&self, method: Method, path: &str, headers: HeaderMap, body: Bytes) -> Result<Response, ClientError> {
         let endpoint = &self.inner.endpoint;
         let url = format!("{}://{}{}{path}", endpoint.scheme(), endpoint.authority(), endpoint.base_path);
         let mut request = Request::builder().method(&method).uri(&url).body(Full::new(body))?;
         *request.headers_mut() = self.inner.headers.clone();
-        // Ours come last: users cannot change what a request needs.
+        // The request's own headers override the configured ones.
         request.headers_mut().extend(headers);
         let response = self.inner.pool.request(request).await;
         match response {
@@ -193,7 +174,7 @@ impl Client {
     }
 }
 
-/// What a broken exchange means, as Go would put it.
+/// Describes a transport error like Go's HTTP client.
 fn broken_reason(error: &(dyn std::error::Error + 'static), scheme: &str) -> String {
     if find_tls_error(error).is_some() {
         return tls_reason(error);
@@ -217,7 +198,7 @@ fn broken_reason(error: &(dyn std::error::Error + 'static), scheme: &str) -> Str
     }
 }
 
-/// `GET` as Go's client writes it in errors: `Get`.
+/// Spells a method as Go's errors do: `Get`.
 fn go_method(method: &Method) -> String {
     let name = method.as_str();
     let (first, rest) = name.split_at(1);
@@ -242,7 +223,7 @@ impl Ping {
     }
 }
 
-/// A connection in the form the pool wants.
+/// Adapts a connection to hyper-util's pool.
 struct PoolIo(TokioIo<Connection>);
 
 impl PoolConnection for PoolIo {

@@ -1,4 +1,4 @@
-//! The docker client's configuration file.
+//! Reads the docker CLI's `config.json`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,14 +9,14 @@ use serde::Deserialize;
 
 use crate::resolve::Environment;
 
-/// What we use of `config.json`; all of it is optional, and the rest is kept in `other`.
+/// The settings of `config.json`. All are optional.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConfigFile {
     /// Headers to send with every request.
     #[serde(rename = "HttpHeaders")]
     pub http_headers: BTreeMap<String, String>,
-    /// The context to use when nothing else says so.
+    /// Applies if no flag or environment variable selects an endpoint.
     pub current_context: String,
     /// `node ls --format`
     pub nodes_format: String,
@@ -39,34 +39,25 @@ pub struct ConfigFile {
     pub other: BTreeMap<String, serde_json::Value>,
 }
 
-/// A configuration file that cannot be used. Docker warns and goes on without it.
+/// Docker prints these errors as warnings and continues without the file.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// It cannot be read.
     #[error("Error loading config file: open {}: {}", path.display(), crate::tls::go_reason(source))]
     Read {
-        /// The file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// It is not the JSON it should be.
     #[error("Error parsing config file ({}): {source}", path.display())]
     Parse {
-        /// The file.
         path: PathBuf,
-        /// Where and why.
         #[source]
         source: serde_json::Error,
     },
 }
 
 impl ConfigFile {
-    /// Reads `config.json` in `dir`. No file is an empty one.
-    ///
-    /// # Errors
-    /// [`ConfigError`]
+    /// Reads `config.json` in `dir`. A missing file yields the defaults.
     pub fn load(dir: &Path) -> Result<ConfigFile, ConfigError> {
         let path = dir.join("config.json");
         let text = match fs::read(&path) {
@@ -80,7 +71,7 @@ impl ConfigFile {
     }
 }
 
-/// The folder of `config.json` and the contexts: `flag`, `DOCKER_CONFIG`, or `~/.docker`.
+/// Returns the directory of `config.json` and the contexts: `flag`, else `DOCKER_CONFIG`, else `~/.docker`.
 pub fn config_dir(flag: Option<&Path>, environment: &Environment) -> PathBuf {
     if let Some(dir) = flag {
         return dir.into();

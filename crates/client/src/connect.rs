@@ -1,4 +1,4 @@
-//! Makes connections.
+//! Opens Unix, TCP, TLS and ssh connections.
 
 use std::io;
 use std::path::Path;
@@ -19,21 +19,17 @@ use crate::error::ConnectError;
 use crate::ssh::SshStream;
 use crate::tls::TlsMaterial;
 
-/// How long a socket may take to accept, handshake included. A daemon on the far side of the world
-/// needs less than a second; docker gives up after the same time.
+/// Applies to connecting and to the TLS handshake. Docker uses the same value, and even a distant daemon needs less than a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// A raw connection to a daemon. Shutting it down closes the direction towards the daemon only.
+/// A raw connection to a daemon. Shutdown closes only the write half.
 pub struct Connection(Box<dyn Stream>);
 
-/// Connects to `endpoint` without saying anything yet.
-///
-/// # Errors
-/// [`ConnectError`]
+/// Connects to `endpoint` without sending a request.
 pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
     let name = endpoint.to_string();
     match &endpoint.transport {
@@ -66,7 +62,7 @@ async fn tcp(host: &str, port: u16, tls: Option<&TlsMaterial>, endpoint: String)
             _ => ConnectError::Dial { endpoint, source },
         }
     })?;
-    // Requests are small and wait for their answer; without this they also wait for each other.
+    // Requests are small, so Nagle's algorithm would delay them.
     let dial_error = |source| ConnectError::Dial { endpoint: endpoint.clone(), source: Arc::new(source) };
     stream.set_nodelay(true).map_err(dial_error)?;
     let Some(config) = config else {
@@ -85,7 +81,7 @@ async fn in_time<T>(connecting: impl Future<Output = io::Result<T>>) -> io::Resu
     }
 }
 
-/// What a TLS failure means to the person who set the connection up.
+/// Describes a TLS error with Docker's messages.
 pub(crate) fn tls_reason(error: &(dyn std::error::Error + 'static)) -> String {
     let Some(tls) = find_tls_error(error) else {
         return error.to_string();
@@ -111,14 +107,14 @@ pub(crate) fn tls_reason(error: &(dyn std::error::Error + 'static)) -> String {
     }
 }
 
-/// The TLS error within `error`, if it is the cause.
+/// Searches the source chain for a TLS error.
 pub(crate) fn find_tls_error<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(tls) = error.downcast_ref::<rustls::Error>() {
             return Some(tls);
         }
-        // An I/O error does not count the error it wraps as its source.
+        // `io::Error::source` skips the wrapped error.
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         next = match inner {
             Some(inner) => Some(inner as &(dyn std::error::Error + 'static)),

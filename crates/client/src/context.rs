@@ -1,4 +1,4 @@
-//! Docker contexts: named endpoints in the configuration folder.
+//! Reads Docker contexts, the named endpoints in the configuration directory.
 
 use std::fs;
 use std::io;
@@ -10,47 +10,31 @@ use sha2::{Digest, Sha256};
 use crate::endpoint::{Endpoint, EndpointError};
 use crate::tls::{TlsError, TlsMaterial, go_reason};
 
-/// The folder with all contexts.
 #[derive(Clone, Debug)]
 pub struct ContextStore {
     root: PathBuf,
 }
 
-/// A context that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
-    /// There is none of that name.
     #[error("context \"{name}\": context not found: open {}: {}", path.display(), go_reason(source))]
     NotFound {
-        /// The name.
         name: String,
-        /// Where it would be.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// Its description is not the JSON it should be.
     #[error("context \"{name}\": {}: {source}", path.display())]
     Parse {
-        /// The name.
         name: String,
-        /// The file.
         path: PathBuf,
-        /// Where and why.
         #[source]
         source: serde_json::Error,
     },
-    /// It has no endpoint for docker.
     #[error("context \"{name}\" does not have a docker endpoint")]
-    NoEndpoint {
-        /// The name.
-        name: String,
-    },
-    /// Its endpoint is no address.
+    NoEndpoint { name: String },
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
-    /// Its certificates cannot be read.
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
@@ -77,15 +61,11 @@ struct DockerEndpoint {
 }
 
 impl ContextStore {
-    /// The contexts of the configuration folder `config_dir`.
     pub fn new(config_dir: &Path) -> ContextStore {
         ContextStore { root: config_dir.join("contexts") }
     }
 
-    /// The endpoint of the context `name`.
-    ///
-    /// # Errors
-    /// [`ContextError`]
+    /// Returns the endpoint of the context `name`.
     pub fn endpoint(&self, name: &str) -> Result<Endpoint, ContextError> {
         let id = folder(name);
         let path = self.root.join("meta").join(&id).join("meta.json");
@@ -100,7 +80,7 @@ impl ContextStore {
         let tls = if has_files || docker.skip_tls_verify {
             let mut material = TlsMaterial::read(ca.as_deref(), cert.as_deref(), key.as_deref())?;
             material.skip_verify = docker.skip_tls_verify;
-            // Without any file, skipping the check only matters where TLS is asked for.
+            // Without certificate files, `SkipTLSVerify` applies only to `https://` hosts.
             (has_files || docker.host.starts_with("https://")).then_some(material)
         } else {
             None
@@ -109,7 +89,6 @@ impl ContextStore {
     }
 }
 
-/// The name of a context's folder.
 fn folder(name: &str) -> String {
     Sha256::digest(name.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! Where a daemon listens.
+//! Parses and formats daemon addresses.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,80 +11,50 @@ pub const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 const PORT: u16 = 2375;
 const TLS_PORT: u16 = 2376;
 
-/// A daemon's address and how to reach it. Its `Display` is the address users know.
+/// The address of a daemon. `Display` uses the syntax of `--host`.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// How to get a connection.
     pub transport: Transport,
-    /// A path in front of all routes, for daemons behind a proxy; empty or `/path`.
+    /// A prefix for all paths, for daemons behind a proxy. Empty or `/path`.
     pub base_path: String,
 }
 
-/// How to get a connection.
 #[derive(Clone, Debug)]
 pub enum Transport {
-    /// A unix socket.
     Unix {
-        /// The socket's path.
         path: PathBuf,
     },
-    /// TCP, plain or inside TLS.
     Tcp {
         /// A name or address, without brackets.
         host: String,
-        /// The port.
         port: u16,
         /// Certificates and keys; `None` for plain TCP.
         tls: Option<TlsMaterial>,
     },
-    /// A command on another machine that passes its standard streams on to the socket there.
+    /// A remote command that connects its standard streams to the remote socket.
     Ssh(SshTarget),
 }
 
-/// The machine behind `ssh://[USER@]HOST[:PORT][/SOCKET]`.
+/// `ssh://[USER@]HOST[:PORT][/SOCKET]`. Absent parts use the defaults of ssh and of the remote command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SshTarget {
-    /// The user, if not the one ssh would take.
     pub user: Option<String>,
-    /// The host, as ssh knows it.
     pub host: String,
-    /// The port, if not the one ssh would take.
     pub port: Option<u16>,
-    /// The socket there, if not the default one.
     pub socket: Option<String>,
 }
 
-/// An address that names no endpoint, in docker's words.
+/// The messages match Docker's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
-    /// An unknown scheme, or nonsense.
     #[error("invalid bind address format: {address}")]
-    Format {
-        /// The address.
-        address: String,
-    },
-    /// A port that is no number.
+    Format { address: String },
     #[error("parse {address:?}: invalid port {port:?} after host")]
-    Port {
-        /// The address.
-        address: String,
-        /// The port with its colon.
-        port: String,
-    },
-    /// A second scheme within the address.
+    Port { address: String, port: String },
     #[error("invalid proto, expected {expected}: {address}")]
-    Scheme {
-        /// The scheme the address began with.
-        expected: &'static str,
-        /// The rest of it.
-        address: String,
-    },
-    /// An ssh address without host, or with more than ssh can do.
+    Scheme { expected: &'static str, address: String },
     #[error("ssh host connection is not valid: invalid SSH URL: {reason}")]
-    Ssh {
-        /// What is wrong with it.
-        reason: String,
-    },
+    Ssh { reason: String },
 }
 
 impl Endpoint {
@@ -93,18 +63,14 @@ impl Endpoint {
         Endpoint::unix(DEFAULT_SOCKET)
     }
 
-    /// A unix socket.
     pub fn unix(path: impl Into<PathBuf>) -> Endpoint {
         Endpoint { transport: Transport::Unix { path: path.into() }, base_path: String::new() }
     }
 
-    /// Reads an address: `unix://PATH`, `tcp://HOST[:PORT][/BASE]`, `http://…`, `https://…`,
-    /// `ssh://…`. Without scheme it is TCP. What is missing is taken from docker's defaults.
+    /// Parses `unix://PATH`, `tcp://HOST[:PORT][/BASE]`, `http://…`, `https://…` or `ssh://…`. The default scheme is `tcp`, and other
+    /// absent parts take Docker's defaults.
     ///
-    /// `tls` is used for TCP only; `https` makes TLS a must, `http` refuses it.
-    ///
-    /// # Errors
-    /// [`EndpointError`]
+    /// `tls` applies only to TCP. `https` always uses TLS, and `http` never does.
     pub fn parse(address: &str, tls: Option<TlsMaterial>) -> Result<Endpoint, EndpointError> {
         let address = address.trim();
         let (scheme, rest) = match address.split_once("://") {
@@ -122,7 +88,6 @@ impl Endpoint {
         }
     }
 
-    /// `http` or `https`.
     pub(crate) fn scheme(&self) -> &'static str {
         match self.transport {
             Transport::Tcp { tls: Some(_), .. } => "https",
@@ -130,7 +95,7 @@ impl Endpoint {
         }
     }
 
-    /// The authority to put into requests; for sockets any name will do.
+    /// Returns the authority of request URLs. Unix and ssh endpoints use a placeholder.
     pub(crate) fn authority(&self) -> String {
         match &self.transport {
             Transport::Tcp { host, port, .. } => host_port(host, *port),
@@ -192,7 +157,7 @@ fn tcp(address: &str, rest: &str, tls: Option<TlsMaterial>, default_port: u16) -
     Ok(Endpoint { transport: Transport::Tcp { host: host.into(), port, tls }, base_path: base_path.into() })
 }
 
-/// Host without brackets, and port, empty if there is none.
+/// Returns the host without brackets, and the port, which may be empty.
 fn split_port(authority: &str) -> Option<(&str, &str)> {
     if let Some(rest) = authority.strip_prefix('[') {
         let (host, rest) = rest.split_once(']')?;
@@ -231,7 +196,7 @@ fn ssh(rest: &str) -> Result<Endpoint, EndpointError> {
     if host.is_empty() {
         return Err(invalid("hostname is empty".into()));
     }
-    // ssh would take these for options.
+    // ssh would parse these as options.
     if host.starts_with('-') || user.is_some_and(|user| user.starts_with('-')) {
         return Err(invalid("user and host must not start with a dash".into()));
     }

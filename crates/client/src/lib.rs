@@ -1,11 +1,9 @@
-//! HTTP client of a Docker Engine API endpoint: our socket, a remote one, or dockerd itself.
+//! HTTP client for the Docker Engine API, served by a local agent, a remote agent or dockerd.
 //!
-//! [`resolve`] finds the endpoint a user means, from flags, environment and docker contexts, in
-//! docker's order. [`Client`] talks to it over a unix socket, TCP, TLS or ssh, and speaks the newest
-//! API version both sides know. Errors read as docker's do.
+//! [`resolve`] selects the endpoint from flags, environment variables and Docker contexts, with Docker's precedence. [`Client`] connects
+//! over a Unix socket, TCP, TLS or ssh, and negotiates the API version. Error messages match Docker's.
 //!
-//! The client adds no time limit beyond the one on connecting: logs and events may stay silent for
-//! long. Dropping a future drops its request.
+//! Only connecting has a timeout, because log and event streams may stay idle for a long time. Dropping a future cancels its request.
 
 mod client;
 mod config;

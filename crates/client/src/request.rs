@@ -1,4 +1,4 @@
-//! Requests under construction.
+//! Builds and sends requests.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::response::{Response, Upgraded};
 
-/// A request that is not sent yet. Mistakes in its parts show when it is sent.
+/// A request under construction. Invalid parts are reported when it is sent.
 #[derive(Debug)]
 #[must_use = "a request does nothing until it is sent"]
 pub struct RequestBuilder {
@@ -22,7 +22,6 @@ pub struct RequestBuilder {
     query: String,
     headers: HeaderMap,
     body: Bytes,
-    /// Without the API version in front of the path.
     unversioned: bool,
     mistake: Option<ClientError>,
 }
@@ -52,7 +51,6 @@ impl RequestBuilder {
         self
     }
 
-    /// Adds query parameters.
     pub fn queries<N, V>(self, parameters: impl IntoIterator<Item = (N, V)>) -> RequestBuilder
     where
         N: AsRef<str>,
@@ -85,48 +83,35 @@ impl RequestBuilder {
         }
     }
 
-    /// Sets the body to bytes of another type.
     pub fn body_of(mut self, content_type: &'static str, body: impl Into<Bytes>) -> RequestBuilder {
         self.headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         self.body = body.into();
         self
     }
 
-    /// Leaves the API version out of the path; for routes that have none, such as `/_ping`.
+    /// Omits the API version from the path, as `/_ping` requires.
     pub fn unversioned(mut self) -> RequestBuilder {
         self.unversioned = true;
         self
     }
 
-    /// Sends the request and waits for the head of the answer; the body is still to come.
-    ///
-    /// # Errors
-    /// [`ClientError::Api`] when the daemon refuses it; see there for the rest.
+    /// Sends the request and waits for the response head. An error response becomes [`ClientError::Api`].
     pub async fn send(self) -> Result<Response, ClientError> {
         let response = self.send_unchecked().await?;
         response.checked().await
     }
 
-    /// Sends the request and reads the JSON of the answer.
-    ///
-    /// # Errors
-    /// [`ClientError`]
+    /// Sends the request and decodes the JSON response.
     pub async fn fetch<T: DeserializeOwned>(self) -> Result<T, ClientError> {
         self.send().await?.json().await
     }
 
-    /// Sends the request, and reads the answer to its end without looking at it.
-    ///
-    /// # Errors
-    /// [`ClientError`]
+    /// Sends the request and discards the response body.
     pub async fn finish(self) -> Result<(), ClientError> {
         self.send().await?.bytes().await.map(|_| ())
     }
 
-    /// Asks the daemon to turn the connection over to `protocol`, such as `tcp`.
-    ///
-    /// # Errors
-    /// [`ClientError::NotUpgraded`] when it answers without doing so; see there for the rest.
+    /// Upgrades the connection to `protocol`, such as `tcp`. Fails with [`ClientError::NotUpgraded`] if the daemon does not switch.
     pub async fn upgrade(self, protocol: &str) -> Result<Upgraded, ClientError> {
         let request = self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), protocol);
         let response = request.send().await?;
@@ -142,7 +127,6 @@ impl RequestBuilder {
         }
         let mut path = String::new();
         if !self.unversioned {
-            // Writing to a string cannot fail.
             let _ = write!(path, "/v{}", self.client.version().await?);
         }
         path.push_str(&self.path);
@@ -152,14 +136,13 @@ impl RequestBuilder {
         }
         let takes_body = matches!(self.method, Method::POST | Method::PUT);
         if takes_body && !self.headers.contains_key(CONTENT_TYPE) {
-            // What docker's client says about an empty body.
+            // The docker CLI sends this type for an empty body.
             self.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         }
         self.client.exchange(self.method, &path, self.headers, self.body).await
     }
 }
 
-/// Encodes `text` for a query.
 fn push_encoded(out: &mut String, text: &str) {
     for byte in text.bytes() {
         match byte {
@@ -167,7 +150,6 @@ fn push_encoded(out: &mut String, text: &str) {
                 out.push(char::from(byte));
             }
             byte => {
-                // Writing to a string cannot fail.
                 let _ = write!(out, "%{byte:02X}");
             }
         }

@@ -1,4 +1,4 @@
-//! Finds the endpoint a user means.
+//! Selects the endpoint from flags, environment variables and contexts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,17 +8,17 @@ use crate::context::{ContextError, ContextStore};
 use crate::endpoint::{Endpoint, EndpointError};
 use crate::tls::{TlsError, TlsMaterial};
 
-/// The environment variables a decision depends on.
+/// A snapshot of environment variables.
 #[derive(Clone, Debug, Default)]
 pub struct Environment(BTreeMap<String, String>);
 
 impl Environment {
-    /// The variables of this process; those that are not text are left out.
+    /// Captures the variables of this process that are valid UTF-8.
     pub fn of_process() -> Environment {
         Environment(std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect())
     }
 
-    /// The value of a variable that is set and not empty.
+    /// Returns `None` if the variable is unset or empty.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -30,7 +30,7 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
     }
 }
 
-/// The global flags that say where to connect.
+/// The global flags that select the endpoint.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectFlags {
     /// `-H`, `--host`: at most one.
@@ -39,7 +39,7 @@ pub struct ConnectFlags {
     pub context: Option<String>,
     /// `--tls`
     pub tls: bool,
-    /// `--tlsverify`; given at all it implies TLS, even as `--tlsverify=false`.
+    /// `--tlsverify`. Even `--tlsverify=false` enables TLS.
     pub tls_verify: Option<bool>,
     /// `--tlscacert`
     pub tls_ca_cert: Option<PathBuf>,
@@ -49,36 +49,27 @@ pub struct ConnectFlags {
     pub tls_key: Option<PathBuf>,
 }
 
-/// Flags, environment or files that name no endpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolveError {
-    /// Both `--host` and `--context`.
     #[error("conflicting options: cannot specify both --host and --context")]
     Conflict,
-    /// More than one `--host`.
     #[error("unable to resolve docker endpoint: Specify only one -H")]
     ManyHosts,
-    /// The context cannot be used.
     #[error("unable to resolve docker endpoint: {0}")]
     Context(#[from] ContextError),
-    /// The host is no address.
     #[error("unable to resolve docker endpoint: {0}")]
     Endpoint(#[from] EndpointError),
-    /// The certificates cannot be read.
     #[error("unable to resolve docker endpoint: {0}")]
     Tls(#[from] TlsError),
 }
 
-/// The name of the context that stands for flags and environment.
+/// The context that takes its endpoint from flags and environment variables.
 const DEFAULT_CONTEXT: &str = "default";
 
-/// Finds the endpoint: `--host`, `--context`, `SWARM_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the
-/// current context of `config`, and at last the local socket; the first that is given counts.
+/// Selects the endpoint. The precedence is `--host` or `--context`, `SWARM_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context of
+/// `config`, and the local socket.
 ///
-/// `config_dir` holds contexts and default certificates.
-///
-/// # Errors
-/// [`ResolveError`]
+/// `config_dir` holds the contexts and the default certificates.
 pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigFile, config_dir: &Path) -> Result<Endpoint, ResolveError> {
     if flags.context.is_some() && !flags.hosts.is_empty() {
         return Err(ResolveError::Conflict);
@@ -103,12 +94,12 @@ pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigF
     };
     let tls = tls_material(flags, environment, config_dir)?;
     let host = host.trim();
-    // With TLS asked for and no host, docker means its TLS port on this machine.
+    // With TLS and no host, Docker connects to its TLS port on localhost.
     let host = if host.is_empty() && tls.is_some() { "tcp://localhost:2376" } else { host };
     Ok(Endpoint::parse(host, tls)?)
 }
 
-/// The certificates to use, if TLS is asked for by a flag or by `DOCKER_TLS_VERIFY`/`DOCKER_TLS`.
+/// Loads the certificates if a flag, `DOCKER_TLS_VERIFY` or `DOCKER_TLS` enables TLS.
 fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Path) -> Result<Option<TlsMaterial>, TlsError> {
     let verify = flags.tls_verify.unwrap_or(environment.get("DOCKER_TLS_VERIFY").is_some());
     let asked = flags.tls || flags.tls_verify.is_some() || environment.get("DOCKER_TLS").is_some();
@@ -121,7 +112,7 @@ fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Pa
     };
     let default = |file: &str| dir.join(file);
     let ca = flags.tls_ca_cert.clone().unwrap_or_else(|| default("ca.pem"));
-    // A client certificate is only a must if the user names it.
+    // A client certificate must exist only if a flag names it.
     let optional = |flag: &Option<PathBuf>, file: &str| flag.clone().or_else(|| Some(default(file)).filter(|path| path.exists()));
     let cert = optional(&flags.tls_cert, "cert.pem");
     let key = optional(&flags.tls_key, "key.pem");

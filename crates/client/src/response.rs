@@ -1,4 +1,4 @@
-//! Answers: their head is there, their body comes as it is read.
+//! Reads response bodies and decodes error responses.
 
 use std::io;
 use std::pin::Pin;
@@ -16,20 +16,19 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{ApiError, ClientError};
 
-/// A connection the daemon turned over: raw bytes in both directions.
+/// The raw byte stream after an HTTP upgrade.
 pub type Upgraded = TokioIo<hyper::upgrade::Upgraded>;
 
-/// Error texts are cut here; no daemon says more.
+/// Far above any real error message. A larger error body fails with [`ClientError::Body`].
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
-/// An answer whose body is not read yet.
+/// A response whose body has not been read yet.
 #[derive(Debug)]
 pub struct Response {
     response: http::Response<Incoming>,
     url: String,
 }
 
-/// How daemons write errors.
 #[derive(Deserialize)]
 struct ErrorBody {
     #[serde(default)]
@@ -41,47 +40,36 @@ impl Response {
         Response { response, url }
     }
 
-    /// The HTTP status.
     pub fn status(&self) -> StatusCode {
         self.response.status()
     }
 
-    /// The headers.
     pub fn headers(&self) -> &HeaderMap {
         self.response.headers()
     }
 
     /// Reads the whole body.
-    ///
-    /// # Errors
-    /// [`ClientError::CutOff`], [`ClientError::Body`]
     pub async fn bytes(self) -> Result<Bytes, ClientError> {
         let body = self.response.into_body().collect().await.map_err(|error| body_error(&error))?;
         Ok(body.to_bytes())
     }
 
     /// Reads the whole body as text.
-    ///
-    /// # Errors
-    /// [`ClientError::CutOff`], [`ClientError::Body`]
     pub async fn text(self) -> Result<String, ClientError> {
         Ok(String::from_utf8_lossy(&self.bytes().await?).into_owned())
     }
 
     /// Reads the whole body as JSON.
-    ///
-    /// # Errors
-    /// [`ClientError::CutOff`], [`ClientError::Body`], [`ClientError::Json`]
     pub async fn json<T: DeserializeOwned>(self) -> Result<T, ClientError> {
         serde_json::from_slice(&self.bytes().await?).map_err(ClientError::Json)
     }
 
-    /// The body as it arrives, for logs and events. Dropping the stream closes the connection.
+    /// Streams the body, for logs and events. Dropping the stream closes the connection.
     pub fn stream(self) -> BodyStream {
         BodyStream { body: self.response.into_body() }
     }
 
-    /// The answer itself, unless the daemon refused the request.
+    /// Converts an error status into an error with the daemon's message.
     pub(crate) async fn checked(self) -> Result<Response, ClientError> {
         let status = self.status();
         if status.is_success() || status.is_redirection() || status.is_informational() {
@@ -132,7 +120,7 @@ fn body_error(error: &hyper::Error) -> ClientError {
     ClientError::Body { reason: source.map_or_else(|| error.to_string(), ToString::to_string) }
 }
 
-/// The body of an answer, piece by piece.
+/// The chunks of a response body.
 #[derive(Debug)]
 pub struct BodyStream {
     body: Incoming,
@@ -147,7 +135,7 @@ impl Stream for BodyStream {
                 None => return Poll::Ready(None),
                 Some(Err(error)) => return Poll::Ready(Some(Err(body_error(&error)))),
                 Some(Ok(frame)) => {
-                    // Trailers have nothing to say to us.
+                    // Trailers are ignored.
                     if let Ok(data) = frame.into_data() {
                         return Poll::Ready(Some(Ok(data)));
                     }

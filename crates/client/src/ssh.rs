@@ -1,4 +1,4 @@
-//! A connection through ssh: a command there passes our bytes on to the socket.
+//! Connects through ssh by running `system dial-stdio` on the remote host.
 
 use std::io;
 use std::pin::Pin;
@@ -10,20 +10,20 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
 use crate::endpoint::SshTarget;
 
-/// What ssh says on its error stream is shown up to this length.
+/// Error messages include at most this much of ssh's standard error.
 const STDERR_BYTES_MAX: u64 = 4096;
 
-/// The streams of a running ssh. Dropping it kills ssh.
+/// The standard streams of an ssh process. Dropping it kills the process.
 pub(crate) struct SshStream {
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
-    /// Waits for ssh to end and says why, if it failed.
+    /// Resolves when ssh exits, with an error if ssh failed.
     ending: Pin<Box<dyn Future<Output = io::Result<()>> + Send>>,
     ended: bool,
 }
 
 impl SshStream {
-    /// Starts ssh. Whether it gets through shows when the stream is used.
+    /// Starts ssh. Connection errors appear on the first read or write.
     pub(crate) fn spawn(target: &SshTarget) -> io::Result<SshStream> {
         SshStream::start("ssh", &arguments(target))
     }
@@ -44,7 +44,6 @@ impl SshStream {
         Ok(SshStream { stdin: Some(stdin), stdout, ending: Box::pin(ending(child, stderr, command)), ended: false })
     }
 
-    /// The reason why ssh ended, once it did.
     fn poll_ending(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.ended {
             return Poll::Ready(Ok(()));
@@ -58,7 +57,7 @@ impl SshStream {
 async fn ending(mut child: Child, stderr: ChildStderr, command: String) -> io::Result<()> {
     let mut said = Vec::new();
     let mut stderr = stderr.take(STDERR_BYTES_MAX);
-    // ssh closes the stream when it ends, so the order of these two does not matter.
+    // ssh closes standard error when it exits, so reading it first cannot block the wait.
     stderr.read_to_end(&mut said).await?;
     drop(stderr);
     let status = child.wait().await?;
@@ -76,7 +75,7 @@ async fn ending(mut child: Child, stderr: ChildStderr, command: String) -> io::R
     )))
 }
 
-/// The arguments of ssh. The remote shell runs what follows the host.
+/// Builds the arguments of ssh. The remote shell runs the arguments after the host.
 fn arguments(target: &SshTarget) -> Vec<String> {
     let mut arguments = vec!["-o".into(), "ConnectTimeout=30".into(), "-T".into()];
     if let Some(user) = &target.user {
@@ -90,8 +89,7 @@ fn arguments(target: &SshTarget) -> Vec<String> {
         Some(path) => format!(" {}", quoted(&format!("--host=unix://{path}"))),
         None => String::new(),
     };
-    // A host without swarm may still have docker. Asking there saves a second connection, and
-    // `sh -c` makes it independent of the login shell.
+    // The remote host may have only `docker`. Checking there saves a second connection, and `sh -c` avoids depending on the login shell.
     let script = format!(
         "if command -v swarm >/dev/null 2>&1; then exec swarm{options} system dial-stdio; \
          else exec docker{options} system dial-stdio; fi"
@@ -100,7 +98,7 @@ fn arguments(target: &SshTarget) -> Vec<String> {
     arguments
 }
 
-/// `text` as one word of a POSIX shell.
+/// Quotes `text` as one POSIX shell word.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
@@ -175,7 +173,7 @@ mod tests {
         assert_eq!(arguments(&plain)[..5], ["-o", "ConnectTimeout=30", "-T", "--", "h"]);
     }
 
-    /// The remote shell must see the socket as one word, whatever is in it.
+    /// The remote shell must receive any socket path as one word.
     #[test]
     fn remote_command_quotes_the_socket() {
         let script = arguments(&target(Some("/a b/it's.sock"))).pop().unwrap();

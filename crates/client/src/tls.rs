@@ -1,4 +1,4 @@
-//! Certificates and keys for TLS connections.
+//! Loads certificates and keys, and builds the TLS client configuration.
 
 use std::fmt;
 use std::fs;
@@ -12,48 +12,35 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
-/// What a TLS connection is made with, as PEM texts.
+/// PEM certificates and keys for a TLS connection.
 #[derive(Clone, Default)]
 pub struct TlsMaterial {
-    /// The authorities to trust; those of the system if there is none.
+    /// The trusted CAs. `None` selects the system's CAs.
     pub ca: Option<Vec<u8>>,
-    /// The client's certificate, with `key`.
+    /// The client certificate. `cert` and `key` must be set together.
     pub cert: Option<Vec<u8>>,
-    /// The client's key, with `cert`.
     pub key: Option<Vec<u8>>,
-    /// Takes any server certificate, as `--tls` without `--tlsverify` does.
+    /// Accepts any server certificate, as `--tls` without `--tlsverify` does.
     pub skip_verify: bool,
 }
 
-/// Certificates or keys that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file that cannot be read.
     #[error("open {}: {}", path.display(), go_reason(source))]
     Read {
-        /// The file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// A text without the certificates or key it should have.
     #[error("could not load {what}: {reason}")]
-    Pem {
-        /// Which one.
-        what: &'static str,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A certificate without key, or a key without certificate.
+    Pem { what: &'static str, reason: String },
     #[error("a TLS client certificate and its key must be given together")]
     Half,
-    /// Texts that do not make a working configuration.
     #[error("could not set up TLS: {0}")]
     Config(#[from] rustls::Error),
 }
 
-/// Go's word for what the operating system refused.
+/// Describes an I/O error with Go's wording.
 pub(crate) fn go_reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".into(),
@@ -62,15 +49,11 @@ pub(crate) fn go_reason(error: &io::Error) -> String {
     }
 }
 
-/// Where a Linux distribution keeps the authorities it trusts.
+/// The CA bundles of common Linux distributions.
 const SYSTEM_ROOTS: [&str; 4] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 
 impl TlsMaterial {
-    /// Reads the files that are given.
-    ///
-    /// # Errors
-    /// [`TlsError::Read`]
     pub fn read(ca: Option<&Path>, cert: Option<&Path>, key: Option<&Path>) -> Result<TlsMaterial, TlsError> {
         let read = |path: Option<&Path>| {
             path.map(|path| fs::read(path).map_err(|source| TlsError::Read { path: path.into(), source })).transpose()
@@ -78,10 +61,6 @@ impl TlsMaterial {
         Ok(TlsMaterial { ca: read(ca)?, cert: read(cert)?, key: read(key)?, skip_verify: false })
     }
 
-    /// The configuration of connections made with this material.
-    ///
-    /// # Errors
-    /// [`TlsError`]
     pub(crate) fn client_config(&self) -> Result<ClientConfig, TlsError> {
         let provider = Arc::new(ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
@@ -114,7 +93,7 @@ impl TlsMaterial {
             }
             None => {
                 if let Some(bundle) = SYSTEM_ROOTS.iter().find_map(|path| fs::read(path).ok()) {
-                    // Some bundles have entries that no verifier takes; the others still count.
+                    // Some bundles contain unparsable certificates, which are skipped.
                     let all = certificates("the certificate authorities", &bundle)?;
                     roots.add_parsable_certificates(all);
                 }
@@ -141,7 +120,7 @@ fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'st
     if all.is_empty() { Err(wrong("no certificates in it".into())) } else { Ok(all) }
 }
 
-/// Takes whatever certificate the server shows; signatures are still checked.
+/// Accepts any server certificate, but still verifies handshake signatures.
 #[derive(Debug)]
 struct AnyServer {
     provider: Arc<CryptoProvider>,

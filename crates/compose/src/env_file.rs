@@ -1,12 +1,8 @@
-//! Files of environment variables, as Docker's clients read them: no quotes, no variables in values, comments from `#` at the
-//! start of a line.
+//! Parses env files like the docker CLI: no quoting, no interpolation, and `#` starts a comment only at the start of a line.
 
 use crate::Lookup;
 
-/// The variables of a file, `KEY=VALUE` each, in order. A key without a value takes the one that `lookup` has, or is left out.
-///
-/// # Errors
-/// Docker's text; `path` is the file's name in it.
+/// Returns the `KEY=VALUE` entries in order. A bare key takes its value from `lookup`. `path` appears only in error messages.
 pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<String>, String> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     let mut variables = Vec::new();
@@ -27,7 +23,7 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
         if name.contains([' ', '\t']) {
             return Err(format!("poorly formatted environment: variable '{name}' contains whitespaces"));
         }
-        // One without a value here is left out; as a flag it would take the image's value away.
+        // A bare key without a value is dropped. Passed as `--env`, it would unset the image's value instead.
         if line.contains('=') {
             variables.push(line.to_owned());
         } else if let Some(value) = lookup(name) {

@@ -1,20 +1,17 @@
-//! Variables in values: `$V`, `${V}`, `${V:-default}`, `${V-default}`, `${V:?error}`, `${V?error}`, `${V:+other}`,
-//! `${V+other}`, and `$$` for a dollar.
+//! Interpolates variables: `$V`, `${V}`, `${V:-default}`, `${V-default}`, `${V:?error}`, `${V?error}`, `${V:+other}`, `${V+other}`, and
+//! `$$` for a literal dollar sign.
 //!
-//! A default may hold variables itself. Keys are left alone. Source: the Compose Specification, chapter Interpolation.
+//! A default may contain variables. Keys are not interpolated. See the Compose Specification, chapter Interpolation.
 
 use crate::ComposeError;
 use serde_norway::Value;
 
 type Result<T> = std::result::Result<T, ComposeError>;
 
-/// The value of a variable.
+/// Looks up an environment variable.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Replaces the variables in all texts of `value`, which stands at `path`.
-///
-/// # Errors
-/// On a `$` that begins no variable, and on a required variable without value.
+/// Interpolates all strings in `value`. `path` appears in error messages.
 pub(crate) fn interpolate(path: &str, value: &mut Value, lookup: Lookup<'_>) -> Result<()> {
     match value {
         Value::String(text) if text.contains('$') => {
@@ -33,7 +30,7 @@ pub(crate) fn interpolate(path: &str, value: &mut Value, lookup: Lookup<'_>) -> 
     }
 }
 
-/// One text at work.
+/// The expansion of one string.
 struct Expansion<'a> {
     path: &'a str,
     whole: &'a str,
@@ -71,7 +68,7 @@ impl Expansion<'_> {
         Ok(done)
     }
 
-    /// What stands between braces.
+    /// Expands the text between `${` and `}`.
     fn braced(&self, inside: &str) -> Result<String> {
         let name = name(inside);
         let operator = &inside[name.len()..];
@@ -82,7 +79,7 @@ impl Expansion<'_> {
         if operator.is_empty() {
             return Ok(value.unwrap_or_default());
         }
-        // With a colon, an empty value counts as none.
+        // With a colon, an empty value counts as unset.
         let (full, operator) = match operator.strip_prefix(':') {
             Some(operator) => (value.filter(|value| !value.is_empty()), operator),
             None => (value, operator),
@@ -98,14 +95,14 @@ impl Expansion<'_> {
     }
 }
 
-/// The variable that `text` begins with.
+/// Returns the variable name at the start of `text`.
 fn name(text: &str) -> &str {
     let starts = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
     if starts { &text[..end] } else { "" }
 }
 
-/// Where the brace that is open before `text` is closed.
+/// Finds the brace that closes the `${` before `text`.
 fn closing(text: &str) -> Option<usize> {
     let mut depth = 0usize;
     let mut before = ' ';

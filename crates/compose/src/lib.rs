@@ -1,8 +1,8 @@
-//! Compose files: from YAML to the specs of a stack.
+//! Converts compose files into the specs of a stack.
 //!
-//! Understands the v3 schema of `docker stack deploy` and of the present Compose Specification everything that means
-//! something in a cluster. What means nothing there is named in a warning, what would change the meaning is refused; nothing
-//! is passed over in silence. Reads no file and no variable by itself: the caller gives both.
+//! The crate supports the v3 schema of `docker stack deploy` and the parts of the Compose Specification that apply to a cluster. No option
+//! is ignored silently: an option without effect causes a warning, and an option that is unsafe to ignore causes an error. The caller
+//! provides all access to files and environment variables.
 
 pub mod env_file;
 mod error;
@@ -26,38 +26,34 @@ use node::Node;
 use serde_norway::{Mapping, Value};
 use std::path::{Component, Path, PathBuf};
 
-/// Files laid over each other, in normal form.
+/// Merged and normalized compose files.
 #[derive(Debug, Clone)]
 pub struct Project {
-    /// `version` of the files.
     pub(crate) version: String,
-    /// The sections.
+    /// The top-level sections.
     pub(crate) tree: Mapping,
-    /// The folder that relative paths start from.
+    /// The base of relative paths.
     pub(crate) folder: PathBuf,
 }
 
 impl Project {
-    /// A path of the files, counted from their folder.
+    /// Resolves a path against the project directory.
     pub(crate) fn path(&self, text: &str) -> PathBuf {
         self.folder.join(text).components().collect()
     }
 
-    /// An absolute path: `~` is the home folder here, and relative paths count from the folder of the files.
+    /// Resolves a bind mount source. Expands `~` and resolves relative paths against the project directory.
     pub(crate) fn host_path(&self, text: &str, around: &Surroundings<'_>) -> String {
         let home = || (around.variables)("HOME").unwrap_or_default();
         let full = match text.strip_prefix('~') {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => home() + rest,
             _ => text.to_owned(),
         };
-        // Kept as it is written: in another spelling it would be another mount, and cost the tasks an update.
+        // An absolute path stays as written. A different spelling would change the spec and restart the tasks.
         if full.starts_with('/') { full } else { cleaned(&self.folder.join(full)).display().to_string() }
     }
 
-    /// What people have to know of ports that are asked for on one address of the hosts: they are open on all of them.
-    ///
-    /// # Errors
-    /// If there is no list where one belongs.
+    /// Returns a warning for each port with a host IP, because published ports listen on all addresses.
     pub fn open_ports(&self) -> Result<Vec<String>, ComposeError> {
         let mut warnings = Vec::new();
         for service in Node::new("services", self.tree.get("services").unwrap_or(&Value::Null)).entries()?.values() {
@@ -74,10 +70,7 @@ impl Project {
         Ok(warnings)
     }
 
-    /// The whole as one file that needs no other: from any folder it makes the same stack. Laid out as `docker stack config` does.
-    ///
-    /// # Errors
-    /// On files of variables that cannot be read, and on values of the wrong form.
+    /// Renders one compose file in the layout of `docker stack config`. The file yields the same stack from any directory.
     pub fn to_yaml(&self, around: &Surroundings<'_>) -> Result<String, ComposeError> {
         let mut whole = Mapping::new();
         whole.insert("version".into(), self.version.clone().into());
@@ -86,7 +79,7 @@ impl Project {
     }
 }
 
-/// Without `.` and `..`, as far as the text alone tells.
+/// Resolves `.` and `..` lexically.
 pub(crate) fn cleaned(path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for part in path.components() {

@@ -1,4 +1,4 @@
-//! From files to one tree: reading, inclusion, extension, merging, profiles.
+//! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
 
 use crate::interpolate::Lookup;
 use crate::merge::{merge, settle};
@@ -11,37 +11,30 @@ use std::path::{Path, PathBuf};
 
 type Result<T> = std::result::Result<T, ComposeError>;
 
-/// The content of a file, or for people why it cannot be read.
+/// Reads a file. The error is a message for the user.
 pub type Read<'a> = &'a dyn Fn(&Path) -> std::result::Result<Vec<u8>, String>;
 
 /// A compose file.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// Its name in errors.
+    /// The name in error messages.
     pub name: String,
-    /// The folder that relative paths in it start from.
+    /// The base of relative paths in the file.
     pub folder: PathBuf,
-    /// Its content.
     pub text: String,
 }
 
-/// The surroundings of compose files.
 #[derive(Clone, Copy)]
 pub struct Surroundings<'a> {
-    /// Values of variables.
     pub variables: Lookup<'a>,
-    /// Reads other files that the files name.
+    /// Reads the files that compose files refer to.
     pub read: Read<'a>,
-    /// Whether variables are replaced.
     pub interpolate: bool,
-    /// Profiles whose services are wanted; `*` is all.
+    /// The enabled profiles. `*` enables all.
     pub profiles: &'a [String],
 }
 
-/// Reads files, later ones laid over earlier ones. Relative paths count from the folder of the first.
-///
-/// # Errors
-/// On anything in them that is no compose file of version 3 or the Compose Specification.
+/// Loads and merges files. Later files override earlier ones. Relative paths resolve against the directory of the first file.
 pub fn load(sources: &[Source], around: &Surroundings<'_>) -> Result<Project> {
     let mut whole: Option<(Document, String)> = None;
     for source in sources {
@@ -67,7 +60,7 @@ pub fn load(sources: &[Source], around: &Surroundings<'_>) -> Result<Project> {
     Ok(Project { version: document.version, tree, folder })
 }
 
-/// One file with what it includes and extends. `trail` is where the inclusion came through.
+/// Loads one file and resolves its `include` and `extends`. `trail` holds the including files, to detect cycles.
 fn one(source: &Source, around: &Surroundings<'_>, trail: &mut Vec<PathBuf>) -> Result<Document> {
     let place = cleaned(Path::new(&source.name));
     if trail.contains(&place) {
@@ -105,7 +98,7 @@ fn included(node: &Node<'_>) -> Result<Vec<String>> {
     Ok(paths)
 }
 
-/// The file that `source` names `path`.
+/// Reads the file at `path`, relative to `source`.
 fn open(source: &Source, path: &str, around: &Surroundings<'_>) -> Result<Source> {
     let full = source.folder.join(path);
     let text = (around.read)(&full)
@@ -130,7 +123,7 @@ fn services(tree: &Mapping) -> Option<&Mapping> {
     tree.get("services").and_then(Value::as_mapping)
 }
 
-/// The service `name` laid over what it extends. `trail` is where the search came through.
+/// Merges the service `name` over the service that it extends. `trail` holds the services visited, to detect cycles.
 fn extended(source: &Source, tree: &Mapping, name: &str, around: &Surroundings<'_>, trail: &mut Vec<(String, String)>) -> Result<Mapping> {
     let step = (source.name.clone(), name.to_owned());
     if trail.contains(&step) {
@@ -165,7 +158,7 @@ fn extended(source: &Source, tree: &Mapping, name: &str, around: &Surroundings<'
     Ok(base)
 }
 
-/// Makes the relative paths of a file in `folder` count from the file that named it.
+/// Rewrites the relative paths of a file in `folder`, so that they resolve from the including file.
 fn rebase(tree: &mut Mapping, folder: &Path) {
     if let Some(Value::Mapping(services)) = tree.get_mut("services") {
         services.values_mut().filter_map(Value::as_mapping_mut).for_each(|service| rebase_service(service, folder));
@@ -192,7 +185,7 @@ fn rebase_service(service: &mut Mapping, folder: &Path) {
     });
 }
 
-/// Puts `folder` before the path under `key`, unless that is absolute or a home folder.
+/// Prefixes the path under `key` with `folder`, unless it starts with `/` or `~`.
 fn join(value: &mut Value, key: &str, folder: &Path) {
     let Some(Value::String(path)) = value.get_mut(key) else { return };
     if !path.starts_with(['/', '~']) && folder != Path::new("") {
@@ -203,7 +196,7 @@ fn join(value: &mut Value, key: &str, folder: &Path) {
     }
 }
 
-/// Leaves out services that belong to profiles of which none is wanted.
+/// Removes the services whose profiles are all disabled.
 fn keep_profiles(tree: &mut Mapping, wanted: &[String]) -> Result<()> {
     let Some(Value::Mapping(services)) = tree.get_mut("services") else { return Ok(()) };
     let mut left_out = Vec::new();

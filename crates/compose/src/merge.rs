@@ -1,13 +1,12 @@
-//! One file laid over another.
+//! Merges one compose file over another.
 //!
-//! Maps are merged, single values replaced. Lists are appended, but for those whose items have a key (ports, mounts, secrets,
-//! configs) and those that only make sense as a whole (commands, aliases). `!reset` takes a value away and `!override` puts
-//! its own in place of what was there. Source: the Compose Specification, chapter Merge.
+//! Maps are merged, scalars are replaced and lists are appended. Ports, mounts, secrets and configs merge by key. Commands and aliases are
+//! replaced as a whole. `!reset` removes a value and `!override` replaces it. See the Compose Specification, chapter Merge.
 
 use crate::node::scalar;
 use serde_norway::{Mapping, Value};
 
-/// Lays `over` on `base`, which stands at `path`: the keys from the top.
+/// Merges `over` into `base`. `path` holds the keys from the root to `base`.
 pub(crate) fn merge(path: &[&str], base: &mut Mapping, over: Mapping) {
     for (key, value) in over {
         let name = scalar(&key).unwrap_or_default();
@@ -23,7 +22,7 @@ pub(crate) fn merge(path: &[&str], base: &mut Mapping, over: Mapping) {
     }
 }
 
-/// Whether what stands there only makes sense as a whole.
+/// Whether the value at `path` is replaced instead of merged.
 fn is_whole(path: &[&str]) -> bool {
     matches!(
         path,
@@ -34,7 +33,7 @@ fn is_whole(path: &[&str]) -> bool {
     )
 }
 
-/// Takes the tags of merging out of a tree that is laid on nothing.
+/// Resolves the `!reset` and `!override` tags that remain after the last merge.
 pub(crate) fn settle(map: Mapping) -> Mapping {
     let settled = map.into_iter().filter_map(|(key, value)| match value {
         Value::Tagged(tagged) if tagged.tag == "!reset" => None,
@@ -59,13 +58,13 @@ fn lay(path: &[&str], base: &mut Value, over: Value) {
             }
         }
         (Value::Sequence(base), Value::Sequence(over)) => lists(path, base, over),
-        // A key with nothing behind it says nothing.
+        // A null value overrides nothing.
         (_, Value::Null) => {}
         (base, over) => *base = over,
     }
 }
 
-/// Whether both have `key`, and not the same value.
+/// Whether both maps have `key` with different values.
 fn differs(base: &Mapping, over: &Mapping, key: &str) -> bool {
     matches!((base.get(key), over.get(key)), (Some(base), Some(over)) if base != over)
 }
@@ -73,7 +72,7 @@ fn differs(base: &Mapping, over: &Mapping, key: &str) -> bool {
 fn lists(path: &[&str], base: &mut Vec<Value>, over: Vec<Value>) {
     let keyed = |one: &Value, other: &Value, keys: &[&str]| keys.iter().all(|key| text(one, key) == text(other, key));
     let same = |one: &Value, other: &Value| match path {
-        // A port of the nodes has one meaning; those that are chosen are told apart by what they lead to.
+        // A published port identifies the entry. Entries with dynamic ports are identified by their target.
         ["services", _, "ports"] if text(one, "published").is_some() => keyed(one, other, &["published", "protocol"]),
         ["services", _, "ports"] => keyed(one, other, &["published", "target", "protocol"]),
         ["services", _, "volumes"] => keyed(one, other, &["target"]),

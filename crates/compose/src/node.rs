@@ -1,4 +1,4 @@
-//! A value of a compose file together with its path, so that every error names the place.
+//! Typed access to YAML values. Each value carries its path for error messages.
 
 use crate::ComposeError;
 use serde_norway::{Mapping, Value};
@@ -6,22 +6,18 @@ use std::collections::BTreeMap;
 
 type Result<T> = std::result::Result<T, ComposeError>;
 
-/// A value and where it stands.
 #[derive(Debug, Clone)]
 pub(crate) struct Node<'a> {
-    /// Keys from the top, joined by dots.
+    /// The keys from the root, joined by dots.
     pub(crate) path: String,
-    /// The value.
     pub(crate) value: &'a Value,
 }
 
 impl<'a> Node<'a> {
-    /// The value at `path`.
     pub(crate) fn new(path: impl Into<String>, value: &'a Value) -> Self {
         Self { path: path.into(), value }
     }
 
-    /// An error about this value.
     pub(crate) fn invalid(&self, why: impl Into<String>) -> ComposeError {
         ComposeError::invalid(&self.path, why)
     }
@@ -30,21 +26,17 @@ impl<'a> Node<'a> {
         self.invalid(format!("must be {what}"))
     }
 
-    /// Whether nothing is written.
     pub(crate) fn is_null(&self) -> bool {
         self.value.is_null()
     }
 
-    /// The value under `key`, unless there is none or it is empty.
+    /// Returns `None` if `key` is absent or null.
     pub(crate) fn get(&self, key: &str) -> Option<Node<'a>> {
         let value = self.value.as_mapping()?.get(key)?;
         (!value.is_null()).then(|| Node::new(format!("{}.{key}", self.path), value))
     }
 
-    /// The entries of a map, in the order of their keys; nothing counts as an empty map.
-    ///
-    /// # Errors
-    /// If this is no map, or a key is no text.
+    /// Returns the entries of a map. Null counts as an empty map.
     pub(crate) fn entries(&self) -> Result<BTreeMap<String, Node<'a>>> {
         let map: &Mapping = match self.value {
             Value::Null => return Ok(BTreeMap::new()),
@@ -60,10 +52,7 @@ impl<'a> Node<'a> {
             .collect()
     }
 
-    /// Checks that this is a map with no keys but `known` and `x-…`.
-    ///
-    /// # Errors
-    /// Names the first key that is not known.
+    /// Checks that this is a map whose keys are in `known` or start with `x-`.
     pub(crate) fn only(&self, known: &[&str]) -> Result<()> {
         match self.entries()?.into_keys().find(|key| !known.contains(&key.as_str()) && !key.starts_with("x-")) {
             Some(key) => Err(ComposeError::UnknownKey { path: self.path.clone(), key }),
@@ -71,10 +60,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The values of a list; nothing counts as an empty one.
-    ///
-    /// # Errors
-    /// If this is no list.
+    /// Returns the items of a list. Null counts as an empty list.
     pub(crate) fn items(&self) -> Result<Vec<Node<'a>>> {
         match self.value {
             Value::Null => Ok(Vec::new()),
@@ -85,18 +71,12 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A text; numbers and switches count as theirs.
-    ///
-    /// # Errors
-    /// If this is a map, a list or nothing.
+    /// Returns a scalar as a string.
     pub(crate) fn text(&self) -> Result<String> {
         scalar(self.value).ok_or_else(|| self.must_be("a string"))
     }
 
-    /// A text, or several: a single one counts as a list of one.
-    ///
-    /// # Errors
-    /// If anything in it is no text.
+    /// Returns a list of strings. A scalar counts as a list of one.
     pub(crate) fn texts(&self) -> Result<Vec<String>> {
         match self.value {
             Value::Sequence(_) | Value::Null => self.items()?.iter().map(Node::text).collect(),
@@ -104,10 +84,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A whole number, also one written as text.
-    ///
-    /// # Errors
-    /// If it is no number, or beyond `T`.
+    /// Also accepts a numeric string.
     pub(crate) fn whole<T: TryFrom<i128>>(&self) -> Result<T> {
         let number = match self.value {
             Value::Number(number) => number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from)),
@@ -117,10 +94,7 @@ impl<'a> Node<'a> {
         number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| self.must_be("an integer"))
     }
 
-    /// A number, also one written as text.
-    ///
-    /// # Errors
-    /// If it is none.
+    /// Also accepts a numeric string.
     pub(crate) fn float(&self) -> Result<f64> {
         let number = match self.value {
             Value::Number(number) => number.as_f64(),
@@ -130,10 +104,7 @@ impl<'a> Node<'a> {
         number.filter(|number| number.is_finite()).ok_or_else(|| self.must_be("a number"))
     }
 
-    /// A switch, also one written as text, in any of YAML's words.
-    ///
-    /// # Errors
-    /// If it is none.
+    /// Also accepts strings such as `yes` and `off`.
     pub(crate) fn switch(&self) -> Result<bool> {
         let on = match self.value {
             Value::Bool(on) => Some(*on),
@@ -147,10 +118,7 @@ impl<'a> Node<'a> {
         on.ok_or_else(|| self.must_be("a boolean"))
     }
 
-    /// A length of time in nanoseconds, not below zero.
-    ///
-    /// # Errors
-    /// Go's text if it is none.
+    /// Parses a non-negative duration into nanoseconds.
     pub(crate) fn duration(&self) -> Result<i64> {
         let text = self.text()?;
         match swarm_template::duration::parse(&text) {
@@ -160,18 +128,12 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A number of bytes, such as `64m` or `1024`.
-    ///
-    /// # Errors
-    /// Docker's text if it is none.
+    /// Parses a size, such as `64m` or `1024`.
     pub(crate) fn bytes(&self) -> Result<i64> {
         swarm_template::size::memory_bytes(&self.text()?).map_err(|error| self.invalid(error.to_string()))
     }
 
-    /// A file's mode: `0440` and `"0440"` are octal, as every Unix user means it.
-    ///
-    /// # Errors
-    /// If it is no mode.
+    /// Parses a file mode. Both `0440` and `"0440"` are octal.
     pub(crate) fn mode(&self) -> Result<u32> {
         match self.value {
             Value::String(text) => {
@@ -184,10 +146,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A map of texts, or the same as a list of `KEY=VALUE`. A key without a value has none.
-    ///
-    /// # Errors
-    /// If anything in it is no text.
+    /// Accepts a map or a list of `KEY=VALUE`. A bare key maps to `None`.
     pub(crate) fn pairs(&self) -> Result<BTreeMap<String, Option<String>>> {
         if let Value::Sequence(_) = self.value {
             let split = |text: String| match text.split_once('=') {
@@ -199,16 +158,13 @@ impl<'a> Node<'a> {
         self.entries()?.into_iter().map(|(key, node)| Ok((key, if node.is_null() { None } else { Some(node.text()?) }))).collect()
     }
 
-    /// As [`Node::pairs`], with an empty text where there is no value.
-    ///
-    /// # Errors
-    /// If anything in it is no text.
+    /// Like [`Node::pairs`], but a bare key maps to an empty string.
     pub(crate) fn labels(&self) -> Result<BTreeMap<String, String>> {
         Ok(self.pairs()?.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect())
     }
 }
 
-/// The text of a value that is neither map, list nor nothing.
+/// Converts a string, boolean or number to a string.
 pub(crate) fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),

@@ -1,5 +1,5 @@
-//! The one form of everything that compose files may write in several: lists of pairs become maps, short texts become long
-//! maps, single texts lists. Only then can files be laid over each other.
+//! Normalizes alternative syntaxes so that files can be merged. Lists of pairs become maps, short forms become long forms, and single
+//! strings become lists.
 
 use crate::ComposeError;
 use crate::node::Node;
@@ -10,14 +10,10 @@ type Result<T> = std::result::Result<T, ComposeError>;
 
 /// Maps that may be written as lists of `KEY=VALUE`.
 const PAIRS: [&str; 4] = ["environment", "labels", "sysctls", "annotations"];
-/// Lists that may be written as one text.
+/// Lists that may be written as one string.
 const LISTS: [&str; 5] = ["dns", "dns_search", "dns_opt", "tmpfs", "expose"];
 
-/// Brings all services into normal form. Unless `is_final`, with all variables replaced, short texts that hold one stay as they are:
-/// nobody knows yet where they divide.
-///
-/// # Errors
-/// On values that have neither form.
+/// Normalizes all services. Without interpolation, short forms that contain a variable stay unchanged, because they cannot be split yet.
 pub(crate) fn services(services: &mut Value, is_final: bool) -> Result<()> {
     let Value::Mapping(services) = services else { return Ok(()) };
     for (name, service) in services.iter_mut() {
@@ -31,7 +27,7 @@ pub(crate) fn services(services: &mut Value, is_final: bool) -> Result<()> {
     Ok(())
 }
 
-/// Applies `change` to the value under `key`, if there is one; a tag of a merge stays before it.
+/// Applies `change` to the value under `key`, if any. Keeps its `!reset` or `!override` tag.
 fn change(path: &str, map: &mut Mapping, key: &str, change: impl FnOnce(&Node<'_>) -> Result<Value>) -> Result<()> {
     let Some(inner) = map.get_mut(key).map(untagged) else { return Ok(()) };
     if inner.is_null() {
@@ -41,7 +37,6 @@ fn change(path: &str, map: &mut Mapping, key: &str, change: impl FnOnce(&Node<'_
     Ok(())
 }
 
-/// The value behind a tag of a merge, or the value itself.
 fn untagged(value: &mut Value) -> &mut Value {
     match value {
         Value::Tagged(tagged) => &mut tagged.value,
@@ -80,7 +75,7 @@ fn one_service(path: &str, map: &mut Mapping, is_final: bool) -> Result<()> {
 fn pairs(node: &Node<'_>) -> Result<Value> {
     let mut pairs = node.pairs()?;
     if let Value::Mapping(map) = node.value {
-        // Tags of a merge are for later, with what they stand on.
+        // Tagged values stay unchanged until the merge.
         let tagged: Mapping =
             map.iter().filter(|(_, value)| matches!(value, Value::Tagged(_))).map(|(k, v)| (k.clone(), v.clone())).collect();
         pairs.retain(|key, _| !tagged.contains_key(key.as_str()));
@@ -90,7 +85,7 @@ fn pairs(node: &Node<'_>) -> Result<Value> {
     Ok(Value::Mapping(pairs.into_iter().map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from))).collect()))
 }
 
-/// A command: a list of words, or a line that a shell would split.
+/// Accepts a list of words, or a string to split like a shell.
 fn words(node: &Node<'_>) -> Result<Vec<String>> {
     match node.value {
         Value::Sequence(_) => node.texts(),
@@ -98,7 +93,7 @@ fn words(node: &Node<'_>) -> Result<Vec<String>> {
     }
 }
 
-/// A health check given as a line runs in a shell.
+/// A health check given as a string runs in a shell.
 fn health_test(node: &Node<'_>) -> Result<Value> {
     Ok(match node.value {
         Value::Sequence(_) => node.texts()?.into(),
@@ -106,8 +101,8 @@ fn health_test(node: &Node<'_>) -> Result<Value> {
     })
 }
 
-/// `NAME:IP` each. A list keeps its order and a map gets that of its lines, as with Docker: another order would be another
-/// service, and cost the tasks an update.
+/// Returns `NAME:IP` entries. As in Docker, a list keeps its order and a map is sorted. A different order would change the spec and restart
+/// the tasks.
 fn extra_hosts(node: &Node<'_>) -> Result<Value> {
     if let Value::Sequence(_) = node.value {
         let line = |line: String| match line.split_once('=') {
@@ -118,7 +113,7 @@ fn extra_hosts(node: &Node<'_>) -> Result<Value> {
     }
     let mut lines = Vec::new();
     let mut hosts: Vec<_> = node.entries()?.into_iter().collect();
-    // With the colon `db-1` comes before `db`.
+    // The colon sorts `db-1` before `db`.
     hosts.sort_by_cached_key(|(name, _)| format!("{name}:"));
     for (name, addresses) in hosts {
         lines.extend(addresses.texts()?.into_iter().map(|address| format!("{name}:{address}")));
@@ -126,7 +121,7 @@ fn extra_hosts(node: &Node<'_>) -> Result<Value> {
     Ok(lines.into())
 }
 
-/// Maps with `path`, `required` and `format`.
+/// Returns a list of maps with `path`, `required` and `format`.
 fn env_files(node: &Node<'_>) -> Result<Value> {
     let long = |node: &Node<'_>| {
         if node.value.is_mapping() {
@@ -143,7 +138,7 @@ fn env_files(node: &Node<'_>) -> Result<Value> {
     }
 }
 
-/// A map from network to settings.
+/// Returns a map from network to settings.
 fn networks(node: &Node<'_>) -> Result<Value> {
     if let Value::Sequence(_) = node.value {
         return Ok(Value::Mapping(node.texts()?.into_iter().map(|name| (name.into(), Value::Null)).collect()));
@@ -152,7 +147,7 @@ fn networks(node: &Node<'_>) -> Result<Value> {
     Ok(node.value.clone())
 }
 
-/// A reference to a secret or config.
+/// Returns the long form of a secret or config reference.
 fn source(node: &Node<'_>) -> Result<Value> {
     if node.value.is_mapping() {
         return Ok(node.value.clone());
@@ -162,7 +157,7 @@ fn source(node: &Node<'_>) -> Result<Value> {
     Ok(map.into())
 }
 
-/// A list whose items may each stand for several.
+/// Expands each item of a list into one or more items.
 fn flat(node: &Node<'_>, long: impl Fn(&Node<'_>) -> Result<Vec<Value>>) -> Result<Value> {
     let mut all = Vec::new();
     for item in node.items()? {

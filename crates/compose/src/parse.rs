@@ -1,4 +1,4 @@
-//! One file: from text to a tree with merge keys applied and variables replaced.
+//! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the services.
 
 use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
@@ -7,29 +7,24 @@ use serde_norway::{Mapping, Value};
 
 type Result<T> = std::result::Result<T, ComposeError>;
 
-/// The newest schema; what a file without `version` counts as.
+/// The newest schema version, and the default.
 pub(crate) const VERSION: &str = "3.13";
-/// Its last part.
 const MINOR_MAX: u32 = 13;
 
-/// Parts of a file whose values may hold variables.
+/// The sections in which variables are interpolated.
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
-/// Keys of a file.
+/// The valid top-level keys.
 const KEYS: [&str; 8] = ["version", "name", "include", "services", "networks", "volumes", "secrets", "configs"];
 
-/// A file as a tree in normal form.
+/// A normalized compose file.
 #[derive(Debug, Clone)]
 pub(crate) struct Document {
-    /// `version`, or the newest.
     pub(crate) version: String,
-    /// The rest, with `services` and the others always maps.
+    /// Contains every section as a map.
     pub(crate) tree: Mapping,
 }
 
-/// Reads a file. Without `lookup`, variables are left as they are.
-///
-/// # Errors
-/// On what is no YAML, unknown keys, other versions and broken variables.
+/// Without `lookup`, variables are not interpolated.
 pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Result<Document> {
     let yaml = |error: serde_norway::Error| ComposeError::Yaml { file: file.to_owned(), why: error.to_string() };
     let mut value: Value = serde_norway::from_str(text).map_err(yaml)?;
@@ -58,15 +53,15 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Resul
     Ok(Document { version, tree })
 }
 
-/// Puts what stands under `<<` in the maps around it. Their own keys win, then those of earlier maps.
+/// Applies YAML merge keys (`<<`). A map's own keys win, then the keys of earlier merged maps.
 ///
-/// `Value::apply_merge` leaves the `<<` that a merged map has itself as a plain key.
+/// `Value::apply_merge` is not enough, because it leaves a `<<` inside a merged map unresolved.
 fn apply_merge_keys(value: &mut Value) -> std::result::Result<(), &'static str> {
     match value {
         Value::Sequence(items) => items.iter_mut().try_for_each(apply_merge_keys),
         Value::Tagged(tagged) => apply_merge_keys(&mut tagged.value),
         Value::Mapping(map) => {
-            // What stands under `<<` is among them, and so complete when it is merged.
+            // This includes the value of `<<`, which is therefore resolved before it is merged.
             map.values_mut().try_for_each(apply_merge_keys)?;
             let merged = match map.remove("<<") {
                 None => return Ok(()),

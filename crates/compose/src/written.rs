@@ -1,4 +1,4 @@
-//! What `config` writes: the merged files with what is around them put in, so that the result means the same from any folder.
+//! Renders a project for `stack config`. Variables and paths are resolved, so the output is valid in any directory.
 
 use crate::node::{Node, scalar};
 use crate::stack::{environment, external, unsupported};
@@ -7,11 +7,8 @@ use serde_norway::{Mapping, Value};
 
 type Result<T> = std::result::Result<T, ComposeError>;
 
-/// The sections of a project with values of variables, full paths, and the names of external objects. Where variables are replaced
-/// a dollar that stays is doubled, since the result is read like any other file.
-///
-/// # Errors
-/// On files of variables that cannot be read, and on values of the wrong form.
+/// Returns the sections with resolved variables, absolute paths and external names. After interpolation, each remaining `$` is doubled,
+/// because deploying the output interpolates it again.
 pub(crate) fn complete(project: &Project, around: &Surroundings<'_>) -> Result<Mapping> {
     let mut whole = project.tree.clone();
     for (section, part) in whole.iter_mut() {
@@ -63,7 +60,7 @@ fn service(project: &Project, around: &Surroundings<'_>, path: &str, value: &mut
             mount.insert("source".into(), source.into());
         }
     }
-    // What has no effect here, and what older readers refuse.
+    // These options have no effect, and older parsers reject them.
     for mount in items(service, "volumes") {
         for section in ["bind", "volume"] {
             let Some(Value::Mapping(options)) = mount.get_mut(section) else { continue };
@@ -78,7 +75,7 @@ fn service(project: &Project, around: &Surroundings<'_>, path: &str, value: &mut
     }
     for section in ["secrets", "configs"] {
         for reference in items(service, section) {
-            // Older readers know only numbers, and take them for decimal ones.
+            // Older parsers accept only decimal numbers.
             if let Some(mode) = reference.get("mode").map(|mode| Node::new(format!("{path}.{section}.mode"), mode).mode()).transpose()? {
                 reference.insert("mode".into(), mode.into());
             }
@@ -91,7 +88,7 @@ fn items<'a>(service: &'a mut Mapping, key: &str) -> impl Iterator<Item = &'a mu
     service.get_mut(key).and_then(Value::as_sequence_mut).into_iter().flatten().filter_map(Value::as_mapping_mut)
 }
 
-/// A network, volume, secret or config.
+/// Resolves a network, volume, secret or config.
 fn shared(project: &Project, path: &str, key: &str, value: &mut Value) -> Result<()> {
     if value.is_null() {
         *value = Mapping::new().into();
@@ -114,7 +111,7 @@ fn shared(project: &Project, path: &str, key: &str, value: &mut Value) -> Result
     Ok(())
 }
 
-/// Completes the path under `key`, unless only a variable tells whether it is complete.
+/// Makes the path under `key` absolute, unless it starts with a variable.
 fn full_path(project: &Project, object: &mut Mapping, key: &str) {
     if let Some(path) = object.get(key).and_then(Value::as_str).filter(|path| !path.starts_with('$')) {
         let path = crate::cleaned(&project.path(path)).display().to_string();

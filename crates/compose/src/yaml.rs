@@ -1,20 +1,17 @@
-//! YAML as `docker stack config` lays it out: lists indented, keys in a fixed order, and quotes where another reader could take
-//! a text for something else.
+//! Writes YAML like `docker stack config`: indented lists, a fixed key order, and quotes around ambiguous strings.
 
 use crate::node::scalar;
 use serde_norway::{Mapping, Value};
 
-/// Columns from one level to the next.
 const STEP: usize = 2;
 
-/// The text of a compose file.
 pub(crate) fn text(whole: &Mapping) -> String {
     let mut out = String::new();
     map(&mut out, 0, &[], whole);
     out
 }
 
-/// Keys that come first in the map at `path`, in this order; the others follow by name.
+/// Returns the keys that come first in the map at `path`. The other keys follow by name.
 fn first(path: &[&str]) -> &'static [&'static str] {
     match path {
         [] => &["version", "services", "networks", "volumes", "secrets", "configs"],
@@ -39,11 +36,11 @@ fn first(path: &[&str]) -> &'static [&'static str] {
 fn map(out: &mut String, indent: usize, path: &[&str], map: &Mapping) {
     let first = first(path);
     let mut entries: Vec<(String, &Value)> = map.iter().map(|(key, value)| (scalar(key).unwrap_or_default(), value)).collect();
-    // An underscore comes before letters of both cases, and a check of health stands behind the name of the host.
+    // Docker sorts an underscore before all letters, and `healthcheck` after `hostname`.
     let place = |key: &str| if key == "healthcheck" { "hostname ".to_owned() } else { key.replace('_', " ") };
     entries.sort_by_cached_key(|(key, _)| (first.iter().position(|known| known == key).unwrap_or(first.len()), place(key)));
     for (at, (name, inner)) in entries.iter().enumerate() {
-        // The first key of a list's item stands behind its dash.
+        // The first key of a list item follows the dash.
         if at > 0 || !out.ends_with("- ") {
             out.extend(std::iter::repeat_n(' ', indent));
         }
@@ -53,7 +50,7 @@ fn map(out: &mut String, indent: usize, path: &[&str], map: &Mapping) {
     }
 }
 
-/// What stands behind a key or a dash in column `indent`.
+/// Writes the value of a key or list item at column `indent`.
 fn value(out: &mut String, indent: usize, path: &[&str], value: &Value) {
     match value {
         Value::Mapping(inner) if !inner.is_empty() => {
@@ -90,11 +87,11 @@ fn list(out: &mut String, indent: usize, path: &[&str], items: &[Value]) {
     }
 }
 
-/// A value that has nothing below it. The lines of a long text stand below the column `indent`.
+/// Formats a scalar or an empty collection. Multi-line strings are indented relative to `indent`.
 fn word(value: &Value, indent: usize) -> String {
     let Value::String(text) = value else { return one_line(value) };
     if text.contains('\n') {
-        // The indentation of a block is taken from its first line, and its end from the last.
+        // A block scalar cannot represent leading whitespace or trailing blank lines without extra indicators.
         let is_block =
             !text.starts_with([' ', '\t', '\n']) && !text.ends_with("\n\n") && !text.chars().any(|c| c.is_control() && c != '\n');
         return if is_block { block(text, indent + STEP) } else { quoted(text) };
@@ -122,7 +119,7 @@ fn block(text: &str, indent: usize) -> String {
     written
 }
 
-/// Whether some reader of YAML takes the bare text for a number, a switch, a time or nothing.
+/// Whether a YAML parser could read the unquoted text as a number, a boolean, a time or null.
 fn is_doubtful(text: &str) -> bool {
     const SWITCHES: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:~".contains(&byte));

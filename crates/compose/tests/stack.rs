@@ -1,4 +1,4 @@
-//! Whole compose files, as a user writes them, and the stack that they make.
+//! Tests the conversion of complete compose files into stacks.
 
 use std::path::{Path, PathBuf};
 use swarm_compose::{Source, Stack, Surroundings, load};

@@ -1,4 +1,4 @@
-//! Go's `time.Duration`: its text form, read and written. Durations are nanoseconds.
+//! Parses and formats Go's `time.Duration`. Durations are in nanoseconds.
 
 const NANO: u64 = 1;
 const MICRO: u64 = 1_000 * NANO;
@@ -7,35 +7,19 @@ const SECOND: u64 = 1_000 * MILLI;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-/// Text that is no duration, in Go's words.
+/// The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// Not of the form `1h30m`, or beyond 292 years.
+    /// The syntax is wrong, or the duration exceeds 292 years.
     #[error("time: invalid duration {}", quoted(text))]
-    Invalid {
-        /// The text.
-        text: String,
-    },
-    /// A number without unit.
+    Invalid { text: String },
     #[error("time: missing unit in duration {}", quoted(text))]
-    MissingUnit {
-        /// The text.
-        text: String,
-    },
-    /// A unit other than `h m s ms us ns`.
+    MissingUnit { text: String },
     #[error("time: unknown unit {} in duration {}", quoted(unit), quoted(text))]
-    UnknownUnit {
-        /// The unit.
-        unit: String,
-        /// The text.
-        text: String,
-    },
+    UnknownUnit { unit: String, text: String },
 }
 
-/// Reads a duration such as `1h30m`, `1.5s` or `-2us`, in nanoseconds.
-///
-/// # Errors
-/// [`DurationError`]
+/// Parses a duration such as `1h30m`, `1.5s` or `-2us`.
 pub fn parse(text: &str) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid { text: text.into() };
     let negative = text.starts_with('-');
@@ -59,7 +43,7 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
         let end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
         let (unit_name, after) = after.split_at(end);
         if unit_name.is_empty() {
-            // Go finds a number that does not fit before it misses the unit.
+            // Go reports an overflow before a missing unit.
             leading_int(whole).ok_or_else(invalid)?;
             return Err(DurationError::MissingUnit { text: text.into() });
         }
@@ -68,7 +52,7 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
         let mut value = whole.checked_mul(unit).filter(|v| *v <= 1 << 63).ok_or_else(invalid)?;
         let (digits, scale) = leading_fraction(fraction);
         if digits > 0 {
-            // Floating point, as Go does, so that the last digit is the same.
+            // Go uses floating point here, which affects the last digit.
             value += (digits as f64 * (unit as f64 / scale)) as u64;
         }
         total = total.checked_add(value).filter(|t| *t <= 1 << 63).ok_or_else(invalid)?;
@@ -102,8 +86,7 @@ fn leading_int(digits: &str) -> Option<u64> {
     digits.parse().ok().filter(|value| *value <= 1 << 63)
 }
 
-/// The digits behind the point as a number, and what to divide it by. Digits that do not fit are
-/// dropped.
+/// Returns the fractional digits as a number and its divisor. Drops digits that would overflow.
 fn leading_fraction(digits: &str) -> (u64, f64) {
     let mut value = 0u64;
     let mut scale = 1f64;
@@ -118,7 +101,7 @@ fn leading_fraction(digits: &str) -> (u64, f64) {
     (value, scale)
 }
 
-/// Writes a duration of `nanos` nanoseconds as Go does: `1h30m0s`, `1.5s`, `100µs`, `0s`.
+/// Formats a duration like Go: `1h30m0s`, `1.5s`, `100µs`, `0s`.
 pub fn format(nanos: i64) -> String {
     let magnitude = nanos.unsigned_abs();
     let body = if magnitude == 0 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::value::Value;
 
-/// What a function takes in one argument. Arguments of another type are refused in Go's words.
+/// The type of a parameter. An argument of another type fails with Go's error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Param {
     /// Anything, `nil` included.
@@ -37,13 +37,12 @@ impl Param {
     }
 }
 
-/// Why a function refused its arguments; shown after `error calling <name>: `.
+/// An error from a function, displayed after `error calling <name>: `.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct FunctionError(String);
 
 impl FunctionError {
-    /// An error that reads `message`.
     pub fn new(message: impl Into<String>) -> FunctionError {
         FunctionError(message.into())
     }
@@ -51,13 +50,13 @@ impl FunctionError {
 
 type Body = dyn Fn(&[Value]) -> Result<Value, FunctionError> + Send + Sync;
 
-/// A function for templates: what it takes and what it does.
+/// A function that templates can call.
 ///
-/// The body sees arguments that were checked against the parameters, in number and type.
+/// The engine checks the number and types of the arguments before it calls the body.
 #[derive(Clone)]
 pub struct Function {
     pub(crate) params: Arc<[Param]>,
-    /// The type of any number of further arguments.
+    /// The type of the variadic parameter.
     pub(crate) variadic: Option<Param>,
     body: Arc<Body>,
 }
@@ -101,7 +100,7 @@ impl Function {
         Function::getter(move || value.clone())
     }
 
-    /// Calls it. `args` must match the parameters.
+    /// `args` must match the parameters.
     pub(crate) fn call(&self, args: &[Value]) -> Result<Value, FunctionError> {
         (self.body)(args)
     }

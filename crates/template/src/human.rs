@@ -1,4 +1,4 @@
-//! Durations and sizes for people, as docker writes them.
+//! Formats human-readable durations and sizes like Docker.
 
 use crate::gofmt::{Style, format_float};
 
@@ -10,9 +10,9 @@ const WEEK: i64 = 7 * DAY;
 const MONTH: i64 = 30 * DAY;
 const YEAR: i64 = 365 * DAY;
 
-/// An approximation of a duration of `nanos` nanoseconds: `About a minute`, `3 hours`.
+/// Approximates a duration: `About a minute`, `3 hours`.
 ///
-/// Seconds and minutes are cut, everything longer is rounded. Negative durations count as none.
+/// Seconds and minutes are truncated, and larger units are rounded. A negative duration counts as zero.
 pub fn duration(nanos: i64) -> String {
     let seconds = nanos / SECOND;
     let minutes = nanos / MINUTE;
@@ -39,12 +39,12 @@ fn rounded(nanos: i64, unit: i64) -> i64 {
 const BINARY: [&str; 9] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB", "ZiB", "YiB"];
 const DECIMAL: [&str; 9] = ["B", "kB", "MB", "GB", "TB", "PB", "EB", "ZB", "YB"];
 
-/// A size in bytes with four digits and a unit of 1024s: `1.5GiB`.
+/// Formats a size with four significant digits and a binary unit: `1.5GiB`.
 pub fn bytes(size: f64) -> String {
     scaled(size, 1024.0, &BINARY)
 }
 
-/// A size in bytes with four digits and a unit of 1000s: `1.5GB`.
+/// Formats a size with four significant digits and a decimal unit: `1.5GB`.
 pub fn decimal_bytes(size: f64) -> String {
     scaled(size, 1000.0, &DECIMAL)
 }

@@ -1,26 +1,20 @@
-//! Go templates, and what the docker command line builds on them.
+//! Renders Go templates and the output formats of the docker CLI.
 //!
-//! `--format` takes a Go template, and so do some fields of service specs. This room renders them
-//! with Go's results and Go's error messages, which scripts match on. It also has the formats that
-//! belong with them: tables, JSON, durations, sizes, natural order.
+//! Docker uses Go templates in `--format` and in some fields of service specs. This crate reproduces Go's output and error messages,
+//! because scripts depend on both. It also provides tables, JSON, durations, sizes and natural ordering.
 //!
-//! The same input always gives the same output: there is no clock, no randomness and no I/O here.
-//! Hostile templates end with an error: depth, steps and output are bounded by [`Limits`].
+//! Rendering is deterministic: the crate uses no clock, randomness or I/O. [`Limits`] bounds depth, steps and output, so a hostile template
+//! fails with an error.
 
 mod docker;
-/// Go's durations.
 pub mod duration;
 mod exec;
 mod function;
 mod gofmt;
-/// Durations and sizes for people.
 pub mod human;
-/// JSON text as Go writes and formats it.
 pub mod json;
 mod lang;
-/// Natural order.
 pub mod natural;
-/// Amounts of memory and processors.
 pub mod size;
 mod structs;
 mod value;

@@ -33,7 +33,7 @@ pub fn compare(a: &str, b: &str) -> Ordering {
     a.len().cmp(&b.len())
 }
 
-/// The leading number without its zeros, and what follows.
+/// Splits off the leading number, without its leading zeros.
 fn take_number(text: &[u8]) -> (&[u8], &[u8]) {
     let zeros = text.iter().take_while(|byte| **byte == b'0').count();
     let digits = text[zeros..].iter().take_while(|byte| byte.is_ascii_digit()).count();

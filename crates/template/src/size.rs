@@ -1,41 +1,24 @@
-//! Amounts people write: memory in bytes, processors in billionths.
+//! Parses memory sizes into bytes and CPU counts into nano-CPUs.
 
 use crate::gofmt::quote;
 use crate::lang::parse_float;
 
-/// Text that is no size, in docker's words.
+/// The messages match Docker's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// No number in it, or a negative one.
     #[error("invalid size: '{text}'")]
-    Invalid {
-        /// The text.
-        text: String,
-    },
-    /// What stands before the unit is no number.
+    Invalid { text: String },
     #[error("strconv.ParseFloat: parsing {}: invalid syntax", quote(number))]
-    Number {
-        /// That part of the text.
-        number: String,
-    },
-    /// A unit other than `b`, `k`, `m`, `g`, `t`, `p`, the latter also with `b` or `ib`.
+    Number { number: String },
     #[error("invalid suffix: '{suffix}'")]
-    Suffix {
-        /// The unit.
-        suffix: String,
-    },
+    Suffix { suffix: String },
 }
 
-/// Reads an amount of memory such as `512m`, `1.5g` or `64 KiB`, in bytes; units are 1024s.
-///
-/// Amounts beyond `i64` are the largest `i64`.
-///
-/// # Errors
-/// [`SizeError`]
+/// Parses a size such as `512m`, `1.5g` or `64 KiB`. Units are powers of 1024. The result saturates at `i64::MAX`.
 pub fn memory_bytes(text: &str) -> Result<i64, SizeError> {
     let invalid = || SizeError::Invalid { text: text.into() };
     let last = text.rfind(|c: char| c.is_ascii_digit() || c == '.' || c == ' ').ok_or_else(invalid)?;
-    // A single space may stand between number and unit.
+    // One space may separate number and unit.
     let number = if text[last..].starts_with(' ') { &text[..last] } else { &text[..=last] };
     let suffix = &text[last + 1..];
 
@@ -66,27 +49,18 @@ fn unit(suffix: &str) -> Option<u64> {
     matches!(&suffix[1..], "" | "b" | "ib").then_some(1 << (10 * exponent))
 }
 
-/// Text that is no number of processors, in docker's words.
+/// The messages match Docker's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CpusError {
-    /// Not a decimal number or fraction.
     #[error("failed to parse {text} as a rational number")]
-    Syntax {
-        /// The text.
-        text: String,
-    },
-    /// Not a whole number of billionths.
+    Syntax { text: String },
     #[error("value is too precise")]
     TooPrecise,
-    /// More than nine billion processors.
     #[error("value is too large")]
     TooLarge,
 }
 
-/// Reads a number of processors such as `1.5`, in billionths, exactly.
-///
-/// # Errors
-/// [`CpusError`]
+/// Parses a CPU count such as `1.5` or `1/4` into nano-CPUs, without rounding.
 pub fn nano_cpus(text: &str) -> Result<i64, CpusError> {
     const NANOS: i128 = 1_000_000_000;
     let (numerator, denominator) = rational(text)?;
@@ -97,14 +71,14 @@ pub fn nano_cpus(text: &str) -> Result<i64, CpusError> {
     i64::try_from(nanos / denominator).map_err(|_| CpusError::TooLarge)
 }
 
-/// Writes a number of processors given in billionths with three decimals: `0.500`.
+/// Formats nano-CPUs with three decimals: `0.500`.
 pub fn format_cpus(nanos: i64) -> String {
     let thousandths = (nanos.unsigned_abs() + 500_000) / 1_000_000;
     let sign = if nanos < 0 { "-" } else { "" };
     format!("{sign}{}.{:03}", thousandths / 1000, thousandths % 1000)
 }
 
-/// `a/b`, or a decimal number with an optional exponent, as a reduced-enough fraction.
+/// Parses `a/b`, or a decimal number with an optional exponent, into numerator and denominator.
 fn rational(text: &str) -> Result<(i128, i128), CpusError> {
     let syntax = || CpusError::Syntax { text: text.into() };
     if let Some((numerator, denominator)) = text.split_once('/') {
@@ -131,7 +105,7 @@ fn rational(text: &str) -> Result<(i128, i128), CpusError> {
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(syntax());
     }
-    // Trailing zeros say nothing, and without them more exponents fit.
+    // Moving trailing zeros into the exponent avoids overflows.
     let significant = digits.trim_end_matches('0');
     let zeros = digits.len() - significant.len();
     if significant.is_empty() {

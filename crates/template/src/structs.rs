@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::function::Function;
 use crate::value::Value;
 
-/// A Go struct, or a pointer to one: named fields in order, and methods.
+/// A Go struct or a pointer to one, with ordered fields and methods.
 ///
-/// Asking for a field it does not have is an error naming the type, unlike asking a map.
+/// Unlike a missing map key, a missing field is always an error.
 #[derive(Clone, Debug)]
 pub struct Struct {
     type_name: Arc<str>,
@@ -19,16 +19,15 @@ pub struct Struct {
     json: JsonForm,
 }
 
-/// A field of a [`Struct`].
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
     pub(crate) name: Arc<str>,
     pub(crate) value: Value,
     /// Fields of an embedded struct count as fields of the outer one.
     pub(crate) embedded: bool,
-    /// Left out of JSON when empty (Go's `omitempty`).
+    /// Go's `omitempty`.
     pub(crate) omit_empty: bool,
-    /// Its name in JSON, where that differs.
+    /// Set if the JSON name differs.
     pub(crate) json_name: Option<Arc<str>>,
 }
 
@@ -43,7 +42,7 @@ pub(crate) enum JsonForm {
     Text(Arc<str>),
 }
 
-/// A nil pointer to a struct. Its fields are errors, but different ones from unknown fields.
+/// A nil pointer to a struct. Accessing a known field fails with a different error than accessing an unknown one.
 #[derive(Clone, Debug)]
 pub struct NilPointer {
     pub(crate) type_name: Arc<str>,
@@ -68,9 +67,7 @@ impl Struct {
         Struct { pointer: true, ..Struct::new(type_name) }
     }
 
-    /// A Go `time.Time` from its RFC 3339 text; other text is taken as it is.
-    ///
-    /// Prints as Go prints times: `2024-01-02 03:04:05.000000006 +0000 UTC`.
+    /// Creates a Go `time.Time` from RFC 3339 text. It prints as `2024-01-02 03:04:05.000000006 +0000 UTC`. Invalid text prints unchanged.
     pub fn time(rfc3339: &str) -> Struct {
         let shown = go_time_text(rfc3339).unwrap_or_else(|| rfc3339.to_string());
         let mut json = String::new();
@@ -92,7 +89,7 @@ impl Struct {
         self.add(name, value.into(), false, false)
     }
 
-    /// Adds a field that JSON leaves out when it is empty.
+    /// Adds a field that JSON omits when it is empty.
     #[must_use]
     pub fn optional_field(self, name: &str, value: impl Into<Value>) -> Struct {
         self.add(name, value.into(), false, true)
@@ -120,7 +117,7 @@ impl Struct {
         self
     }
 
-    /// Sets what the `String()` method returns, and thereby how the struct prints.
+    /// Sets the result of `String()`, which is also the printed form.
     #[must_use]
     pub fn string_text(mut self, text: &str) -> Struct {
         self.text = Some(text.into());
@@ -147,7 +144,6 @@ impl Struct {
         self.pointer
     }
 
-    /// What the pointer points to.
     pub(crate) fn dereferenced(&self) -> Struct {
         Struct { pointer: false, ..self.clone() }
     }
@@ -168,7 +164,7 @@ impl Struct {
         &self.json
     }
 
-    /// The field called `name`: an own one first, then one of an embedded struct.
+    /// Finds a field. Direct fields take precedence over embedded ones.
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {
         if let Some(field) = self.fields.iter().find(|field| &*field.name == name) {
             return Some(&field.value);

@@ -1,8 +1,7 @@
-//! The data a template works on.
+//! The data model of templates.
 //!
-//! Go's templates look at data through reflection, and what they print or refuse depends on the
-//! Go type: a number from raw JSON compares like a string, a missing key of a map is no error but
-//! a missing field of a struct is. [`Value`] therefore carries the Go type along with the data.
+//! Go templates use reflection, so output and errors depend on the Go type. For example, a number from raw JSON compares like a string, and
+//! a missing struct field is an error while a missing map key is not. [`Value`] therefore carries the Go type with the data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use std::sync::Arc;
 use crate::function::Function;
 use crate::structs::{NilPointer, Struct};
 
-/// A value as a Go template sees it. Cloning is cheap: everything large is shared.
+/// A Go value. Clones share their data.
 #[derive(Clone, Debug, Default)]
 pub enum Value {
     /// Nothing: an absent map entry, JSON `null`, the literal `nil`. Prints as `<no value>`.
@@ -28,7 +27,7 @@ pub enum Value {
     Complex(f64, f64),
     /// Go `string`.
     String(Arc<str>),
-    /// Go `json.Number`: the text of a number from raw JSON. It is a string to comparisons.
+    /// Go `json.Number`: the text of a number from raw JSON. It compares like a string.
     Number(Arc<str>),
     /// A basic value of a named Go type, such as `int64` or `time.Duration`.
     Named(Arc<Named>),
@@ -51,7 +50,7 @@ pub struct Named {
     pub(crate) value: Value,
     pub(crate) text: Option<Arc<str>>,
     pub(crate) methods: BTreeMap<Arc<str>, Function>,
-    /// It is behind a pointer, and thereby true whatever it is.
+    /// A non-nil pointer is true regardless of its value.
     pub(crate) pointer: bool,
 }
 
@@ -68,7 +67,7 @@ pub struct List {
 pub struct Map {
     pub(crate) type_name: Arc<str>,
     pub(crate) entries: BTreeMap<Arc<str>, Value>,
-    /// What `index` gives for an absent key: the zero value of the element type.
+    /// The zero value of the element type, which `index` returns for a missing key.
     pub(crate) zero: Value,
     pub(crate) methods: BTreeMap<Arc<str>, Function>,
     pub(crate) nil: bool,
@@ -88,7 +87,7 @@ impl Value {
         }))
     }
 
-    /// A Go `int64`, which templates treat as an integer but do not pass where `int` is wanted.
+    /// A Go `int64`. Templates treat it as an integer, but an `int` parameter rejects it.
     pub fn int64(value: i64) -> Value {
         Value::named("int64", value)
     }
@@ -125,7 +124,7 @@ impl Value {
         Value::List(Arc::new(List::new("[]string", items)))
     }
 
-    /// A Go `map[string]string`, as labels are.
+    /// A Go `map[string]string`, such as labels.
     pub fn string_map<K, V>(entries: impl IntoIterator<Item = (K, V)>) -> Value
     where
         K: Into<Arc<str>>,
@@ -160,7 +159,7 @@ impl Value {
         }
     }
 
-    /// Whether `if` takes the value as true: not the zero value, not empty.
+    /// Whether `if` treats the value as true: it is neither zero nor empty.
     pub fn is_true(&self) -> bool {
         if matches!(self, Value::Named(named) if named.pointer) {
             return true;
@@ -190,7 +189,7 @@ impl Value {
         Value::Named(Arc::new(named))
     }
 
-    /// The value beneath a named type.
+    /// Returns the underlying value of a named type.
     pub(crate) fn basic(&self) -> &Value {
         match self {
             Value::Named(named) => named.value.basic(),
@@ -206,7 +205,7 @@ impl Value {
         }
     }
 
-    /// What the value's `String()` method returns, if its type has one.
+    /// Returns the result of `String()`, if the type has that method.
     pub(crate) fn stringer(&self) -> Option<&str> {
         match self {
             Value::Number(text) => Some(text),
@@ -264,7 +263,6 @@ impl List {
         self.items.iter().map(byte).collect()
     }
 
-    /// The items.
     pub fn items(&self) -> &[Value] {
         &self.items
     }

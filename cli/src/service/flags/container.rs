@@ -1,11 +1,10 @@
-//! Flags about the container of a service's tasks that create and update share.
+//! Container and health check flags that `service create` and `service update` share.
 
 use crate::line::values::{self, Words};
 use crate::service::flags::credential::{CredentialFlag, credential_spec};
 use crate::service::flags::parse;
 use swarm_types::Nanos;
 
-/// Flags about the container that create and update share.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct ContainerFlags {
     /// Working directory inside the container
@@ -58,7 +57,6 @@ pub(crate) struct ContainerFlags {
     pub(crate) log_opt: Vec<String>,
 }
 
-/// Flags about the health check.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct HealthFlags {
     /// Command to run to check health

@@ -7,7 +7,6 @@ use crate::service::flags::parse;
 use crate::service::flags::port::Ports;
 use swarm_types::{Mount, NetworkAttachmentConfig, PlacementPreference, Ulimit};
 
-/// The flags of `service create`.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct CreateFlags {
     /// Service name

@@ -1,15 +1,12 @@
-//! `--credential-spec`: where an account of Windows is described.
+//! Parses and applies `--credential-spec`, which selects a Windows managed service account.
 
 use swarm_types::{ConfigReference, ContainerSpec, CredentialSpec, RuntimeTarget};
 
-/// As it was given; without a place it takes the present one away.
+/// The flag's value. `None` removes the current credential spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CredentialFlag(Option<CredentialSpec>);
 
-/// Reads `config://NAME`, `file://NAME`, `registry://NAME` or nothing.
-///
-/// # Errors
-/// Docker's text on anything else.
+/// Parses `config://NAME`, `file://NAME`, `registry://NAME` or an empty string.
 pub(crate) fn credential_spec(text: &str) -> Result<CredentialFlag, String> {
     let (place, name) = text.split_once("://").unwrap_or((text, ""));
     let mut spec = CredentialSpec::default();
@@ -25,12 +22,12 @@ pub(crate) fn credential_spec(text: &str) -> Result<CredentialFlag, String> {
 }
 
 impl CredentialFlag {
-    /// The config that it names, if it does.
+    /// Returns the name in `config://NAME`.
     pub(crate) fn config(&self) -> Option<&str> {
         self.0.as_ref().map(|spec| spec.config.as_str()).filter(|name| !name.is_empty())
     }
 
-    /// Puts it in the place of the present one. `config_id` is the id of [`Self::config`].
+    /// Replaces the container's credential spec. `config_id` is the id of [`Self::config`].
     pub(crate) fn put(&self, container: &mut ContainerSpec, config_id: &str) {
         container.configs.retain(|config| config.runtime.is_none());
         if let Some(name) = self.config() {

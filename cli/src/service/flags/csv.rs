@@ -1,9 +1,5 @@
-//! The comma-separated form of `--mount`, `--publish` and others, with quotes as in CSV files.
+//! Splits the CSV values of `--mount`, `--publish` and similar flags, with the error messages of Go's `encoding/csv`.
 
-/// Splits one line into its fields.
-///
-/// # Errors
-/// On an empty line and on misplaced quotes, in Go's words.
 pub(crate) fn fields(line: &str) -> Result<Vec<String>, String> {
     let line = line.split(['\n', '\r']).find(|line| !line.is_empty()).ok_or("EOF")?;
     let mut fields = Vec::new();
@@ -28,7 +24,7 @@ pub(crate) fn fields(line: &str) -> Result<Vec<String>, String> {
     }
 }
 
-/// A field after its opening quote, and what follows its closing one.
+/// Parses `text`, which follows an opening quote. Returns the field and the text after the closing quote.
 fn quoted_field<'a>(line: &str, text: &'a str) -> Result<(String, &'a str), String> {
     let mut field = String::new();
     let mut rest = text;

@@ -1,27 +1,19 @@
-//! Secrets and configs on the command line: `NAME` or `source=NAME,target=…,uid=…,gid=…,mode=…`.
+//! Parses secret and config flags: `NAME` or `source=NAME,target=…,uid=…,gid=…,mode=…`.
 
 use super::csv;
 use swarm_types::FileTarget;
 
-/// A secret or config by its name, and the file it becomes.
+/// The name of a secret or config, and its file in the container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileFlag {
     pub(crate) source: String,
     pub(crate) file: FileTarget,
 }
 
-/// Reads a value of `--secret` or `--secret-add`.
-///
-/// # Errors
-/// In the words of Docker's client.
 pub(crate) fn secret(text: &str) -> Result<FileFlag, String> {
     parse("secret", text)
 }
 
-/// Reads a value of `--config` or `--config-add`.
-///
-/// # Errors
-/// In the words of Docker's client.
 pub(crate) fn config(text: &str) -> Result<FileFlag, String> {
     parse("config", text)
 }
@@ -56,7 +48,7 @@ fn parse(kind: &str, text: &str) -> Result<FileFlag, String> {
     Ok(FileFlag { source, file })
 }
 
-/// A number as Go reads it with its base in front.
+/// Parses a file mode. As in Go, a prefix selects the base.
 fn mode(text: &str) -> Result<u32, String> {
     let lower = text.to_lowercase();
     let digits = |prefix: &str, base| lower.strip_prefix(prefix).map(|digits| (digits.to_owned(), base));

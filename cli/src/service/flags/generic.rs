@@ -1,13 +1,9 @@
-//! Generic resources on the command line: `KIND=N`.
+//! Parses and merges generic resource flags: `KIND=N`.
 
 use crate::failure::{Failure, Outcome};
 use std::collections::BTreeMap;
 use swarm_types::GenericResource;
 
-/// Checks the form of one.
-///
-/// # Errors
-/// In the words of Docker's client.
 pub(crate) fn word(text: &str) -> Result<String, String> {
     match text.contains('=') {
         true => Ok(text.to_owned()),
@@ -15,10 +11,7 @@ pub(crate) fn word(text: &str) -> Result<String, String> {
     }
 }
 
-/// The counts that the flags ask for. Pieces cannot be asked for by name.
-///
-/// # Errors
-/// In the words of Docker's client.
+/// Parses discrete resources. A service cannot reserve named resources.
 pub(crate) fn parse(given: &[String]) -> Outcome<Vec<GenericResource>> {
     let bad = |why: String| Failure::new(format!("invalid generic resource specification: could not parse GenericResource: {why}"));
     let one = |text: &String| {
@@ -37,10 +30,7 @@ pub(crate) fn parse(given: &[String]) -> Outcome<Vec<GenericResource>> {
     given.iter().map(one).collect()
 }
 
-/// Takes kinds away from a reservation and sets others.
-///
-/// # Errors
-/// If a kind to take away is not there.
+/// Adds or replaces resource kinds, then removes kinds. Fails if a kind to remove is not reserved.
 pub(crate) fn merge(reserved: &mut Vec<GenericResource>, add: &[String], remove: &[String]) -> Outcome {
     let kind = |resource: &GenericResource| match resource {
         GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. } => kind.clone(),

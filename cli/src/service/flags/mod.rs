@@ -1,4 +1,4 @@
-//! The flags of `service create` and `service update`, and how their values are read.
+//! The flags of `service create` and `service update`, and their value parsers.
 
 mod container;
 mod create;

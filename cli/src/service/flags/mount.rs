@@ -1,13 +1,9 @@
-//! `--mount`: comma-separated keys and values.
+//! Parses `--mount`, with Docker's error messages.
 
 use super::csv;
 use crate::service::flags::parse;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-/// Reads a mount.
-///
-/// # Errors
-/// Docker's text on unknown keys, wrong values and options of another type of mount.
 pub(crate) fn mount(text: &str) -> Result<Mount, String> {
     let text = text.trim();
     if text.is_empty() {
@@ -84,7 +80,7 @@ fn set(mount: &mut Mount, field: &str, key: &str, value: Option<&str>) -> Result
     Ok(())
 }
 
-/// A relative path is meant from here, not from where the daemon runs.
+/// Resolves a relative path against the CLI's working directory, not the daemon's.
 fn source(text: &str) -> String {
     if !text.starts_with('.') {
         return text.to_owned();
@@ -92,7 +88,7 @@ fn source(text: &str) -> String {
     std::path::absolute(text).map_or_else(|_| text.to_owned(), |path| clean(&path))
 }
 
-/// Resolves `.` and `..` by the text alone, as links need not exist on this machine.
+/// Resolves `.` and `..` lexically, because the path need not exist on this host.
 fn clean(path: &std::path::Path) -> String {
     let mut clean = std::path::PathBuf::new();
     for part in path.components() {
@@ -140,7 +136,7 @@ fn tmpfs(mount: &mut Mount) -> &mut TmpfsOptions {
     mount.tmpfs_options.get_or_insert_with(TmpfsOptions::default)
 }
 
-/// Options must be of the mount's own type, and must agree with each other.
+/// Checks that the options belong to the mount's type and are consistent.
 fn check(mount: &Mount) -> Result<(), String> {
     for (options, kind, present) in [
         ("bind", MountType::Bind, mount.bind_options.is_some()),

@@ -1,13 +1,9 @@
-//! `--network`: a name or an id, or the form with keys.
+//! Parses `--network`: a name, an id, or `name=…,alias=…,driver-opt=…`.
 
 use super::csv;
 use super::port::has_keys;
 use swarm_types::NetworkAttachmentConfig;
 
-/// Reads a network to attach to.
-///
-/// # Errors
-/// Docker's text on anything that is not one.
 pub(crate) fn network(text: &str) -> Result<NetworkAttachmentConfig, String> {
     let mut network = NetworkAttachmentConfig::default();
     if !has_keys(text) {

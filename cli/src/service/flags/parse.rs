@@ -1,4 +1,4 @@
-//! Values of the service flags, checked as Docker's client checks them.
+//! Parses the values of service flags, with the checks and error messages of the docker CLI.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -8,21 +8,14 @@ pub(crate) use super::mount::mount;
 pub(crate) use super::network::network;
 pub(crate) use super::port::{ports, ports as removed_ports};
 
-/// What separates words in labels and variables.
 const SPACES: [char; 2] = [' ', '\t'];
 
-/// A Go duration, such as `1h30m`.
-///
-/// # Errors
-/// Go's text on anything else.
+/// Parses a Go duration, such as `1h30m`.
 pub(crate) fn duration(text: &str) -> Result<Nanos, String> {
     swarm_template::duration::parse(text).map_err(|e| e.to_string())
 }
 
-/// A Go duration that is not below zero.
-///
-/// # Errors
-/// Go's text on anything else.
+/// Parses a Go duration that is zero or positive.
 pub(crate) fn positive_duration(text: &str) -> Result<Nanos, String> {
     match duration(text)? {
         nanos if nanos < 0 => Err("duration cannot be negative".into()),
@@ -30,42 +23,27 @@ pub(crate) fn positive_duration(text: &str) -> Result<Nanos, String> {
     }
 }
 
-/// A number of CPUs, in billionths.
-///
-/// # Errors
-/// Docker's text on what is no number or has too many places.
+/// Parses a number of CPUs into nano-CPUs.
 pub(crate) fn cpus(text: &str) -> Result<i64, String> {
     swarm_template::size::nano_cpus(text).map_err(|e| e.to_string())
 }
 
-/// A number of bytes, such as `64m`.
-///
-/// # Errors
-/// Docker's text on anything else.
+/// Parses a size, such as `64m`.
 pub(crate) fn bytes(text: &str) -> Result<i64, String> {
     swarm_template::size::memory_bytes(text).map_err(|e| e.to_string())
 }
 
-/// As [`bytes`], or `-1` for no bound.
-///
-/// # Errors
-/// Docker's text on anything else.
+/// Like [`bytes`]; `-1` means unlimited.
 pub(crate) fn swap_bytes(text: &str) -> Result<i64, String> {
     if text == "-1" { Ok(-1) } else { bytes(text) }
 }
 
-/// A word that the API knows.
-///
-/// # Errors
-/// On any other word.
+/// Parses a value of an API enum.
 pub(crate) fn word<T: FromStr<Err = InvalidWord>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|e: InvalidWord| e.to_string())
 }
 
-/// What a rollback does on failures: there is nothing further back to go to.
-///
-/// # Errors
-/// On any word but `pause` and `continue`.
+/// Parses the failure action of a rollback, which cannot be another rollback.
 pub(crate) fn rollback_action(text: &str) -> Result<FailureAction, String> {
     match word(text)? {
         FailureAction::Rollback => Err("a rollback cannot be rolled back (only pause and continue are supported)".into()),
@@ -73,10 +51,7 @@ pub(crate) fn rollback_action(text: &str) -> Result<FailureAction, String> {
     }
 }
 
-/// A label: `KEY[=VALUE]`.
-///
-/// # Errors
-/// If the key is empty or has spaces.
+/// Validates `KEY[=VALUE]`.
 pub(crate) fn label(text: &str) -> Result<String, String> {
     let key = text.split('=').next().unwrap_or_default().trim_start_matches(SPACES);
     if key.is_empty() {
@@ -88,10 +63,7 @@ pub(crate) fn label(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// A variable: `KEY=VALUE`, or `KEY` to take over the value it has here.
-///
-/// # Errors
-/// If the key is empty.
+/// Validates `KEY=VALUE` or a bare `KEY`, which inherits the value from the CLI's environment.
 pub(crate) fn env(text: &str) -> Result<String, String> {
     if text.is_empty() || text.starts_with('=') {
         return Err(format!("invalid environment variable: {text}"));
@@ -99,19 +71,13 @@ pub(crate) fn env(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// An IP address, in its usual form.
-///
-/// # Errors
-/// On anything else.
+/// Returns an IP address in canonical form.
 pub(crate) fn ip(text: &str) -> Result<String, String> {
     let address: Result<IpAddr, _> = text.trim().parse();
     address.map(|ip| ip.to_string()).map_err(|_| format!("IP address is not correctly formatted: {text}"))
 }
 
-/// A domain to search names in; `.` is none.
-///
-/// # Errors
-/// On what is no domain.
+/// Validates a DNS search domain. `.` means no domain.
 pub(crate) fn domain(text: &str) -> Result<String, String> {
     let domain = text.trim_matches(' ');
     if domain == "." {
@@ -131,10 +97,7 @@ pub(crate) fn domain(text: &str) -> Result<String, String> {
     }
 }
 
-/// A name and its address, `NAME:IP` or `NAME=IP`, given back as `NAME:IP`.
-///
-/// # Errors
-/// If either is missing or the address is none.
+/// Normalizes `NAME:IP` or `NAME=IP` to `NAME:IP`.
 pub(crate) fn extra_host(text: &str) -> Result<String, String> {
     let pair = text.split_once('=').or_else(|| text.split_once(':'));
     let Some((name, address)) = pair.filter(|(name, _)| !name.is_empty() && !name.contains(':')) else {
@@ -148,10 +111,7 @@ pub(crate) fn extra_host(text: &str) -> Result<String, String> {
     Ok(format!("{name}:{address}"))
 }
 
-/// A placement preference: `spread=LABEL`.
-///
-/// # Errors
-/// On any other strategy.
+/// Parses `spread=LABEL`.
 pub(crate) fn preference(text: &str) -> Result<PlacementPreference, String> {
     match text.split_once('=') {
         Some(("spread", label)) => Ok(PlacementPreference { spread: Some(SpreadOver { spread_descriptor: label.to_owned() }) }),
@@ -162,7 +122,6 @@ pub(crate) fn preference(text: &str) -> Result<PlacementPreference, String> {
     }
 }
 
-/// The limits that the kernel knows.
 const ULIMITS: [&str; 15] = [
     "core",
     "cpu",
@@ -181,10 +140,7 @@ const ULIMITS: [&str; 15] = [
     "stack",
 ];
 
-/// A process limit: `NAME=SOFT[:HARD]`; -1 is no bound.
-///
-/// # Errors
-/// On unknown names, and if the soft limit is above the hard one.
+/// Parses `NAME=SOFT[:HARD]`; -1 means unlimited.
 pub(crate) fn ulimit(text: &str) -> Result<Ulimit, String> {
     let Some((name, limits)) = text.split_once('=') else {
         return Err(format!("invalid ulimit argument: {text}"));

@@ -1,13 +1,12 @@
-//! Flags about how updates and rollbacks go, that create and update share.
+//! Update and rollback policy flags that `service create` and `service update` share.
 
 use crate::line::values;
 use crate::service::flags::parse;
 use swarm_types::{FailureAction, Nanos, UpdateConfig, UpdateOrder};
 
-/// How long new tasks are watched unless a flag says otherwise, as Docker's client writes it.
+/// The default monitoring period that the docker CLI sends.
 const MONITOR: Nanos = 5_000_000_000;
 
-/// How an update goes.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct UpdatePolicyFlags {
     /// Maximum number of tasks updated simultaneously (0 to update all at once) (default 1)
@@ -30,7 +29,6 @@ pub(crate) struct UpdatePolicyFlags {
     update_order: Option<UpdateOrder>,
 }
 
-/// How a rollback goes.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct RollbackPolicyFlags {
     /// Maximum number of tasks rolled back simultaneously (0 to roll back all at once) (default 1)
@@ -53,7 +51,7 @@ pub(crate) struct RollbackPolicyFlags {
     rollback_order: Option<UpdateOrder>,
 }
 
-/// What was given of either group.
+/// The values of either the `--update-*` or the `--rollback-*` flags.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Policy {
     parallelism: Option<u64>,
@@ -91,13 +89,12 @@ impl From<&RollbackPolicyFlags> for Policy {
 }
 
 impl Policy {
-    /// Whether a flag of the group was given.
+    /// Whether any flag of the group is set.
     pub(crate) fn is_given(&self) -> bool {
         *self != Self::default()
     }
 
-    /// Changes what was given, beginning with Docker's defaults where the spec says nothing. Without flags of the group the
-    /// spec stays as it is.
+    /// Applies the flags that are set, starting from Docker's defaults if `config` is `None`. Does nothing if no flag is set.
     pub(crate) fn merge(self, config: &mut Option<UpdateConfig>) {
         if !self.is_given() {
             return;

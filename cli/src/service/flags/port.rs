@@ -1,22 +1,18 @@
-//! `--publish`: the short form `[PUBLISHED:]TARGET[/PROTOCOL]` and the long one with keys.
+//! Parses `--publish`: the short form `[PUBLISHED:]TARGET[/PROTOCOL]` and the long `key=value` form.
 
 use super::csv;
 use crate::line::values;
 use swarm_types::PortConfig;
 
-/// What one `--publish` asks for; ranges make several ports.
+/// The value of one `--publish`. A range yields several ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Ports {
-    /// The ports, in rising order.
+    /// In ascending order.
     pub(crate) ports: Vec<PortConfig>,
-    /// Whether the mode was named rather than taken from the default.
+    /// Whether the flag specified the publish mode.
     pub(crate) mode_named: bool,
 }
 
-/// Reads a port or a range of ports.
-///
-/// # Errors
-/// Docker's text on anything that is not one.
 pub(crate) fn ports(text: &str) -> Result<Ports, String> {
     if has_keys(text) { long(text) } else { Ok(Ports { ports: swarm_compose::short::port::short(text)?, mode_named: false }) }
 }

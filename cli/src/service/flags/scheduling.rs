@@ -1,10 +1,9 @@
-//! Flags about where, how many and how often, that create and update share.
+//! Resource, restart, replica and wait flags that the `service` commands share.
 
 use crate::line::values;
 use crate::service::flags::parse;
 use swarm_types::{EndpointMode, Nanos, RestartCondition};
 
-/// Limits and reservations.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct ResourceFlags {
     /// Limit CPUs
@@ -30,7 +29,6 @@ pub(crate) struct ResourceFlags {
     pub(crate) memory_swappiness: Option<i64>,
 }
 
-/// What happens when a task's container ends.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct RestartFlags {
     /// Restart when condition is met ("none", "on-failure", "any") (default "any")
@@ -47,7 +45,6 @@ pub(crate) struct RestartFlags {
     pub(crate) restart_window: Option<Nanos>,
 }
 
-/// How many tasks there are and how the service is reached.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct ServiceFlags {
     /// Number of tasks
@@ -72,7 +69,6 @@ pub(crate) struct ServiceFlags {
     pub(crate) wait: WaitFlags,
 }
 
-/// Whether to wait for the tasks, and how loudly.
 #[derive(clap::Args, Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct WaitFlags {
     #[command(flatten)]
@@ -82,7 +78,6 @@ pub(crate) struct WaitFlags {
     pub(crate) quiet: Option<bool>,
 }
 
-/// Whether to wait for the tasks.
 #[derive(clap::Args, Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct DetachFlag {
     /// Exit immediately instead of waiting for the service to converge

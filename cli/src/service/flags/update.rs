@@ -8,7 +8,6 @@ use crate::service::flags::parse;
 use crate::service::flags::port::Ports;
 use swarm_types::{Mount, NetworkAttachmentConfig, PlacementPreference, Ulimit};
 
-/// The flags of `service update`.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct UpdateFlags {
     /// Service image tag
@@ -148,7 +147,7 @@ pub(crate) struct UpdateFlags {
 }
 
 impl UpdateFlags {
-    /// Whether anything but `--rollback`, `--detach` and `--quiet` was given.
+    /// Whether a flag other than `--rollback`, `--detach` and `--quiet` is set.
     pub(crate) fn has_others_than_rollback(&self) -> bool {
         let service = ServiceFlags { wait: self.service.wait, ..ServiceFlags::default() };
         *self != Self { rollback: self.rollback, service, ..Self::default() }

@@ -1,4 +1,4 @@
-//! `service logs`.
+//! `service logs`: streams the logs of a service or a task.
 
 mod names;
 mod stream;
@@ -15,7 +15,6 @@ use std::io::Write as _;
 use stream::{Entry, Line, Lines};
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
 
-/// Flags of the command.
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct LogsFlags {
     /// Show extra details provided to logs
@@ -47,19 +46,15 @@ pub(crate) struct LogsFlags {
     timestamps: Option<bool>,
 }
 
-/// Whose logs are shown.
+/// The service or task whose logs are printed.
 struct Target {
-    /// Path of its logs.
+    /// API path of the logs.
     path: String,
-    /// Digits that the number of a task has at most.
+    /// Maximum number of digits in a slot number.
     width: usize,
     has_terminal: bool,
 }
 
-/// Prints what the tasks of a service wrote, or one task.
-///
-/// # Errors
-/// If there is neither, and what the daemon refuses or could not get.
 pub(super) async fn logs(flags: &LogsFlags, target: &str, session: &Session) -> Outcome {
     let on = |flag: Option<bool>| flag.unwrap_or_default();
     let raw = on(flags.raw);
@@ -73,7 +68,7 @@ pub(super) async fn logs(flags: &LogsFlags, target: &str, session: &Session) -> 
     };
     let word = |on: bool| if on { "1" } else { "0" };
     let parameters = [
-        // Without them nobody could tell whose a line is.
+        // The details identify the task that wrote each line.
         ("details", word(on(flags.details) || !raw)),
         ("follow", word(on(flags.follow))),
         ("since", &since),
@@ -127,7 +122,7 @@ async fn find(word: &str, session: &Session) -> Outcome<Target> {
     Ok(Target { path: format!("{path}/logs"), width: task.slot.to_string().len(), has_terminal: has_terminal(&task.spec) })
 }
 
-/// Prints to both outputs, many lines at a time and yet in order.
+/// Buffers lines for standard output and standard error, and preserves their order across both.
 #[derive(Default)]
 struct Printer {
     held: Vec<u8>,

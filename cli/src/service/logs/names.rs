@@ -1,4 +1,4 @@
-//! What stands before a line: its service, task and node, by name.
+//! Builds the prefix of a log line from the names of its service, task and node.
 
 use super::{LogsFlags, stream::Context};
 use crate::failure::Outcome;
@@ -7,16 +7,16 @@ use crate::session::Session;
 use std::collections::{BTreeMap, HashMap};
 use swarm_types::{Node, Service, Task};
 
-/// Characters of a task's id that are shown.
+/// Length of a truncated task id.
 const SHORT: usize = 12;
 
-/// Names by id, asked for when a line of somebody new comes.
+/// Caches names by id. The first line of each task triggers a lookup.
 pub(super) struct Names<'a> {
     session: &'a Session,
     flags: &'a LogsFlags,
-    /// Digits that the number of a task has at most.
+    /// Maximum number of digits in a slot number.
     width: usize,
-    /// By what was noted of a line.
+    /// Keyed by the raw attributes of a line.
     prefixes: HashMap<Vec<u8>, Vec<u8>>,
     nodes: BTreeMap<String, String>,
     services: BTreeMap<String, String>,
@@ -29,10 +29,7 @@ impl<'a> Names<'a> {
         Self { session, flags, width, prefixes, nodes, services, slots }
     }
 
-    /// `service.slot.task@node    | `, with more spaces after a short number, and the details if they are wanted.
-    ///
-    /// # Errors
-    /// If it was not noted whose the line is.
+    /// Returns `service.slot.task@node    | `, padded after a short slot number. `--details` appends the other attributes.
     pub(super) async fn prefix(&mut self, noted: &[u8]) -> Outcome<&[u8]> {
         if !self.prefixes.contains_key(noted) {
             let (context, details) = Context::read(noted)?;
@@ -46,7 +43,7 @@ impl<'a> Names<'a> {
 
     fn origin(&self, context: &Context) -> String {
         let name = |names: &BTreeMap<String, String>, id: &String| names.get(id).unwrap_or(id).clone();
-        // A task that was forgotten in between has no number any more.
+        // The slot is unknown if the task was deleted in the meantime.
         let slot = self.slots.get(&context.task).map_or_else(|| "?".to_owned(), u64::to_string);
         let task = match (self.flags.no_task_ids, self.flags.no_trunc) {
             (Some(true), _) => String::new(),
@@ -57,8 +54,8 @@ impl<'a> Names<'a> {
         format!("{}.{slot}{task}@{}{padding}", name(&self.services, &context.service), name(&self.nodes, &context.node))
     }
 
-    /// Asks for what is not known of a line's origin: for all tasks and nodes at once, since others will follow. What the
-    /// daemon does not tell is shown by its id.
+    /// Fetches missing names. Lists all nodes and all tasks of the service at once, because their lines will follow. If a lookup fails, the
+    /// prefix shows the id.
     async fn look_up(&mut self, context: &Context) {
         let api = &self.session.api;
         if !self.slots.contains_key(&context.task) {

@@ -1,30 +1,27 @@
-//! How a daemon frames logs, and what a line of them says.
+//! Decodes Docker's multiplexed log stream and the attributes of its lines.
 
 use crate::failure::{Failure, Outcome};
 use std::collections::BTreeMap;
 
-/// Bytes before the text of an entry: the output, three zeros, and the length.
+/// A frame header holds the stream number, three zero bytes and the payload length.
 const HEADER_BYTES: usize = 8;
-/// What the daemon itself has to say comes as this output.
+/// The stream on which the daemon reports its own errors.
 const OF_DAEMON: u8 = 3;
-/// Attributes that tell whose a line is.
+/// The attributes that identify the source of a line.
 const CONTEXT: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
 
-/// An entry as it came.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry<'a> {
-    /// To which output it goes.
     pub(super) output: u8,
-    /// Its text, the line feed included.
+    /// Includes the line feed.
     pub(super) text: &'a [u8],
 }
 
 impl Entry<'_> {
-    /// The output for errors.
     pub(super) const STDERR: u8 = 2;
 }
 
-/// Collects bytes and gives out entries.
+/// Reassembles frames from body chunks.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     held: Vec<u8>,
@@ -38,10 +35,7 @@ impl Lines {
         self.held.extend_from_slice(piece);
     }
 
-    /// The next whole entry.
-    ///
-    /// # Errors
-    /// What the daemon says of the whole, in its words; and if the bytes are no entry.
+    /// Returns the next complete frame. Fails on an invalid header and on an error frame from the daemon.
     pub(super) fn next(&mut self) -> Outcome<Option<Entry<'_>>> {
         let Some((header, rest)) = self.held[self.read..].split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [output, _, _, _, length @ ..] = *header;
@@ -57,16 +51,13 @@ impl Lines {
         Ok(Some(Entry { output, text }))
     }
 
-    /// Says whether the last entry came whole.
-    ///
-    /// # Errors
-    /// If not.
+    /// Fails if the stream ended inside a frame.
     pub(super) fn finish(&self) -> Outcome {
         if self.read == self.held.len() { Ok(()) } else { Err(Failure::new("unexpected EOF")) }
     }
 }
 
-/// Whose a line is.
+/// The ids of the node, service and task that wrote a line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Context {
     pub(super) node: String,
@@ -74,21 +65,17 @@ pub(super) struct Context {
     pub(super) task: String,
 }
 
-/// The parts of a line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line<'a> {
-    /// With the space after it; empty if it was not asked for.
+    /// Includes the trailing space. Empty without `--timestamps`.
     pub(super) time: &'a [u8],
-    /// What is known of the line, for [`Context::read`].
+    /// The input of [`Context::read`].
     pub(super) noted: &'a [u8],
     pub(super) text: &'a [u8],
 }
 
 impl<'a> Line<'a> {
-    /// Takes a line apart that came with its details, and with its time if `timestamps` were asked for.
-    ///
-    /// # Errors
-    /// If it has fewer parts.
+    /// Splits `[TIMESTAMP] ATTRIBUTES TEXT`.
     pub(super) fn read(entry: &'a [u8], timestamps: bool) -> Outcome<Self> {
         let space = |text: &[u8]| text.iter().position(|byte| *byte == b' ').ok_or_else(|| invalid(entry));
         let (time, rest) = entry.split_at(if timestamps { space(entry)? + 1 } else { 0 });
@@ -98,10 +85,7 @@ impl<'a> Line<'a> {
 }
 
 impl Context {
-    /// Reads whose a line is, and what else was noted of it, as `name=value` with commas between.
-    ///
-    /// # Errors
-    /// If it is not told.
+    /// Parses comma-separated `name=value` attributes. Returns the source and the remaining attributes.
     pub(super) fn read(noted: &[u8]) -> Outcome<(Self, String)> {
         let pairs = String::from_utf8_lossy(noted);
         let pair = |pair: &str| pair.split_once('=').map(|(name, value)| (plain(name), plain(value)));
@@ -118,7 +102,7 @@ fn invalid(text: &[u8]) -> Failure {
     Failure::new(format!("invalid context in log message: {}", String::from_utf8_lossy(text)))
 }
 
-/// Text without the percent and plus signs of a query.
+/// Decodes a URL query component.
 fn plain(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

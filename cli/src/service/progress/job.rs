@@ -1,14 +1,14 @@
-//! What to show of a job, which has converged when all of it is done.
+//! Reports the progress of a job. A job has converged when all its tasks are complete.
 
 use super::Shown;
 use super::slots::{BARS_MAX, job_line, representatives};
 use std::collections::BTreeSet;
 use swarm_types::{ReplicatedJob, Task, TaskState};
 
-/// What the first line is about.
+/// Id of the first progress line.
 const PROGRESS: &str = "job progress";
 
-/// Shows a job of so many runs. Whether all are complete.
+/// Reports a replicated job. Returns whether it is complete.
 pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut bool, out: &mut Vec<Shown>) -> bool {
     let concurrent = job.max_concurrent.unwrap_or(1);
     let total = job.total_completions.unwrap_or(concurrent);
@@ -30,7 +30,7 @@ pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut boo
     done >= total
 }
 
-/// Shows a job of one run on every node. Whether all are complete.
+/// Reports a global job. Returns whether it is complete.
 pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut bool, out: &mut Vec<Shown>) -> bool {
     let tasks = representatives(tasks, |task| task.node_id, None);
     if tasks.is_empty() && !active.is_empty() {
@@ -49,7 +49,7 @@ pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut b
     done == total
 }
 
-/// With a bar, as Docker draws it; so it is not told where there is no terminal.
+/// As in Docker, this line has a bar and therefore appears only on a terminal.
 fn complete(done: u64, total: u64) -> Shown {
     let text = format!("{done:width$} out of {total} complete", width = digits(total));
     Shown::Line { id: PROGRESS.into(), text, bar: (total > 0).then_some((done, total)) }

@@ -1,7 +1,7 @@
-//! Waiting until a service has converged, and telling how far it is.
+//! Waits for a service to converge and displays its progress.
 //!
-//! [`Tracker`] decides: it is given what the API answers and the time, and gives back what to show and whether to go on.
-//! [`Screen`] draws that. [`wait`] asks the API. Only the last one does I/O or knows a clock.
+//! `tracker` turns API responses and the elapsed time into progress messages, and decides when to stop. `screen` renders the messages.
+//! `wait` polls the API and is the only part with I/O or a clock.
 
 mod job;
 mod screen;
@@ -13,19 +13,17 @@ pub(crate) use screen::Screen;
 pub(crate) use tracker::{Step, Tracker};
 pub(crate) use wait::{wait, wait_for_all};
 
-/// Something to show.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Shown {
-    /// The state of one thing; it replaces what was shown of the same thing.
+    /// A status line. It replaces the previous line with the same id.
     Line {
-        /// What it is about, such as `overall progress` or `1/3`.
+        /// For example `overall progress` or `1/3`.
         id: String,
-        /// Its state.
         text: String,
-        /// How far it is, in steps of how many.
+        /// Current and total steps.
         bar: Option<(u64, u64)>,
     },
-    /// A line by itself. What was shown before stays as it is.
+    /// A plain line. Earlier status lines are no longer updated after it.
     Text(String),
 }
 

@@ -1,48 +1,42 @@
-//! Draws progress: on a terminal in place, elsewhere as lines that are printed when they change.
+//! Renders progress: in place on a terminal, otherwise as one line per change.
 
 use super::Shown;
 use crate::output::escape_control;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// Columns below which there is no room for bars.
+/// Bars appear only on terminals wider than this.
 const BARS_WIDTH_MIN: usize = 110;
 /// Length of a full bar.
 const BAR: usize = 50;
 
-/// Where progress is drawn to. It makes text only; the caller prints it.
+/// Returns text, which the caller prints.
 #[derive(Debug)]
 pub(crate) enum Screen {
-    /// A terminal of a number of columns, with the ids of the lines that can still be reached, from the top.
     Terminal {
-        /// Columns.
         width: usize,
-        /// Ids of the lines.
+        /// Ids of the lines that can still be redrawn, from the top.
         lines: Vec<String>,
     },
-    /// Anything else, with what was last printed of each id.
     Plain {
-        /// Texts by id.
+        /// The last text printed for each id.
         last: BTreeMap<String, String>,
     },
 }
 
 impl Screen {
-    /// A terminal of `width` columns.
     pub(crate) fn terminal(width: usize) -> Self {
         Self::Terminal { width, lines: Vec::new() }
     }
 
-    /// Not a terminal.
     pub(crate) fn plain() -> Self {
         Self::Plain { last: BTreeMap::new() }
     }
 
-    /// The text that shows `shown`.
     pub(crate) fn draw(&mut self, shown: &Shown) -> String {
         match (self, shown) {
             (Self::Terminal { lines, .. }, Shown::Text(text)) => {
-                // Lines above it scroll away from where they can be drawn again.
+                // This line shifts the earlier lines, so they can no longer be redrawn.
                 lines.clear();
                 format!("{}\n", escape_control(text))
             }
@@ -56,7 +50,7 @@ impl Screen {
                 let up = lines.len() - index;
                 let bar = bar.filter(|_| *width > BARS_WIDTH_MIN).map(|(now, all)| self::bar(now, all));
                 let bar = bar.unwrap_or_default();
-                // What does not fit would begin another line, and the next drawing miss its place.
+                // A wrapped line would make the next redraw hit the wrong row.
                 let fitting: String = escape_control(&format!("{id}: {text} {bar}")).chars().take(*width).collect();
                 let _ = write!(drawn, "\x1b[{up}A\x1b[2K\r{fitting}\r\x1b[{up}B");
                 drawn
@@ -64,7 +58,7 @@ impl Screen {
             (Self::Plain { .. }, Shown::Text(text)) => format!("{text}\n"),
             (Self::Plain { last }, Shown::Line { id, text, bar }) => {
                 let text = text.trim_end();
-                // An empty line only keeps a place on a terminal, and a moving bar only helps there.
+                // Placeholder lines and bars are useful only on a terminal.
                 if text.is_empty() || bar.is_some() || last.get(id).is_some_and(|last| last == text) {
                     return String::new();
                 }

@@ -1,4 +1,4 @@
-//! The task that stands for a slot or a node, and the line that tells of it.
+//! Selects the task that represents a slot or a node, and builds its progress line.
 
 use super::Shown;
 use std::collections::BTreeSet;
@@ -8,24 +8,23 @@ use swarm_types::{Task, TaskState};
 const STEPS: u64 = 9;
 /// Steps from `new` to `complete`.
 const JOB_STEPS: u64 = STEPS + 1;
-/// Longest name of a state that is shown, so that the bars begin below each other.
+/// Width of the longest state name, which aligns the bars.
 const STATE_WIDTH: usize = "preparing".len();
-/// Longest error in bytes, so that it stays on one line of a narrow terminal.
+/// Errors are truncated to this many bytes to fit a narrow terminal.
 const ERROR_MAX: usize = 75;
-/// With more tasks than this, only their number is shown.
+/// Above this number of tasks, only the total is displayed.
 pub(super) const BARS_MAX: usize = 20;
 
-/// Whether the task is at, or should be at, a state after running.
 pub(super) fn is_past_running(state: TaskState) -> bool {
     step(state) > STEPS
 }
 
-/// Whether the task runs and shall go on running.
+/// Whether the task is running and is not being shut down.
 pub(super) fn is_running(task: &Task) -> bool {
     !is_past_running(task.desired_state) && task.status.state == TaskState::Running
 }
 
-/// The place of a state in the order of states; zero for those that play no part here.
+/// Returns the position of a state on the bar, or zero for states that are ignored.
 fn step(state: TaskState) -> u64 {
     match state {
         TaskState::New => 1,
@@ -44,9 +43,9 @@ fn step(state: TaskState) -> u64 {
     }
 }
 
-/// One task for each key, in the order of keys: the one that is wanted most, then the one that is least far.
+/// Returns one task per key, sorted by key. The lowest desired state wins, then the lowest observed state.
 ///
-/// Several tasks share a slot while one replaces another. Tasks on nodes that are down are passed over if `active` is given.
+/// Tasks share a slot while one replaces another. If `active` is set, tasks on other nodes are skipped.
 pub(super) fn representatives<'a, K: Ord + Copy>(
     tasks: &'a [Task],
     key: impl Fn(&Task) -> K,
@@ -73,7 +72,7 @@ pub(super) fn representatives<'a, K: Ord + Copy>(
     chosen.into_iter().collect()
 }
 
-/// The line of a task; none if it is on its way out.
+/// Returns `None` for a stopped or stopping task without an error.
 pub(super) fn line(id: &str, task: &Task) -> Option<Shown> {
     if !task.status.err.is_empty() {
         return Some(Shown::line(id, cut(&task.status.err)));
@@ -86,7 +85,7 @@ pub(super) fn line(id: &str, task: &Task) -> Option<Shown> {
     Some(Shown::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
 }
 
-/// The line of a job's task; none if it is on its way out.
+/// Returns `None` for a task that is past `complete` without an error.
 pub(super) fn job_line(id: &str, task: &Task) -> Option<Shown> {
     if !task.status.err.is_empty() {
         return Some(Shown::line(id, cut(&task.status.err)));

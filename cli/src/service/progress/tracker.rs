@@ -1,4 +1,4 @@
-//! What to show of a service that converges, and when it has.
+//! Decides whether a service has converged, and which progress messages to display.
 
 use super::slots::{BARS_MAX, is_running, line, representatives};
 use super::{Shown, job};
@@ -7,43 +7,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_types::{Service, Task, TaskState, UpdateState};
 
-/// How long all tasks must have run before the service counts as converged, unless the service says otherwise.
+/// Default time for which all tasks must keep running before the service counts as converged.
 const MONITOR: Duration = Duration::from_secs(5);
 
-/// Whether to ask the API again.
+/// The result of one poll.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Not there yet.
     Again,
-    /// Converged, or nothing to wait for.
+    /// The service converged, or there is nothing to wait for.
     Done,
-    /// It will not converge.
+    /// The service will not converge.
     Failed(Failure),
 }
 
-/// Watches one service. Feed it with what the API answers: first [`Tracker::service`], then [`Tracker::tasks`].
+/// Tracks one service. Each poll calls [`Tracker::observe_service`], then [`Tracker::observe_tasks`].
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     converged_at: Option<Duration>,
     monitor: Option<Duration>,
     rolling_back: bool,
-    /// Said at the end of a rollback.
+    /// Printed at the end of a rollback.
     last_words: Option<String>,
-    /// Whether the lines were put in their order.
+    /// Whether the placeholder lines that fix the line order were emitted.
     laid_out: bool,
-    /// Whether all tasks were seen running; their lines then stay as they are.
+    /// While all tasks are running, their lines are not redrawn.
     all_run: bool,
-    /// Slots in the order of their lines.
+    /// Maps slots to line numbers.
     lines_of_slots: BTreeMap<u64, usize>,
 }
 
 impl Tracker {
-    /// Whether all tasks ran when last asked.
+    /// Whether all tasks were running at the last poll.
     pub(crate) fn has_converged(&self) -> bool {
         self.converged_at.is_some()
     }
 
-    /// Looks at the service itself: its update may have ended, and the time of watching may be over.
+    /// Checks whether the update has finished or the monitoring period has elapsed.
     pub(crate) fn service(&mut self, name: &str, service: &Service, now: Duration, out: &mut Vec<Shown>) -> Step {
         let given = service.spec.update_config.as_ref().and_then(|config| config.monitor);
         if let Some(nanos) = given.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0) {
@@ -84,7 +83,7 @@ impl Tracker {
         Step::Again
     }
 
-    /// Looks at the tasks of the service's present version, and at the nodes that are not down.
+    /// Checks the tasks of the current spec version. `active` holds the nodes that are not down.
     pub(crate) fn tasks(
         &mut self,
         service: &Service,
@@ -116,7 +115,7 @@ impl Tracker {
         Step::Again
     }
 
-    /// A job is not watched once it is done: nothing runs then.
+    /// A job has no monitoring period, because no task runs after it completes.
     fn job(&mut self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<Shown>) -> Step {
         let iteration = service.job_status.map(|status| status.job_iteration);
         let tasks: Vec<Task> = tasks.iter().filter(|task| task.job_iteration == iteration).cloned().collect();
@@ -158,7 +157,7 @@ impl Tracker {
     }
 
     fn global(&mut self, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<Shown>) -> bool {
-        // How many nodes fit is not known here, but tasks for all of them are made at once.
+        // The CLI does not know how many nodes are eligible, but the manager creates the tasks for all of them at once.
         let tasks = representatives(tasks, |task| task.node_id, None);
         let nodes = tasks.len() as u64;
         if !self.laid_out {
@@ -219,7 +218,7 @@ mod tests {
         .expect("is a service")
     }
 
-    /// `SLOT NODE STATE [ERROR]`, one per line; a task that failed is to be shut down.
+    /// Parses one `SLOT NODE STATE [ERROR]` per line. A failed task gets the desired state `shutdown`.
     fn tasks(text: &str) -> Vec<Task> {
         text.lines()
             .enumerate()
@@ -239,7 +238,7 @@ mod tests {
             .collect()
     }
 
-    /// Feeds one answer each 200 ms, the last one again and again; gives what is printed where there is no terminal.
+    /// Feeds one response every 200 ms and repeats the last. Returns the non-terminal output.
     fn run(mode: &Value, answers: &[(&str, Value)]) -> String {
         let active: BTreeSet<String> = NODES[..2].iter().map(|node| id(*node)).collect();
         let (mut tracker, mut screen, mut text) = (Tracker::default(), Screen::plain(), String::new());

@@ -1,4 +1,4 @@
-//! Asks the API until a service has converged.
+//! Polls the API until a service has converged.
 
 use super::{Screen, Step, Tracker};
 use crate::failure::{Failure, Outcome};
@@ -10,33 +10,23 @@ use std::time::{Duration, Instant};
 use swarm_types::{Node, NodeState, Service, Task};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Between two looks.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// How a waiting ended that did not fail.
 enum End {
-    /// The service has converged.
     Converged,
-    /// The user has seen enough.
     Interrupted,
 }
 
-/// Waits until the service called `name` has converged, and shows how far it is unless `quiet`.
+/// Waits until the service has converged, and displays progress unless `quiet`. Fails if the update is paused.
 ///
-/// An interrupt ends the waiting, not the change: that goes on in the cluster.
-///
-/// # Errors
-/// If the change was paused after failures, or the API does not answer.
+/// SIGINT stops the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, quiet: bool, session: &Session) -> Outcome {
     until_converged(name, quiet, &mut signal(SignalKind::interrupt())?, session).await.map(drop)
 }
 
-/// As [`wait`], for one service after the other, going on past failures. An interrupt ends the waiting for all.
-///
-/// # Errors
-/// All that failed, each with the name of its service.
+/// Like [`wait`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
 pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, session: &Session) -> Outcome {
-    // One for all, or an interrupt between two services would be lost.
+    // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
     for name in names.iter().map(AsRef::as_ref) {

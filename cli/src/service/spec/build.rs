@@ -1,4 +1,4 @@
-//! The spec of a new service.
+//! Builds the spec of a new service from the flags of `service create`.
 
 use super::{default_restart_policy, host_lines, pairs};
 use crate::failure::{Failure, Outcome};
@@ -12,10 +12,6 @@ use swarm_types::{
     ReplicatedService, ResourceRequirements, Resources, RestartPolicy, ServiceMode, ServiceSpec, TaskSpec, Ulimit,
 };
 
-/// The spec that the flags ask for, of the container `image` with `args`.
-///
-/// # Errors
-/// If flags contradict each other or ask for what this version has not.
 pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> Outcome<ServiceSpec> {
     let container = container(flags, image, args, lookup)?;
     let service = &flags.service;
@@ -50,12 +46,11 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     })
 }
 
-/// The ports of several flags.
 pub(super) fn ports(given: &[Ports]) -> Vec<PortConfig> {
     given.iter().flat_map(|given| given.ports.iter().cloned()).collect()
 }
 
-/// Refuses settings for updates of what is not updated but run again.
+/// Rejects update and rollback settings for jobs, which are rerun instead of updated.
 pub(super) fn check_no_updates_of_jobs(mode: &ServiceMode, given: bool) -> Outcome {
     let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
     if is_job && given { Err("update and rollback configuration is not supported for jobs".into()) } else { Ok(()) }
@@ -107,7 +102,7 @@ fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'
         stop_grace_period: given.stop_grace_period,
         tty: given.tty.unwrap_or_default(),
         read_only: given.read_only.unwrap_or_default(),
-        // Docker's client always decides, so that a service does not depend on each engine's default.
+        // The docker CLI always sets this, so that a service does not depend on each engine's default.
         init: Some(given.init.unwrap_or_default()),
         mounts: flags.mount.clone(),
         healthcheck: health(&flags.health)?,
@@ -123,7 +118,7 @@ fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'
     })
 }
 
-/// By name; the last one of a name counts.
+/// Sorts by name. The last value for a name wins.
 fn ulimits(given: &[Ulimit]) -> Vec<Ulimit> {
     let by_name: std::collections::BTreeMap<&str, &Ulimit> = given.iter().map(|limit| (limit.name.as_str(), limit)).collect();
     by_name.into_values().cloned().collect()

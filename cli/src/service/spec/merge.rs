@@ -1,4 +1,4 @@
-//! An existing spec, changed by the flags of `service update`. What no flag names stays as it is.
+//! Applies the flags of `service update` to an existing spec. Fields without a flag stay unchanged.
 
 use super::build::{check_no_updates_of_jobs, ports};
 use super::merge_lists::{merge_pairs, without, without_duplicates};
@@ -11,10 +11,6 @@ use swarm_types::{
     ContainerSpec, Driver, EndpointSpec, Limits, Placement, PortConfig, ResourceRequirements, Resources, ServiceSpec, TaskSpec,
 };
 
-/// Changes `spec` as the flags ask.
-///
-/// # Errors
-/// If flags contradict each other or the service, or ask for what this version has not.
 pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> Outcome {
     merge_pairs(&mut spec.labels, &flags.label_rm, &flags.label_add);
     merge_container::merge(flags, spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default), lookup)?;
@@ -120,7 +116,7 @@ fn endpoint(flags: &UpdateFlags, spec: &mut ServiceSpec) {
     let added = ports(&flags.publish_add);
     let endpoint = spec.endpoint_spec.get_or_insert_with(EndpointSpec::default);
     let mut kept = without_duplicates(std::mem::take(&mut endpoint.ports));
-    // A port that is there already is not added again, even if it is removed by the same command.
+    // An existing port is not added again, even if the same command removes it.
     let added: Vec<PortConfig> = added.into_iter().filter(|port| !kept.contains(port)).collect();
     kept.retain(|port| !is_removed(flags, port));
     kept.extend(added);
@@ -128,7 +124,7 @@ fn endpoint(flags: &UpdateFlags, spec: &mut ServiceSpec) {
     endpoint.ports = kept;
 }
 
-/// Whether `--publish-rm` means `port`. Without a mode it means those of either mode.
+/// Whether `--publish-rm` matches `port`. A flag without a mode matches both modes.
 fn is_removed(flags: &UpdateFlags, port: &PortConfig) -> bool {
     flags.publish_rm.iter().any(|given| {
         given.ports.iter().any(|removed| {
@@ -152,14 +148,12 @@ fn log_driver(flags: &UpdateFlags, task: &mut TaskSpec, lookup: Lookup<'_>) {
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
 }
 
-/// Sets what was given.
 pub(super) fn set<T>(field: &mut T, given: Option<T>) {
     if let Some(given) = given {
         *field = given;
     }
 }
 
-/// A contradiction between flags, or between a flag and the service.
 pub(super) fn refused<T>(text: &str) -> Outcome<T> {
     Err(Failure::new(text))
 }

@@ -1,4 +1,4 @@
-//! The container of an existing spec, changed by the flags of `service update`.
+//! Applies the flags of `service update` to the container spec.
 
 use super::host_lines;
 use super::merge::{refused, set};
@@ -10,10 +10,6 @@ use std::collections::BTreeMap;
 use swarm_types::capabilities;
 use swarm_types::{ContainerSpec, DnsConfig, HealthConfig, Mount, Ulimit};
 
-/// Changes `container` as the flags ask.
-///
-/// # Errors
-/// If flags contradict each other.
 pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: Lookup<'_>) -> Outcome {
     let given = &flags.container;
     merge_pairs(&mut container.labels, &flags.container_label_rm, &flags.container_label_add);
@@ -52,7 +48,7 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
     Ok(())
 }
 
-/// By target: an added mount replaces the one that is there, a removed one goes even if it was just added.
+/// Merges by target. An added mount replaces an existing one, and removal wins over addition.
 fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> Outcome {
     if flags.mount_add.is_empty() && flags.mount_rm.is_empty() {
         return Ok(());
@@ -71,7 +67,7 @@ fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> Outcome {
     Ok(())
 }
 
-/// By name: removed first, so that a name that is also added stays.
+/// Merges by name. Addition wins over removal.
 fn ulimits(flags: &UpdateFlags, ulimits: &mut Vec<Ulimit>) {
     if flags.ulimit_add.is_empty() && flags.ulimit_rm.is_empty() {
         return;
@@ -114,7 +110,7 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> Outcome {
         return Ok(());
     }
     let health = container.healthcheck.get_or_insert_with(HealthConfig::default);
-    // Any setting turns a switched-off check on again.
+    // Any health flag re-enables a disabled check.
     if health.test.first().is_some_and(|word| word == "NONE") {
         health.test.clear();
     }

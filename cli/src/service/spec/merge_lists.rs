@@ -1,4 +1,4 @@
-//! How lists and maps of an existing spec are changed by their `-rm` and `-add` flags.
+//! Applies `--*-rm` and `--*-add` flags to the lists and maps of a spec.
 
 use super::pairs;
 use crate::service::environment;
@@ -12,12 +12,11 @@ pub(super) fn merge_pairs(map: &mut BTreeMap<String, String>, remove: &[String],
     map.extend(pairs(add));
 }
 
-/// Removes the items that are in `remove`.
 pub(super) fn without(items: &mut Vec<String>, remove: &[String]) {
     items.retain(|item| !remove.contains(item));
 }
 
-/// The items in their order, each once.
+/// Keeps the first occurrence of each item.
 pub(super) fn without_duplicates<T: PartialEq>(items: Vec<T>) -> Vec<T> {
     let mut kept: Vec<T> = Vec::with_capacity(items.len());
     for item in items {
@@ -49,9 +48,9 @@ pub(super) fn merge_env(env: &mut Vec<String>, remove: &[String], add: &[String]
     }
 }
 
-/// Lines of `/etc/hosts` without the removed names (`NAME` anywhere, `NAME:IP` only with that address), then the added ones.
+/// Removes names from `/etc/hosts` lines, then appends `add`. `NAME` matches every address, `NAME:IP` only that address.
 ///
-/// The order stays: of several addresses of a name, the first one counts.
+/// The order is preserved because the resolver uses the first address of a name.
 pub(super) fn merge_hosts(hosts: &mut Vec<String>, remove: &[String], add: Vec<String>) {
     let mut kept = Vec::with_capacity(hosts.len() + add.len());
     for line in hosts.iter() {

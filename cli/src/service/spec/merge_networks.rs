@@ -1,4 +1,4 @@
-//! `--network-add` and `--network-rm`.
+//! Applies `--network-add` and `--network-rm`.
 
 use crate::absent;
 use crate::failure::{Failure, Outcome};
@@ -7,10 +7,7 @@ use crate::service::flags::UpdateFlags;
 use crate::session::Session;
 use swarm_types::{Network, ServiceSpec};
 
-/// Changes the service's networks as the flags ask. The service names them by id, the user as he likes.
-///
-/// # Errors
-/// If a network to add is there already, and on what the daemon refuses.
+/// The spec refers to networks by id. The flags may use names or ids.
 pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, session: &Session) -> Outcome {
     if flags.network_add.is_empty() && flags.network_rm.is_empty() {
         return Ok(());
@@ -36,10 +33,7 @@ pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, 
     Ok(())
 }
 
-/// The id of a cluster network. What is none keeps its name: it is one of the engine's own, or the daemon will say.
-///
-/// # Errors
-/// On what the daemon refuses, such as networks of one host.
+/// Resolves a cluster network to its id. Any other name is returned unchanged: it is a predefined network, or the daemon rejects it.
 pub(crate) async fn network_id(word: &str, session: &Session) -> Outcome<String> {
     let Some(json) = session.api.find_text(&format!("/networks/{}?scope=swarm", escape(word))).await? else {
         return Ok(word.to_owned());

@@ -1,4 +1,4 @@
-//! Service specs from flags: a new one, or an old one changed.
+//! Builds and updates service specs from flags.
 
 mod build;
 mod merge;
@@ -17,12 +17,12 @@ use swarm_types::{Nanos, RestartCondition, RestartPolicy};
 
 const SECOND: Nanos = 1_000_000_000;
 
-/// What a restart policy starts from when only some of its flags are given: the server's defaults.
+/// Returns the daemon's defaults, which apply when only some restart flags are set.
 fn default_restart_policy() -> RestartPolicy {
     RestartPolicy { condition: RestartCondition::Any, delay: Some(5 * SECOND), max_attempts: Some(0), window: None }
 }
 
-/// `KEY=VALUE` texts as a map; a key alone has an empty value.
+/// Converts `KEY=VALUE` strings to a map. A bare key has an empty value.
 fn pairs(texts: &[String]) -> BTreeMap<String, String> {
     texts
         .iter()
@@ -33,7 +33,7 @@ fn pairs(texts: &[String]) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// `NAME:IP` texts as lines of `/etc/hosts`.
+/// Converts `NAME:IP` strings to `/etc/hosts` lines.
 fn host_lines(texts: &[String]) -> Vec<String> {
     texts.iter().filter_map(|text| text.split_once(':')).map(|(name, ip)| format!("{ip} {name}")).collect()
 }

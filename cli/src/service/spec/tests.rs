@@ -1,4 +1,4 @@
-//! From flags to the JSON that is sent.
+//! Tests the spec JSON that flags produce.
 
 use super::{build, merge};
 use crate::line::docker_rules;
@@ -26,7 +26,7 @@ fn created(line: &str) -> Result<Value, String> {
     Ok(serde_json::to_value(spec).expect("is JSON"))
 }
 
-/// What is at `pointer` of the spec that the flags make.
+/// Builds a spec from flags and returns the value at `pointer`.
 fn create(line: &str, pointer: &str) -> Value {
     created(line).expect("builds").pointer(pointer).cloned().unwrap_or(Value::Null)
 }
@@ -177,7 +177,7 @@ fn contradictions_are_refused_in_dockers_words() {
     }
 }
 
-/// A spec with something of everything, and a member that this program does not know.
+/// A spec with most fields set, and one field that the CLI does not know.
 fn existing() -> Value {
     json!({
         "Name": "web", "Labels": {"l1": "v1", "l2": ""},
@@ -206,7 +206,7 @@ fn existing() -> Value {
 }
 
 fn updated_from(mut raw: Value, line: &str) -> Result<Value, String> {
-    // A list that is null is an empty one to the daemon, but not to serde.
+    // The daemon accepts `null` as an empty list, but serde does not.
     if let Some(spec) = raw.as_object_mut() {
         spec.retain(|_, member| !member.is_null());
     }

@@ -1,9 +1,9 @@
-//! The objects of a small cluster, as a daemon would answer.
+//! A fake daemon that serves the objects of a small cluster.
 
 use super::{Answer, Call, Daemon};
 use serde_json::{Value, json};
 
-/// An id of one letter.
+/// Returns an id that repeats one letter.
 pub(crate) fn id(letter: char) -> String {
     letter.to_string().repeat(25)
 }
@@ -61,7 +61,7 @@ fn found(objects: &[Value], word: &str, kind: &str) -> Answer {
     }
 }
 
-/// Two services, two nodes, three tasks. `create` and `update` succeed, the registry knows `known`.
+/// Serves two services, two nodes and two tasks. `create` and `update` succeed. The registry has the image `known:1`.
 pub(crate) fn daemon() -> Daemon {
     Daemon::new(|call: &Call| {
         let services = [service('a', "web", json!({"Replicated": {"Replicas": 2}})), service('b', "agent", json!({"Global": {}}))];

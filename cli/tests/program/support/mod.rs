@@ -1,4 +1,4 @@
-//! A daemon that answers from a table, and the program run against it.
+//! A fake daemon, and helpers that run the CLI against it.
 
 #![expect(clippy::unwrap_used, reason = "a failed step ends the test")]
 
@@ -12,30 +12,30 @@ use std::process::{Command, Output};
 use std::sync::{Arc, Mutex};
 use tempfile::TempDir;
 
-/// A call that the program made.
+/// A request that the CLI sent.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     /// Method and path without the API version, such as `POST /services/create`.
     pub(crate) route: String,
-    /// What comes after `?`, still encoded.
+    /// Still percent-encoded.
     pub(crate) query: String,
-    /// The body; null if there was none.
+    /// Null if the request had no body.
     pub(crate) body: Value,
 }
 
-/// Status and body of an answer.
+/// Status and body.
 pub(crate) type Answer = (u16, String);
 
 type Handler = dyn Fn(&Call) -> Option<Answer> + Send + Sync;
 
-/// A daemon on a socket of its own. Its thread ends with the test.
+/// A fake daemon on a temporary socket. Its thread runs until the test process exits.
 pub(crate) struct Daemon {
     folder: TempDir,
     calls: Arc<Mutex<Vec<Call>>>,
 }
 
 impl Daemon {
-    /// A daemon that answers with what `handler` gives; `None` is "page not found".
+    /// Serves the responses of `handler`. `None` means "page not found".
     pub(crate) fn new(handler: impl Fn(&Call) -> Option<Answer> + Send + Sync + 'static) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("s.sock")).unwrap();
@@ -51,22 +51,20 @@ impl Daemon {
         Self { folder, calls }
     }
 
-    /// Where it listens.
     pub(crate) fn socket(&self) -> PathBuf {
         self.folder.path().join("s.sock")
     }
 
-    /// The calls so far that change something.
+    /// Returns the requests other than GET.
     pub(crate) fn writes(&self) -> Vec<Call> {
         self.calls.lock().unwrap().iter().filter(|call| !call.route.starts_with("GET ")).cloned().collect()
     }
 
-    /// All calls so far.
     pub(crate) fn calls(&self) -> Vec<Call> {
         self.calls.lock().unwrap().clone()
     }
 
-    /// The program with this daemon, an empty configuration and the words of `line`, not started yet.
+    /// Prepares a CLI command that uses this daemon and an empty configuration.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swarm"));
         command.env_clear().env("DOCKER_CONFIG", self.folder.path()).env("HOME", self.folder.path());
@@ -74,7 +72,6 @@ impl Daemon {
         command
     }
 
-    /// Runs the program.
     pub(crate) fn run(&self, line: &str) -> Run {
         Run::of(&self.command(line).output().unwrap())
     }
@@ -85,19 +82,15 @@ impl Daemon {
     }
 }
 
-/// What a run of the program printed, and how it ended.
+/// The standard output, standard error and exit code of one CLI run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// Standard output.
     pub(crate) out: String,
-    /// Standard error.
     pub(crate) err: String,
-    /// Exit code.
     pub(crate) code: i32,
 }
 
 impl Run {
-    /// From a process that ended.
     pub(crate) fn of(output: &Output) -> Self {
         Self {
             out: String::from_utf8(output.stdout.clone()).unwrap(),
@@ -106,12 +99,12 @@ impl Run {
         }
     }
 
-    /// What a run that ends well prints.
+    /// The expected result of a successful run.
     pub(crate) fn ok(out: &str) -> Self {
         Self { out: out.to_owned(), err: String::new(), code: 0 }
     }
 
-    /// What a run that fails prints.
+    /// The expected result of a failed run.
     pub(crate) fn failed(code: i32, err: &str) -> Self {
         Self { out: String::new(), err: format!("{err}\n"), code }
     }

@@ -126,7 +126,7 @@ async fn bodies_stream_as_they_are_sent() {
     let server = Server::unix("1.51");
     let mut stream = server.client().get("/stream").send().await.unwrap().stream();
     for piece in ["one\n", "two\n"] {
-        // The server sends the next piece only after we took this one.
+        // The server sends the next chunk only after `step`.
         assert_eq!(stream.next().await.unwrap().unwrap(), Bytes::from(piece));
         server.step();
     }

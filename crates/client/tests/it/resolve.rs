@@ -1,4 +1,4 @@
-//! Which endpoint flags, environment and files lead to.
+//! Tests endpoint selection from flags, environment variables and files.
 
 use std::fs;
 use std::path::Path;
@@ -174,7 +174,7 @@ fn tls_is_asked_for_by_flags_and_environment() {
     let endpoint = resolve(&alone, &Environment::default(), &ConfigFile::default(), dir.path()).unwrap();
     assert_eq!(endpoint.to_string(), "tcp://localhost:2376");
 
-    // A client certificate is a must only if it is named.
+    // A client certificate must exist only if a flag names it.
     let named = ConnectFlags { tls: true, tls_cert: Some("/nope".into()), ..host };
     let error = resolve(&named, &Environment::default(), &ConfigFile::default(), dir.path());
     assert_eq!(error.unwrap_err().to_string(), "unable to resolve docker endpoint: open /nope: no such file or directory");

@@ -28,7 +28,7 @@ use tokio_rustls::TlsAcceptor;
 
 type Body = BoxBody<Bytes, std::io::Error>;
 
-/// What tests see of the server.
+/// State that the server shares with the test.
 #[derive(Default)]
 struct Shared {
     version: String,
@@ -46,7 +46,7 @@ impl Default for Steps {
     }
 }
 
-/// A running server; it ends with the test's runtime.
+/// A server that runs until the test's runtime stops.
 pub(crate) struct Server {
     shared: Arc<Shared>,
     endpoint: Endpoint,
@@ -55,7 +55,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// A server on a unix socket that says it speaks `version`.
+    /// Listens on a Unix socket and advertises `version`.
     pub(crate) fn unix(version: &str) -> Server {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
@@ -71,12 +71,11 @@ impl Server {
         Server { shared, endpoint: Endpoint::unix(path), address: String::new(), _dir: Some(dir) }
     }
 
-    /// A server on a TCP port.
     pub(crate) async fn tcp(version: &str) -> Server {
         Server::listen(version, None).await
     }
 
-    /// A server on a TCP port that wants a certificate of `authority`.
+    /// Listens on a TCP port and requires a client certificate from `authority`.
     pub(crate) async fn tls(version: &str, authority: &Authority) -> Server {
         Server::listen(version, Some(authority.acceptor())).await
     }
@@ -127,12 +126,12 @@ impl Server {
         self.shared.connections.load(Ordering::SeqCst)
     }
 
-    /// Lets `/stream` send its next piece.
+    /// Lets `/stream` send its next chunk.
     pub(crate) fn step(&self) {
         self.shared.steps.0.add_permits(1);
     }
 
-    /// Waits until a request to `/hang` was given up.
+    /// Waits until the client cancels a request to `/hang`.
     pub(crate) async fn request_ended(&self) {
         self.shared.ended.notified().await;
     }
@@ -151,7 +150,7 @@ where
         let shared = Arc::clone(&shared);
         async move { Ok::<_, Infallible>(answer(request, shared).await) }
     });
-    // Clients that go away are part of the tests.
+    // Some tests disconnect on purpose.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades().await;
 }
 
@@ -228,7 +227,7 @@ async fn echo(request: Request<Incoming>) -> Response<Body> {
     reply(200, "application/json", &seen.to_string())
 }
 
-/// Two pieces, the second after a step; then the end or an error.
+/// Sends one chunk and waits for a step. Then sends a second chunk if `whole`, or else fails.
 fn streamed(shared: Arc<Shared>, whole: bool) -> Response<Body> {
     let pieces = stream::unfold(0, move |sent| {
         let shared = Arc::clone(&shared);
@@ -257,7 +256,7 @@ fn body(text: &str) -> Body {
     Full::new(Bytes::copy_from_slice(text.as_bytes())).map_err(|never| match never {}).boxed()
 }
 
-/// Certificates for a server on this machine and a client, of one authority.
+/// A CA with a certificate for a localhost server and one for a client.
 pub(crate) struct Authority {
     pub(crate) ca: Vec<u8>,
     server_cert: Vec<u8>,
@@ -266,7 +265,6 @@ pub(crate) struct Authority {
     pub(crate) client_key: Vec<u8>,
 }
 
-/// A new authority.
 pub(crate) fn authority() -> Authority {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -1,4 +1,4 @@
-//! Short forms of ports and volumes.
+//! Parses the short syntax of ports and volumes.
 
 pub mod port;
 pub(crate) mod volume;

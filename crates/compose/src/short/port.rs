@@ -1,4 +1,4 @@
-//! Published ports in short form: `[PUBLISHED:]TARGET[/PROTOCOL]`, where both may be ranges.
+//! Parses the short port syntax `[PUBLISHED:]TARGET[/PROTOCOL]`. Both ports may be ranges.
 
 use crate::ComposeError;
 use crate::node::Node;
@@ -6,10 +6,7 @@ use serde_norway::{Mapping, Value};
 use std::ops::RangeInclusive;
 use swarm_types::{PortConfig, PortProtocol, PublishMode};
 
-/// Reads a port or a range of ports; what is published is so on the routing mesh.
-///
-/// # Errors
-/// Docker's text on anything that is not one, and on an address of the host.
+/// Parses a port or a range, published on the routing mesh. Rejects a host IP. Error messages match Docker's.
 pub fn short(text: &str) -> Result<Vec<PortConfig>, String> {
     match on_host(text)? {
         ("", ports) => Ok(ports),
@@ -17,7 +14,7 @@ pub fn short(text: &str) -> Result<Vec<PortConfig>, String> {
     }
 }
 
-/// The same with the address of the host before it, which may be empty.
+/// Also accepts a leading host IP, and returns it or an empty string.
 fn on_host(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
     let (host, published, target) = match text.rsplitn(3, ':').collect::<Vec<_>>()[..] {
         [target, published, host] => (host, published, target),
@@ -62,7 +59,7 @@ fn check_host(host: &str) -> Result<(), String> {
     if bare.is_empty() || bare.parse::<std::net::IpAddr>().is_ok() { Ok(()) } else { Err(format!("invalid IP address: {host}")) }
 }
 
-/// A port, or several: `FIRST-LAST`.
+/// Parses `PORT` or `FIRST-LAST`.
 #[must_use]
 pub fn range(text: &str) -> Option<RangeInclusive<u32>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -71,10 +68,7 @@ pub fn range(text: &str) -> Option<RangeInclusive<u32>> {
     (first <= last).then_some(first..=last)
 }
 
-/// The long form, as the file would have it.
-///
-/// # Errors
-/// On what is neither a short nor a long form.
+/// Converts a port entry to the long syntax.
 pub(crate) fn long(node: &Node<'_>) -> Result<Vec<Value>, ComposeError> {
     if node.value.is_mapping() {
         return Ok(vec![node.value.clone()]);

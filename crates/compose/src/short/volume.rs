@@ -1,16 +1,12 @@
-//! Mounts in short form: `[SOURCE:]TARGET[:OPTIONS]`.
+//! Parses the short mount syntax `[SOURCE:]TARGET[:OPTIONS]`.
 
 use crate::ComposeError;
 use crate::node::Node;
 use serde_norway::{Mapping, Value};
 
-/// How a mount may be propagated.
 const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
-/// The long form, as the file would have it.
-///
-/// # Errors
-/// On what is neither a short nor a long form.
+/// Converts a mount entry to the long syntax.
 pub(crate) fn long(node: &Node<'_>) -> Result<Value, ComposeError> {
     if node.value.is_mapping() {
         return Ok(node.value.clone());
@@ -54,9 +50,9 @@ fn apply(node: &Node<'_>, map: &mut Mapping, bind: bool, option: &str) -> Result
         "rw" => {}
         "nocopy" if !bind => within("volume", "nocopy", true.into()),
         propagation if bind && PROPAGATIONS.contains(&propagation) => within("bind", "propagation", propagation.into()),
-        // A label of a security module; the long form has a place for it.
+        // An SELinux relabelling option.
         label @ ("z" | "Z") => within(if bind { "bind" } else { "volume" }, "selinux", label.into()),
-        // Docker passes over them in the short form. Taken over, they would be another mount, and cost the tasks an update.
+        // Docker ignores these in the short syntax. Keeping them would change the spec and restart the tasks.
         "cached" | "delegated" | "consistent" => {}
         other => return Err(node.invalid(format!("unknown mount option: {other}"))),
     }

@@ -1,4 +1,4 @@
-//! The container part of a service.
+//! Builds the container spec and the log driver of a service.
 
 use super::{Plan, Result, environment, mounts, payloads};
 use crate::node::Node;
@@ -6,10 +6,6 @@ use std::collections::BTreeMap;
 use swarm_types::capabilities;
 use swarm_types::{AppArmorOpts, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, Nanos, Privileges, SeccompOpts, Ulimit};
 
-/// The container of the service that the files call `key`.
-///
-/// # Errors
-/// On everything in it that makes no sense.
 pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<ContainerSpec> {
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let texts = |key: &str| node.get(key).map_or_else(|| Ok(Vec::new()), |node| node.texts());
@@ -58,7 +54,7 @@ fn dns(nameservers: Vec<String>, search: Vec<String>, options: Vec<String>) -> O
     any.then_some(DnsConfig { nameservers, search, options })
 }
 
-/// A health check; `disable` stands for the test `NONE`.
+/// `disable` maps to the test `NONE`.
 fn health(node: &Node<'_>) -> Result<HealthConfig> {
     node.only(&["disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"])?;
     let test = node.get("test").map_or_else(|| Ok(Vec::new()), |test| test.texts())?;
@@ -79,7 +75,7 @@ fn health(node: &Node<'_>) -> Result<HealthConfig> {
     })
 }
 
-/// By name; one number is both limits.
+/// Sorted by name. A single number sets both limits.
 fn ulimits(node: &Node<'_>) -> Result<Vec<Ulimit>> {
     let Some(limits) = node.get("ulimits") else { return Ok(Vec::new()) };
     let one = |(name, node): (String, Node<'_>)| {
@@ -94,10 +90,6 @@ fn ulimits(node: &Node<'_>) -> Result<Vec<Ulimit>> {
     limits.entries()?.into_iter().map(one).collect()
 }
 
-/// Where a service's output goes.
-///
-/// # Errors
-/// On anything but a driver and its options.
 pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
     let Some(logging) = node.get("logging") else { return Ok(None) };
     logging.only(&["driver", "options"])?;
@@ -107,7 +99,7 @@ pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
     }))
 }
 
-/// What the engine can be told of a `security_opt`.
+/// A parsed `security_opt` entry.
 enum Security {
     NoNewPrivileges(bool),
     Seccomp(String),
@@ -130,10 +122,7 @@ fn security_options(node: &Node<'_>) -> Result<Vec<(String, Security)>> {
     Ok(options.into_iter().map(|option| (option.clone(), security(&option))).collect())
 }
 
-/// The security options of a service that services cannot have.
-///
-/// # Errors
-/// If they are no texts.
+/// Returns `security_opt` if it has an entry that services do not support.
 pub(super) fn security_ignored(node: &Node<'_>) -> Result<Vec<String>> {
     let any = security_options(node)?.iter().any(|(_, known)| matches!(known, Security::Unknown));
     Ok(any.then(|| "security_opt".to_owned()).into_iter().collect())

@@ -1,4 +1,4 @@
-//! How many tasks there are, where, with what, and how they are restarted and replaced.
+//! Converts the `deploy` section: mode, resources, placement, and the restart and update policies.
 
 use super::{Result, unsupported};
 use crate::node::Node;
@@ -8,7 +8,6 @@ use swarm_types::{
     UpdateOrder,
 };
 
-/// Keys of `deploy`.
 const KEYS: [&str; 10] = [
     "mode",
     "replicas",
@@ -22,25 +21,18 @@ const KEYS: [&str; 10] = [
     "max_concurrent",
 ];
 
-/// Refuses keys that no `deploy` has.
-///
-/// # Errors
-/// Names the first.
 pub(super) fn check_keys(deploy: &Node<'_>) -> Result<()> {
     deploy.only(&KEYS)
 }
 
-/// Keys of the resources without effect.
-///
-/// # Errors
-/// If there is no map where one belongs.
+/// Returns the keys under `deploy` that have no effect.
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     let deploy = service.get("deploy");
     let resources = deploy.as_ref().and_then(|deploy| deploy.get("resources"));
     let reservations = resources.and_then(|resources| resources.get("reservations"));
     let mut ignored =
         reservations.map(|node| unsupported::named("deploy.resources.reservations", &node, &["devices", "pids"])).unwrap_or_default();
-    // Only jobs have a number of their own for what runs at once.
+    // `max_concurrent` applies only to replicated jobs.
     let is_job =
         deploy.as_ref().and_then(|deploy| deploy.get("mode")).is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "replicated-job"));
     if let Some(deploy) = deploy.filter(|_| !is_job) {
@@ -49,10 +41,7 @@ pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     Ok(ignored)
 }
 
-/// The mode; `scale` is an old word for the replicas.
-///
-/// # Errors
-/// On unknown modes, and on replicas where there are none to count.
+/// `scale` is a legacy name for `deploy.replicas`.
 pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<ServiceMode> {
     let of_deploy = |key: &str| deploy.and_then(|deploy| deploy.get(key));
     let mode = of_deploy("mode").map(|mode| mode.text()).transpose()?.unwrap_or_default();
@@ -75,10 +64,7 @@ pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Serv
     }
 }
 
-/// Limits and reservations; those beside `deploy` count where `deploy` has none.
-///
-/// # Errors
-/// On sizes and numbers that are none.
+/// Service-level keys such as `mem_limit` apply if `deploy` does not set the value.
 pub(super) fn resources(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Option<ResourceRequirements>> {
     let resources = deploy.and_then(|deploy| deploy.get("resources"));
     if let Some(resources) = &resources {
@@ -115,12 +101,12 @@ pub(super) fn resources(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
     Ok((requirements != ResourceRequirements::default()).then_some(requirements))
 }
 
-/// The value under `key` of `part`, else the one under `old` of the service itself.
+/// Returns `key` of `part`, or else the service-level key `old`.
 fn either<'a>(part: Option<&Node<'a>>, service: &Node<'a>, key: &str, old: &str) -> Option<Node<'a>> {
     part.and_then(|part| part.get(key)).or_else(|| service.get(old))
 }
 
-/// Compose counts memory and swap together, the API only swap; `-1` is no bound.
+/// Compose counts memory plus swap, but the API counts only swap. `-1` means unlimited.
 fn swap(node: &Node<'_>, memory: i64) -> Result<i64> {
     if node.text()? == "-1" {
         return Ok(-1);
@@ -147,10 +133,7 @@ fn generic(reservations: Option<&Node<'_>>) -> Result<Vec<GenericResource>> {
     list.items()?.into_iter().map(one).collect()
 }
 
-/// When a task is started again; `restart` counts where `deploy` says nothing.
-///
-/// # Errors
-/// On words that are no condition.
+/// The service-level `restart` applies if `deploy` has no `restart_policy`.
 pub(super) fn restart(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Option<RestartPolicy>> {
     let Some(policy) = deploy.and_then(|deploy| deploy.get("restart_policy")) else {
         return service.get("restart").map_or(Ok(None), |node| old_restart(&node));
@@ -170,7 +153,7 @@ fn old_restart(node: &Node<'_>) -> Result<Option<RestartPolicy>> {
     let text = node.text()?;
     let policy = |condition, max_attempts| Some(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() });
     match text.split_once(':').unwrap_or((&text, "")) {
-        // YAML reads a bare `no` as a switch.
+        // YAML may parse a bare `no` as a boolean.
         ("" | "no" | "false", "") => Ok(None),
         ("always" | "unless-stopped", "") => Ok(policy(RestartCondition::Any, None)),
         ("on-failure", "") => Ok(policy(RestartCondition::OnFailure, None)),
@@ -182,10 +165,6 @@ fn old_restart(node: &Node<'_>) -> Result<Option<RestartPolicy>> {
     }
 }
 
-/// Where tasks may run.
-///
-/// # Errors
-/// On anything but constraints, preferences and a bound per node.
 pub(super) fn placement(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Placement> {
     let platform = service.get("platform").map(|node| node.text()).transpose()?;
     let platforms = platform.iter().map(|text| {
@@ -205,10 +184,7 @@ pub(super) fn placement(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
     Ok(placement)
 }
 
-/// How tasks are replaced or put back; one at a time unless said otherwise.
-///
-/// # Errors
-/// On words, times and shares that are none.
+/// Converts `update_config` or `rollback_config`. Parallelism defaults to 1.
 pub(super) fn policy(node: &Node<'_>) -> Result<UpdateConfig> {
     node.only(&["parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order"])?;
     let time = |key: &str| -> Result<Option<Nanos>> { node.get(key).map(|node| node.duration()).transpose() };

@@ -1,29 +1,22 @@
-//! Environment variables of a service: from its files, then its own, then from here where only a name is given.
+//! Collects a service's environment from `env_file`, then `environment`. A bare key inherits the caller's value.
 
 use super::{Plan, Result};
 use crate::node::Node;
 use crate::{ComposeError, Project, Surroundings, env_file};
 use std::collections::BTreeMap;
 
-/// The variables of a service, in order: `KEY=VALUE`, or `KEY` where nobody has a value.
-///
-/// # Errors
-/// On files that cannot be read or hold something else.
+/// Returns sorted `KEY=VALUE` entries, with a bare `KEY` for a variable without a value.
 pub(super) fn of_service(plan: &Plan<'_>, service: &Node<'_>) -> Result<Vec<String>> {
     let line = |(key, value): (String, Option<String>)| match value {
         Some(value) => format!("{key}={value}"),
         None => key,
     };
     let mut lines: Vec<String> = variables(plan.project, plan.around, service)?.into_iter().map(line).collect();
-    // Docker sorts whole lines, where `A2=` comes before `A=`. Another order would be another service, and cost the tasks an update.
+    // Docker sorts whole entries, so `A2=` precedes `A=`. A different order would change the spec and restart the tasks.
     lines.sort();
     Ok(lines)
 }
 
-/// The variables of a service with their values, as far as somebody has one.
-///
-/// # Errors
-/// On files that cannot be read or hold something else.
 pub(crate) fn variables(project: &Project, around: &Surroundings<'_>, service: &Node<'_>) -> Result<BTreeMap<String, Option<String>>> {
     let mut all: BTreeMap<String, Option<String>> = BTreeMap::new();
     let here = |key: &str| (around.variables)(key);

@@ -1,4 +1,4 @@
-//! From merged files to the objects of one stack.
+//! Converts a project into the objects of one stack.
 
 mod container;
 mod deploy;
@@ -20,38 +20,34 @@ use swarm_types::{Labels, PayloadSpec, ServiceSpec};
 
 type Result<T> = std::result::Result<T, ComposeError>;
 
-/// The label by which everything of a stack is found.
+/// The label that holds the stack's name on each of its objects.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
-/// The label that keeps a service's image as its file has it, without a digest.
+/// The label that records a service's image as written in the compose file, before it is pinned to a digest.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// What a stack is made of, in the order of the names.
+/// The objects of a stack, sorted by their keys in the compose files.
 #[derive(Debug, Clone)]
 pub struct Stack {
-    /// Networks to make, those that a service uses.
+    /// The networks to create. Unused networks are omitted.
     pub networks: Vec<StackNetwork>,
-    /// Networks that a service uses and that must be there.
+    /// The networks that must already exist.
     pub external_networks: Vec<String>,
-    /// Secrets to make.
     pub secrets: Vec<PayloadSpec>,
-    /// Configs to make.
     pub configs: Vec<PayloadSpec>,
-    /// Services. Secrets and configs are named in them, their ids are for the caller to fill in.
+    /// Secret and config references have only names. The caller fills in the ids.
     pub services: Vec<StackService>,
-    /// What of the files has no effect, for people.
+    /// Warnings about options that have no effect.
     pub warnings: Vec<String>,
 }
 
-/// A service of a stack.
 #[derive(Debug, Clone)]
 pub struct StackService {
-    /// Its key in the files.
+    /// The service's key under `services`.
     pub key: String,
-    /// What it is, under its full name.
     pub spec: ServiceSpec,
 }
 
-/// The name of a stack and the sections of its files.
+/// The inputs that the conversion of every object needs.
 pub(crate) struct Plan<'a> {
     namespace: &'a str,
     sections: BTreeMap<&'static str, BTreeMap<String, Node<'a>>>,
@@ -60,12 +56,12 @@ pub(crate) struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// The full name of what the files call `key`.
+    /// Prefixes `key` with the stack's name.
     fn scope(&self, key: &str) -> String {
         format!("{}_{key}", self.namespace)
     }
 
-    /// Labels with the one that names the stack.
+    /// Adds the namespace label.
     fn labels(&self, mut labels: Labels) -> Labels {
         labels.insert(NAMESPACE_LABEL.to_owned(), self.namespace.to_owned());
         labels
@@ -80,7 +76,7 @@ impl Plan<'_> {
         self.section(section).get(key)
     }
 
-    /// The full name of an object: its own `name`, that of an external one, or the scoped key.
+    /// Returns the object's `name`, else its external name, else its key with the stack prefix.
     fn name_of(&self, key: &str, object: &Node<'_>) -> Result<String> {
         if let Some(name) = object.get("name") {
             return name.text();
@@ -93,7 +89,7 @@ impl Plan<'_> {
     }
 }
 
-/// Whether an object is made elsewhere, and under which name if the old form gives one.
+/// Returns `Some` for an external object. The inner value is the deprecated `external.name`.
 pub(crate) fn external(object: &Node<'_>) -> Result<Option<Option<String>>> {
     let Some(external) = object.get("external") else { return Ok(None) };
     if external.value.is_mapping() {
@@ -104,10 +100,7 @@ pub(crate) fn external(object: &Node<'_>) -> Result<Option<Option<String>>> {
 }
 
 impl Project {
-    /// The objects of these files as the stack `namespace`.
-    ///
-    /// # Errors
-    /// On everything that makes no sense, with its path.
+    /// Converts the project into the stack `namespace`.
     pub fn stack(&self, namespace: &str, around: &Surroundings<'_>) -> Result<Stack> {
         let mut sections = BTreeMap::new();
         for name in ["services", "networks", "volumes", "secrets", "configs"] {

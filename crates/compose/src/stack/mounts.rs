@@ -1,14 +1,10 @@
-//! Mounts of a service.
+//! Converts a service's `volumes` and `tmpfs` into mounts.
 
 use super::{Plan, Result, external, unsupported};
 use crate::ComposeError;
 use crate::node::Node;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-/// The mounts of the service that the files call `key`.
-///
-/// # Errors
-/// On volumes that the files do not have, and on settings that do not fit the kind of a mount.
 pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Result<Vec<Mount>> {
     let mut mounts = Vec::new();
     for item in service.get("volumes").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
@@ -20,10 +16,7 @@ pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Resu
     Ok(mounts)
 }
 
-/// Keys of a service's mounts without effect.
-///
-/// # Errors
-/// If there is no list where one belongs.
+/// Returns the mount options that have no effect.
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     let mounts = service.get("volumes").map_or_else(|| Ok(Vec::new()), |volumes| volumes.items())?;
     let of_mount = |mount: &Node<'_>| {
@@ -100,7 +93,7 @@ fn bind(plan: &Plan<'_>, node: &Node<'_>, mount: Mount) -> Result<Mount> {
             read_only_non_recursive: recursive == "writable",
             read_only_force_recursive: recursive == "readonly",
         };
-        // Docker has no options for `./x:/y:z`. Empty ones would be another mount, and cost the tasks an update.
+        // Docker sets no options for `./x:/y:z`. Empty options would change the spec and restart the tasks.
         let is_label_alone = bind.get("selinux").is_some() && options == BindOptions::default();
         Ok((!is_label_alone).then_some(options))
     });
@@ -137,9 +130,9 @@ fn volume(plan: &Plan<'_>, key: &str, node: &Node<'_>, mut mount: Mount) -> Resu
     Ok(mount)
 }
 
-/// `PATH[:OPTION,…]` with the options `size` and `mode`, and the names of options without effect.
+/// Parses `PATH[:OPTION,…]`, which supports `size` and `mode`. Also returns the names of ignored options.
 ///
-/// Those stop nothing: Docker passes over all of `tmpfs`, and files with any option deploy there.
+/// Unknown options are not an error: Docker ignores `tmpfs` entirely, so it deploys such files.
 fn tmpfs(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
     let text = node.text()?;
     let (target, given) = text.split_once(':').unwrap_or((&text, ""));
@@ -151,7 +144,7 @@ fn tmpfs(node: &Node<'_>) -> Result<(Mount, Vec<String>)> {
             Some(("mode", mode)) => {
                 options.mode = u32::from_str_radix(mode, 8).map_err(|_| node.invalid(format!("invalid mode: {mode}")))?;
             }
-            // What every engine does unasked.
+            // These are the engine's defaults.
             None if ["rw", "noexec", "nosuid", "nodev"].contains(&option) => {}
             other => ignored.push(other.map_or(option, |(key, _)| key).to_owned()),
         }

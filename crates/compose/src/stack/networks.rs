@@ -1,4 +1,4 @@
-//! Networks of the stack and of its services.
+//! Converts the networks of a stack and the network attachments of its services.
 
 use super::{Plan, Result, external, unsupported};
 use crate::ComposeError;
@@ -7,46 +7,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::validate::PREDEFINED_NETWORKS;
 use swarm_types::{DRIVER_OVERLAY, Ipam, IpamConfig, NetworkAttachmentConfig, NetworkCreate};
 
-/// What a service without networks is on.
+/// The network of services that list no networks.
 const DEFAULT: &str = "default";
-/// Addresses that a service cannot have, as it may have many tasks.
+/// Per-container settings, which do not apply to a service with many tasks.
 const IGNORED: [&str; 7] = ["ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "priority", "gw_priority", "interface_name"];
 
-/// A network to make.
+/// A network to create.
 #[derive(Debug, Clone)]
 pub struct StackNetwork {
-    /// Its full name.
     pub name: String,
-    /// The request that makes it.
     pub create: NetworkCreate,
 }
 
-/// The networks of a service by key: their settings. `network_mode` stands for one of the engines' own.
+/// Returns the settings under a service's `networks` by network key.
 fn used<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>> {
     Ok(service.get("networks").map(|networks| networks.entries()).transpose()?.unwrap_or_default())
 }
 
-/// `host` or `none`, if the service is to be on that alone.
-///
-/// # Errors
-/// If `network_mode` is no text.
+/// Returns `network_mode` if it is `host` or `none`. The service then has no other network.
 pub(super) fn own_mode(service: &Node<'_>) -> Result<Option<String>> {
     let mode = service.get("network_mode").map(|mode| mode.text()).transpose()?;
     Ok(mode.filter(|mode| mode == "host" || mode == "none"))
 }
 
-/// Keys of a service's networks without effect.
-///
-/// # Errors
-/// If there is no map where one belongs.
+/// Returns the attachment options that have no effect.
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     Ok(used(service)?.values().flat_map(|node| unsupported::named("networks", node, &IGNORED)).collect())
 }
 
-/// What a service is attached to, by name.
-///
-/// # Errors
-/// On networks that the files do not have.
+/// Returns the service's attachments, sorted by network name.
 pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
     if let Some(target) = own_mode(service)? {
         return Ok(vec![NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() }]);
@@ -72,7 +61,7 @@ pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Resu
     Ok(attachments)
 }
 
-/// Every service is known on its networks by its short name, too.
+/// Adds the service's key as an alias, except on predefined networks.
 fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: BTreeMap<String, String>) -> NetworkAttachmentConfig {
     if PREDEFINED_NETWORKS.contains(&target.as_str()) {
         aliases.clear();
@@ -82,10 +71,7 @@ fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: 
     NetworkAttachmentConfig { target, aliases, driver_opts }
 }
 
-/// The networks that the services use: those to make, and the names of those that must be there.
-///
-/// # Errors
-/// On settings that are none.
+/// Returns the networks to create and the names of the external networks. Omits unused networks.
 pub(super) fn of_stack(plan: &Plan<'_>) -> Result<(Vec<StackNetwork>, Vec<String>)> {
     let mut names = BTreeSet::new();
     for service in plan.section("services").values() {

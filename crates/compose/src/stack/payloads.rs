@@ -1,29 +1,23 @@
-//! Secrets and configs of the stack and of its services.
+//! Converts the secrets and configs of a stack, and the references to them.
 
 use super::{Plan, Result, external};
 use crate::ComposeError;
 use crate::node::Node;
 use swarm_types::{ConfigReference, Driver, FileTarget, PayloadSpec, RuntimeTarget, SecretReference};
 
-/// One of the two kinds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Kind {
     section: &'static str,
     word: &'static str,
 }
 
-/// Secrets.
 pub(super) const SECRETS: Kind = Kind { section: "secrets", word: "secret" };
-/// Configs.
 pub(super) const CONFIGS: Kind = Kind { section: "configs", word: "config" };
 
-/// All may read, if nothing else is said.
+/// Files are world-readable by default.
 const MODE: u32 = 0o444;
 
-/// The objects of a kind that the stack makes.
-///
-/// # Errors
-/// On files that cannot be read, and on objects that name no source.
+/// Returns the secrets or configs to create.
 pub(super) fn of_stack(plan: &Plan<'_>, kind: Kind) -> Result<Vec<PayloadSpec>> {
     let mut specs = Vec::new();
     for (key, node) in plan.section(kind.section) {
@@ -64,7 +58,7 @@ fn data(plan: &Plan<'_>, kind: Kind, node: &Node<'_>) -> Result<Vec<u8>> {
     Ok(value.into_bytes())
 }
 
-/// A reference of a service: full name of the object, and the file it becomes.
+/// The full name of a secret or config, and its file in the container.
 struct Reference {
     name: String,
     file: FileTarget,
@@ -93,20 +87,14 @@ fn references(plan: &Plan<'_>, kind: Kind, service: &str, node: &Node<'_>) -> Re
     Ok(references)
 }
 
-/// The secrets of a service, without their ids.
-///
-/// # Errors
-/// On secrets that the files do not have.
+/// Returns a service's secret references without ids.
 pub(super) fn secrets(plan: &Plan<'_>, service: &str, node: &Node<'_>) -> Result<Vec<SecretReference>> {
     let references = references(plan, SECRETS, service, node)?;
     let secret = |Reference { name, file }| SecretReference { file: Some(file), secret_id: String::new(), secret_name: name };
     Ok(references.into_iter().map(secret).collect())
 }
 
-/// The configs of a service, without their ids; that of the credentials is for the engine alone.
-///
-/// # Errors
-/// On configs that the files do not have.
+/// Returns a service's config references without ids. The credential spec's config has a runtime target instead of a file.
 pub(super) fn configs(plan: &Plan<'_>, service: &str, node: &Node<'_>) -> Result<Vec<ConfigReference>> {
     let references = references(plan, CONFIGS, service, node)?;
     let config = |Reference { name, file }| ConfigReference { file: Some(file), config_name: name, ..ConfigReference::default() };

@@ -1,4 +1,4 @@
-//! One service.
+//! Builds the spec of one service, including its published ports.
 
 use super::{IMAGE_LABEL, Plan, Result, container, deploy, networks, unsupported};
 use crate::ComposeError;
@@ -6,10 +6,6 @@ use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
 use swarm_types::{EndpointMode, EndpointSpec, PortConfig, PublishMode, ServiceSpec, TaskSpec};
 
-/// The spec of the service that the files call `key`.
-///
-/// # Errors
-/// On everything in it that makes no sense.
 pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<ServiceSpec> {
     let deploy = node.get("deploy");
     let image = node.get("image").map(|image| image.text()).transpose()?.unwrap_or_default();
@@ -39,19 +35,13 @@ pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Servic
     })
 }
 
-/// Keys of a service's ports without effect.
-///
-/// # Errors
-/// If there is no list where one belongs.
+/// Returns the port options that have no effect.
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     let ports = service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())?;
     Ok(ports.iter().flat_map(|port| unsupported::named("ports", port, &["app_protocol"])).collect())
 }
 
-/// What people have to know of ports that [`endpoint`] leaves out.
-///
-/// # Errors
-/// On ports that are none.
+/// Returns a warning if [`endpoint`] drops ports.
 pub(super) fn ports_left_out(key: &str, service: &Node<'_>) -> Result<Option<String>> {
     let Some(mode) = networks::own_mode(service)? else { return Ok(None) };
     let any = ports(service)?.iter().any(|port| port.publish_mode == PublishMode::Ingress);
@@ -63,14 +53,15 @@ fn endpoint(node: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<EndpointSpec> 
     let mode = mode.map(|mode| mode.text()?.to_lowercase().parse::<EndpointMode>().map_err(|error| mode.invalid(error.to_string())));
     let mut ports = ports(node)?;
     if networks::own_mode(node)?.is_some() {
-        // The daemon refuses those of the mesh, when half of the stack is made. Those of the hosts keep tasks on different nodes.
+        // The daemon would reject routing mesh ports halfway through the deployment. Host ports stay, because they keep the tasks on
+        // different nodes.
         ports.retain(|port| port.publish_mode == PublishMode::Host);
     }
     ports.sort_by_key(|port| port.published_port);
     Ok(EndpointSpec { mode: mode.transpose()?, ports })
 }
 
-/// All ports of a service, in the order of its file.
+/// Returns the ports in file order.
 fn ports(service: &Node<'_>) -> Result<Vec<PortConfig>> {
     let mut ports = Vec::new();
     for item in service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())? {
@@ -79,7 +70,7 @@ fn ports(service: &Node<'_>) -> Result<Vec<PortConfig>> {
     Ok(ports)
 }
 
-/// A port in long form; what is published may be a range.
+/// Converts a port in long syntax. `published` may be a range.
 fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
     node.only(&["name", "mode", "host_ip", "target", "published", "protocol", "app_protocol"])?;
     let target = node.get("target").map_or_else(|| Err(node.invalid("must have a target")), |target| target.whole::<u16>())?;

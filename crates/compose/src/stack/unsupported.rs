@@ -1,4 +1,4 @@
-//! What the files may say and a cluster cannot do: refused where it would change the meaning, else named in a warning.
+//! Classifies service options. An unsupported option causes a warning, or an error if it is unsafe to ignore.
 
 use super::{Plan, Result, external};
 use crate::ComposeError;
@@ -98,13 +98,13 @@ const IGNORED: &[&str] = &[
     "uts",
 ];
 
-/// Keys without effect that other means have taken the place of.
+/// Obsolete keys without effect, each with an explanation.
 const DEPRECATED: &[(&str, &str)] = &[
     ("container_name", "Setting the container name is not supported."),
     ("expose", "Exposing ports is unnecessary - services on the same network can access each other's containers on any port."),
 ];
 
-/// Keys that would change the meaning if they were passed over.
+/// Keys that are unsafe to ignore, each with its alternative.
 const FORBIDDEN: &[(&str, &str)] = &[
     (
         "volume_driver",
@@ -121,10 +121,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("cpuset", "Set resource limits using deploy.resources"),
 ];
 
-/// Refuses keys that no service has.
-///
-/// # Errors
-/// Names the first.
+/// Rejects unknown keys.
 pub(crate) fn only_known(service: &Node<'_>) -> Result<()> {
     let all = [HONOURED, IGNORED].concat();
     let tabled = DEPRECATED.iter().chain(FORBIDDEN).map(|(key, _)| *key);
@@ -132,10 +129,7 @@ pub(crate) fn only_known(service: &Node<'_>) -> Result<()> {
     service.get("deploy").map_or(Ok(()), |deploy| super::deploy::check_keys(&deploy))
 }
 
-/// Checks all services' keys; gives the warnings.
-///
-/// # Errors
-/// On keys that no compose file has, and on those that would change the meaning.
+/// Checks the keys of all services and returns the warnings.
 pub(super) fn check(plan: &Plan<'_>) -> Result<Vec<String>> {
     let (mut ignored, mut deprecated, mut forbidden) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (key, service) in plan.section("services") {
@@ -184,7 +178,7 @@ pub(super) fn check(plan: &Plan<'_>) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-/// The old form of naming what is made elsewhere.
+/// Returns a warning for each deprecated `external.name`.
 fn old_externals(plan: &Plan<'_>) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     for (section, kind) in [("networks", "network"), ("volumes", "volume"), ("secrets", "secret"), ("configs", "config")] {
@@ -197,7 +191,6 @@ fn old_externals(plan: &Plan<'_>) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-/// Names the keys of `node` that are in `ignored`, as parts of `path`.
 pub(super) fn named(path: &str, node: &Node<'_>, ignored: &[&str]) -> Vec<String> {
     ignored.iter().filter(|key| node.get(key).is_some()).map(|key| format!("{path}.{key}")).collect()
 }

@@ -19,8 +19,7 @@ pub fn client_functions() -> Functions {
         .with("truncate", Function::new(&[Param::String, Param::Int], truncate))
 }
 
-/// What replaces [`client_functions`] while the header of a table is made: the column names go
-/// through unchanged, so that `{{upper .Name}}` still has the heading `NAME`.
+/// Replaces [`client_functions`] in a table header. These functions return their input, so `{{upper .Name}}` keeps the heading `NAME`.
 pub fn header_functions() -> Functions {
     let same = || Function::of_string(str::to_string);
     let same_of = |second| Function::new(&[Param::String, second], |args| Ok(args[0].clone()));
@@ -46,18 +45,15 @@ pub fn service_functions() -> Functions {
     Functions::new().with("join", join)
 }
 
-/// Parses a template of a service spec: named `expansion`, missing keys are errors.
+/// Parses a template of a service spec. Its name is `expansion`, and missing keys are errors.
 ///
 /// `extra` adds functions, such as `secret` and `config` for templated payloads.
-///
-/// # Errors
-/// [`ParseError`] for the first thing that is wrong.
 pub fn service_template(template: &str, extra: &Functions) -> Result<Template, ParseError> {
     let functions = service_functions().extended(extra);
     Ok(Template::parse_named("expansion", template, &functions)?.missing_key(MissingKey::Error))
 }
 
-/// Like Go's `strings.Split`: an empty separator cuts between characters.
+/// Like Go's `strings.Split`: an empty separator splits between characters.
 fn split(whole: &str, separator: &str) -> Vec<String> {
     if separator.is_empty() {
         return whole.chars().map(String::from).collect();
@@ -75,7 +71,7 @@ fn join_list(args: &[Value]) -> Result<Value, FunctionError> {
     Ok(Value::from(parts.join(separator)))
 }
 
-/// Upper case for the first letter of each word.
+/// Capitalizes the first letter of each word.
 fn title(text: &str) -> String {
     let mut previous = ' ';
     text.chars()
@@ -102,7 +98,7 @@ fn lower(text: &str) -> String {
     text.chars().map(|c| c.to_lowercase().next().unwrap_or(c)).collect()
 }
 
-/// Go maps one character to one character; `ß` has no upper case then.
+/// Go maps each character to one character, so `ß` stays unchanged.
 fn upper_char(c: char) -> char {
     let mut mapped = c.to_uppercase();
     match (mapped.next(), mapped.next()) {
@@ -111,7 +107,7 @@ fn upper_char(c: char) -> char {
     }
 }
 
-/// Spaces before and after a text that is not empty.
+/// Adds spaces before and after a non-empty string.
 fn pad(args: &[Value]) -> Result<Value, FunctionError> {
     let source = text(&args[0]);
     if source.is_empty() {
@@ -129,7 +125,7 @@ fn repeat_count(value: &Value) -> Result<usize, FunctionError> {
     Ok(count)
 }
 
-/// A single text made by repetition stays below this, whatever the template asks for.
+/// Limits the strings that `pad` and `join` build. Exceeding it is an error.
 const REPEATED_BYTES_MAX: usize = 16 << 20;
 
 fn check_len(bytes: usize) -> Result<(), FunctionError> {
@@ -139,7 +135,7 @@ fn check_len(bytes: usize) -> Result<(), FunctionError> {
     Ok(())
 }
 
-/// The first bytes of a text; half a character becomes a replacement character.
+/// Truncates by bytes. A split character becomes U+FFFD.
 fn truncate(args: &[Value]) -> Result<Value, FunctionError> {
     let source = text(&args[0]);
     let length = int(&args[1]);

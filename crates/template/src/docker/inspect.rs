@@ -1,4 +1,4 @@
-//! `inspect`: objects through a template, or as the JSON they came in.
+//! Formats `inspect` output with a template or as a JSON array.
 
 use super::functions::client_functions;
 use crate::exec::{ExecError, MissingKey, Template};
@@ -6,13 +6,10 @@ use crate::json::{JsonError, compact, indent, parse};
 use crate::lang::ParseError;
 use crate::value::Value;
 
-/// An object that `inspect` cannot show with the given template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InspectError {
-    /// The template does not fit the object.
     #[error("template parsing error: {0}")]
     Execute(#[from] ExecError),
-    /// The object is not JSON.
     #[error("unable to read inspect data: {0}")]
     Json(#[from] JsonError),
 }
@@ -24,22 +21,15 @@ pub struct Inspector {
 }
 
 impl Inspector {
-    /// Parses the template. The command line shows the error as `template parsing error: <error>`
-    /// and exits with 64.
-    ///
-    /// # Errors
-    /// [`ParseError`] for the first thing that is wrong.
+    /// Parses the template. The docker CLI prints an error as `template parsing error: <error>` and exits with 64.
     pub fn parse(template: &str) -> Result<Inspector, ParseError> {
         Ok(Inspector { template: Template::parse(template, &client_functions())? })
     }
 
-    /// Renders one object, without a newline at the end.
+    /// Renders one object without a trailing newline.
     ///
-    /// The typed form is tried first: it knows fields that the JSON leaves out. If the template
-    /// asks for something it does not have, the JSON is taken as it is, missing keys being errors.
-    ///
-    /// # Errors
-    /// [`InspectError`] of the second attempt.
+    /// Tries `typed` first, because it has the fields that the JSON omits. If that fails, renders the raw JSON with missing keys as errors,
+    /// and returns that result.
     pub fn render(&self, typed: Option<&Value>, json: &str) -> Result<String, InspectError> {
         if let Some(typed) = typed
             && let Ok(text) = self.template.render(typed)
@@ -51,18 +41,12 @@ impl Inspector {
     }
 }
 
-/// The objects as one JSON array, indented by four spaces, with a newline at the end.
-///
-/// # Errors
-/// [`JsonError`] when an object is not JSON.
+/// Formats the objects as a JSON array, indented by four spaces, with a trailing newline.
 pub fn json_array(objects: &[impl AsRef<str>]) -> Result<String, JsonError> {
     indent(&joined(objects), "    ").map(|text| text + "\n")
 }
 
-/// The objects as one JSON array on one line, with a newline at the end (`--format json`).
-///
-/// # Errors
-/// [`JsonError`] when an object is not JSON.
+/// Formats the objects as a JSON array on one line, with a trailing newline (`--format json`).
 pub fn json_array_compact(objects: &[impl AsRef<str>]) -> Result<String, JsonError> {
     compact(&joined(objects)).map(|text| text + "\n")
 }

@@ -1,4 +1,4 @@
-//! What the docker command line builds on templates: functions, lists, tables, inspection.
+//! The docker CLI's additions to Go templates: functions, lists, tables and `inspect`.
 
 mod functions;
 mod inspect;

@@ -1,4 +1,4 @@
-//! Lists: one template run per row, a header for tables.
+//! Renders lists: runs the template once per row and adds a header to tables.
 
 use std::sync::Arc;
 
@@ -13,10 +13,8 @@ use crate::value::{Map, Value};
 /// A `--format` that cannot be parsed or applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// It is no template.
     #[error("template parsing error: {0}")]
     Parse(#[from] ParseError),
-    /// It does not fit the rows.
     #[error("template parsing error: {0}")]
     Execute(#[from] ExecError),
 }
@@ -24,18 +22,18 @@ pub enum FormatError {
 /// The predefined formats of a list command.
 #[derive(Clone, Copy, Debug)]
 pub struct Formats {
-    /// What `table` stands for, beginning with `table `.
+    /// The expansion of `table`. It starts with `table `.
     pub table: &'static str,
-    /// What `raw` stands for, where there is such a format.
+    /// The expansion of `raw`, if the command has one.
     pub raw: Option<&'static str>,
-    /// What `raw` stands for when only IDs are wanted.
+    /// The expansion of `raw` with `--quiet`.
     pub raw_quiet: Option<&'static str>,
-    /// What `table` stands for when only IDs are wanted, usually `{{.ID}}`.
+    /// The expansion of `table` with `--quiet`, usually `{{.ID}}`.
     pub quiet: &'static str,
 }
 
 impl Formats {
-    /// The format behind what the user asked for; formats that are no keyword stay as they are.
+    /// Expands `table` and `raw`. Returns other formats unchanged.
     pub fn resolve<'f>(&self, format: &'f str, quiet: bool) -> &'f str
     where
         Self: 'static,
@@ -50,12 +48,12 @@ impl Formats {
     }
 }
 
-/// One row of a list: what templates see as `.`.
+/// One row of a list, which is `.` in the template.
 #[derive(Clone, Debug)]
 pub struct Row(Struct);
 
 impl Row {
-    /// An empty row; `type_name` is what errors call it, such as `service.serviceContext`.
+    /// Creates an empty row. `type_name`, such as `service.serviceContext`, appears in errors.
     pub fn new(type_name: &str) -> Row {
         Row(Struct::pointer(type_name).json_of_getters())
     }
@@ -66,7 +64,7 @@ impl Row {
         Row(self.0.method(name, Function::constant(value)))
     }
 
-    /// Adds a column that is computed when a template asks for it.
+    /// Adds a column that is computed on demand.
     #[must_use]
     pub fn lazy<F>(self, name: &str, value: F) -> Row
     where
@@ -75,7 +73,7 @@ impl Row {
         Row(self.0.method(name, Function::getter(value)))
     }
 
-    /// Adds a column that takes arguments, such as `{{.Label "key"}}`. JSON leaves it out.
+    /// Adds a column that takes arguments, such as `{{.Label "key"}}`. JSON output omits it.
     #[must_use]
     pub fn method(self, name: &str, function: Function) -> Row {
         Row(self.0.method(name, function))
@@ -108,7 +106,7 @@ impl From<Row> for Value {
 pub struct Header(Map);
 
 impl Header {
-    /// Headings as pairs of column name and heading.
+    /// Takes pairs of column name and heading.
     pub fn new<'h>(headings: impl IntoIterator<Item = (&'h str, &'h str)>) -> Header {
         let mut map = Map::new("formatter.SubHeaderContext", Value::from(""));
         for (name, heading) in headings {
@@ -118,19 +116,15 @@ impl Header {
     }
 }
 
-/// The heading of a label column: the last part of the key, in words.
+/// Returns the last component of a label key, with spaces for `-` and `_`.
 fn label_heading(key: &str) -> String {
     let last = key.rsplit('.').next().unwrap_or(key);
     last.replace(['-', '_'], " ")
 }
 
-/// Renders `rows` with `format`: `table TEMPLATE`, `json`, or a template run for each row.
+/// Renders `rows` with `format`: `table TEMPLATE`, `json`, or a template for each row.
 ///
-/// The text ends with a newline, unless there is nothing to show. Tables have their header even
-/// without rows.
-///
-/// # Errors
-/// [`FormatError`]; nothing is rendered then.
+/// Non-empty output ends with a newline. A table has a header even without rows.
 pub fn render_rows(format: &str, header: &Header, rows: impl IntoIterator<Item = Row>) -> Result<String, FormatError> {
     let is_table = format.starts_with("table");
     let text = match format {
@@ -148,7 +142,7 @@ pub fn render_rows(format: &str, header: &Header, rows: impl IntoIterator<Item =
     if !is_table {
         return Ok(body);
     }
-    // What the header cannot show is left out, as docker does: the rows have proved the template.
+    // Like Docker, ignore errors in the header, because the template already worked for the rows.
     let (headings, _) = template.functions(&header_functions()).render_partly(&Value::from(header.0.clone()));
     Ok(align_tabs(&format!("{headings}\n{body}")))
 }

@@ -1,7 +1,7 @@
-//! Objects of the API as docker's client has them in memory, for `inspect --format`.
+//! Gives API objects the Go types that the docker CLI uses, for `inspect --format`.
 //!
-//! Typed objects know the fields that JSON leaves out, so `{{if .UpdateStatus}}` works on a service
-//! that was never updated; and they print times and durations as Go does.
+//! Typed objects have the fields that JSON omits, so `{{if .UpdateStatus}}` works on a service that was never updated. They also print
+//! times and durations like Go.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -13,33 +13,24 @@ use crate::json;
 use crate::structs::Struct;
 use crate::value::{List, Map, Named, Value};
 
-/// A kind of object that `inspect` knows the type of.
+/// The API objects whose Go types are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectKind {
-    /// A service.
     Service,
-    /// A node.
     Node,
-    /// A task.
     Task,
-    /// A secret.
     Secret,
-    /// A config.
     Config,
-    /// A network.
     Network,
-    /// The part of `/info` that is about the swarm.
+    /// The `Swarm` section of `/info`.
     SwarmInfo,
-    /// A component in the answer to `/version`.
+    /// A component in the `/version` response.
     ComponentVersion,
-    /// An entry of the event stream.
     Event,
 }
 
 impl ObjectKind {
-    /// The object in `json` with its types, for [`crate::Inspector::render`].
-    ///
-    /// `None` if it does not have the types it should: then it can only be shown as it is.
+    /// Decodes `json` with Go types, for [`crate::Inspector::render`]. Returns `None` if the JSON does not match the types.
     pub fn typed(self, json: &str) -> Option<Value> {
         let name = match self {
             ObjectKind::Service => "swarm.Service",
@@ -65,7 +56,6 @@ struct Field {
     embedded: bool,
 }
 
-/// What a type name stands for.
 enum Definition {
     Struct(Vec<Field>),
     Basic(&'static str),
@@ -115,7 +105,7 @@ fn read_field(line: &'static str) -> Field {
     field
 }
 
-/// `json` as a value of `go_type`; `Nil` gives its zero value, a wrong type nothing.
+/// Converts `json` to `go_type`. `Nil` becomes the zero value. Returns `None` on a type mismatch.
 fn typed(go_type: &str, json: &Value) -> Option<Value> {
     if let Some(pointee) = go_type.strip_prefix('*') {
         return pointer(pointee, json);
@@ -177,7 +167,7 @@ fn structure(mut object: Struct, fields: &[Field], json: &Value) -> Option<Value
     };
     for field in fields {
         let value = if field.embedded {
-            // The fields of an embedded struct stand beside those of the outer one.
+            // JSON flattens an embedded struct into the outer object.
             typed(field.go_type, json)?
         } else {
             let name = field.json_name.unwrap_or(field.name);

@@ -1,4 +1,4 @@
-//! The functions every template has.
+//! Go's built-in template functions.
 
 use super::Item;
 use super::call::{Expected, Signature};
@@ -7,7 +7,6 @@ use crate::function::{FunctionError, Param};
 use crate::gofmt::{pointee, sprint, sprintf, sprintln};
 use crate::value::Value;
 
-/// A built-in function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Builtin {
     And,
@@ -72,7 +71,7 @@ impl Builtin {
         Signature { fixed, rest }
     }
 
-    /// The truth of an argument that ends the evaluation, for `and` and `or`.
+    /// Returns the truth value at which `and` or `or` stops evaluating.
     pub(super) fn short_circuit(self) -> Option<bool> {
         match self {
             Builtin::And => Some(false),
@@ -81,7 +80,7 @@ impl Builtin {
         }
     }
 
-    /// Runs the function. `items` match its signature; `callee` is the text of the first one.
+    /// Runs the function. `items` must match its signature. `callee` is the source text of the first argument.
     pub(super) fn run(self, items: &[Item], callee: &str, bytes_max: usize) -> Result<Item, FunctionError> {
         let values = || items.iter().map(|item| item.value.clone()).collect::<Vec<Value>>();
         let truth = |result: Result<bool, FunctionError>| result.map(Item::new);
@@ -121,7 +120,7 @@ fn too_long(bytes_max: usize) -> FunctionError {
     FunctionError::new(format!("result is longer than {bytes_max} bytes"))
 }
 
-/// The arguments as one text, each as it would print by itself.
+/// Concatenates the printed arguments.
 fn joined(items: &[Item]) -> String {
     let values: Vec<Value> = items
         .iter()

@@ -8,10 +8,9 @@ use crate::function::{Function, FunctionError, Param};
 use crate::lang::Operand;
 use crate::value::Value;
 
-/// What an argument must be.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
-    /// Anything, told apart from `nil` (Go's `reflect.Value`).
+    /// Go's `reflect.Value`, which accepts any value.
     Reflected,
     Param(Param),
 }
@@ -32,7 +31,7 @@ impl Expected {
     }
 }
 
-/// The parameters of a function: the fixed ones, and the type of all further ones.
+/// The fixed parameters of a function and its variadic parameter.
 pub(super) struct Signature<'f> {
     pub(super) fixed: &'f [Expected],
     pub(super) rest: Option<Expected>,
@@ -45,7 +44,7 @@ impl Signature<'_> {
 }
 
 impl<'t> State<'t> {
-    /// Calls the function `name`. `at` is what an error of the function itself points at.
+    /// Calls the function `name`. An error of the function itself is reported at `at`.
     pub(super) fn call_named(
         &mut self,
         dot: &Item,
@@ -167,7 +166,7 @@ impl<'t> State<'t> {
         self.validate(item, expected)
     }
 
-    /// A literal argument takes the type the function wants, if it can.
+    /// Converts a literal argument to the parameter's type.
     fn literal(&mut self, expected: Expected, operand: &'t Operand) -> Run<Item> {
         let wrong = |what: &str| format!("expected {what}; found {operand}");
         match (expected, operand) {

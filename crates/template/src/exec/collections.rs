@@ -1,4 +1,4 @@
-//! `len`, `index` and `slice`.
+//! The built-in functions `len`, `index` and `slice`.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ fn fail<T>(message: impl Into<String>) -> Result<T> {
     Err(FunctionError::new(message))
 }
 
-/// What a pointer points to is what counts in the type errors of these functions.
+/// Go dereferences pointers before it reports a type error in these functions.
 fn pointee_type(value: &Value) -> String {
     let name = value.type_name();
     name.strip_prefix('*').map_or(name.clone(), str::to_string)
@@ -100,7 +100,7 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
     let mut bounds = [0, len, len];
     for (bound, index) in bounds.iter_mut().zip(indexes) {
         *bound = match position(index, len) {
-            // Unlike `index`, this sees the interface rather than what it holds.
+            // Unlike `index`, `slice` reports the interface type instead of the dynamic type.
             Err(_) if index.interface => {
                 return fail("cannot index slice/array with type interface {}");
             }
@@ -123,12 +123,12 @@ pub(super) fn slice(item: &Item, indexes: &[Item]) -> Result<Item> {
     }))
 }
 
-/// A part of a string by bytes; halves of characters become replacement characters.
+/// Slices by bytes. A split character becomes U+FFFD.
 fn cut(text: &str, low: usize, high: usize) -> String {
     String::from_utf8_lossy(&text.as_bytes()[low..high]).into_owned()
 }
 
-/// An index into something of length `len`; `len` itself is allowed.
+/// Converts `index` to a position in `0..=len`.
 fn position(index: &Item, len: usize) -> Result<usize> {
     let number = match index.value.basic() {
         Value::Int(n) => i128::from(*n),

@@ -1,4 +1,4 @@
-//! `eq`, `lt` and their kin.
+//! The built-in comparison functions.
 
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ fn equals(a: &Value, b: &Value) -> Result<bool> {
     })
 }
 
-/// Equality of what is not basic: pointers by identity, structs by their fields.
+/// Compares non-basic values: pointers by identity, structs by their fields.
 fn same_object(a: &Value, b: &Value) -> Result<bool> {
     let untyped_nil = matches!(a, Value::Nil) || matches!(b, Value::Nil);
     if !untyped_nil && !same_shape(a, b) {
@@ -98,7 +98,7 @@ fn same_object(a: &Value, b: &Value) -> Result<bool> {
     }
 }
 
-/// Whether both are of the same Go kind; a nil pointer is as much a pointer as any other.
+/// Whether both values have the same Go kind. A nil pointer has the pointer kind.
 fn same_shape(a: &Value, b: &Value) -> bool {
     let is_pointer = |value: &Value| match value {
         Value::NilPointer(_) => true,
@@ -134,7 +134,6 @@ fn integer(value: &Value) -> i128 {
     }
 }
 
-/// Whether `a` comes before `b`.
 pub(super) fn less(a: &Item, b: &Item) -> Result<bool> {
     let (a, b) = (&a.value, &b.value);
     if kind(a) == Kind::Other || kind(b) == Kind::Other {
@@ -149,7 +148,6 @@ pub(super) fn less(a: &Item, b: &Item) -> Result<bool> {
     }
 }
 
-/// Whether `a` comes before `b` or equals it.
 pub(super) fn less_or_equal(a: &Item, b: &Item) -> Result<bool> {
     Ok(less(a, b)? || equals(&a.value, &b.value)?)
 }

@@ -1,4 +1,4 @@
-//! `html`, `js` and `urlquery`.
+//! The built-in functions `html`, `js` and `urlquery`.
 
 use crate::gofmt::is_print;
 

@@ -8,11 +8,11 @@ use crate::value::Value;
 
 use super::template::MissingKey;
 
-/// What a command passes along with its own words: the value from the stage before it.
+/// The result of the previous pipeline stage, which becomes the last argument of a command.
 pub(super) type Final = Option<Item>;
 
 impl<'t> State<'t> {
-    /// The value of the last command; declares or sets the variables of the pipeline.
+    /// Returns the value of the last command, and declares or assigns the pipeline's variables.
     pub(super) fn pipeline(&mut self, dot: &Item, pipe: &'t Pipe) -> Run<Item> {
         self.step()?;
         self.at(At::Pipe(pipe));
@@ -68,7 +68,7 @@ impl<'t> State<'t> {
         Ok(())
     }
 
-    /// A field, variable or chain operand; `words` and `last` are the arguments of its last name.
+    /// Evaluates a field, variable or chain operand. `words` and `last` are the arguments of its last name.
     pub(super) fn chain(&mut self, dot: &Item, operand: &'t Operand, words: &'t [Operand], last: Final) -> Run<Item> {
         self.at(At::Operand(operand));
         let (receiver, names) = match operand {
@@ -108,7 +108,7 @@ impl<'t> State<'t> {
         Ok(())
     }
 
-    /// The field, entry or method `name` of `receiver`.
+    /// Evaluates the field, map entry or method `name` of `receiver`.
     fn field(&mut self, dot: &Item, name: &str, operand: &'t Operand, words: &'t [Operand], last: Final, receiver: &Item) -> Run<Item> {
         self.step()?;
         if receiver.is_invalid() {
@@ -158,7 +158,7 @@ impl<'t> State<'t> {
         self.fail(format!("can't evaluate field {name} in type {type_name}"))
     }
 
-    /// A number where nothing says which type it should have.
+    /// Gives an untyped numeric constant its default type.
     pub(super) fn ideal_constant(&mut self, operand: &'t Operand, number: &NumberLiteral) -> Run<Item> {
         self.at(At::Operand(operand));
         if let Some((re, im)) = number.complex {

@@ -1,4 +1,4 @@
-//! Running templates.
+//! Executes parsed templates.
 
 mod builtin;
 mod call;
@@ -13,9 +13,7 @@ pub use template::{ExecError, Limits, MissingKey, Template};
 
 use crate::value::Value;
 
-/// A value on its way through a pipeline.
-///
-/// Go tells a value from an interface holding it; only error messages and `nil` show it.
+/// Go distinguishes a value from an interface that holds it. The difference affects only error messages and `nil`.
 #[derive(Clone, Debug)]
 struct Item {
     value: Value,
@@ -33,7 +31,7 @@ impl Item {
         Item { value: value.clone(), interface: any }
     }
 
-    /// No value at all: what an absent map entry gives.
+    /// Go's invalid `reflect.Value`, the result of a missing map key.
     fn invalid() -> Item {
         Item::new(Value::Nil)
     }
@@ -51,7 +49,7 @@ impl Item {
         }
     }
 
-    /// The type Go would name in an error.
+    /// Returns the type name for error messages.
     fn static_type(&self) -> String {
         if self.interface { "interface {}".into() } else { self.value.type_name() }
     }

@@ -1,4 +1,4 @@
-//! The public face of the engine: parse once, render often.
+//! The public API of the template engine: parsing, options and rendering.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::function::Functions;
 use crate::lang::{ParseError, Trees, parse};
 use crate::value::Value;
 
-/// What asking a map for a key it does not have gives.
+/// The result of looking up a missing map key, like Go's `missingkey` option.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissingKey {
     /// No value; it prints as `<no value>`.
@@ -20,19 +20,19 @@ pub enum MissingKey {
     Error,
 }
 
-/// Bounds on what one rendering may take. Reaching one is an [`ExecError`].
+/// Resource limits for one rendering. Exceeding a limit is an [`ExecError`].
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Nodes visited and functions called.
     pub steps_max: usize,
-    /// Bytes of the output, and of any single text computed on the way.
+    /// Size of the output and of each intermediate string.
     pub bytes_max: usize,
-    /// Templates, controls and parentheses within one another, which the stack must hold.
+    /// Nesting of templates, control structures and parentheses. It bounds stack use.
     pub depth_max: usize,
 }
 
 impl Default for Limits {
-    /// Far above what a sensible template needs, yet over within seconds.
+    /// The defaults are far above the needs of real templates, but stop a hostile template within seconds.
     fn default() -> Limits {
         Limits { steps_max: 5_000_000, bytes_max: 64 << 20, depth_max: 500 }
     }
@@ -48,7 +48,7 @@ pub struct ExecError {
     pub name: String,
     /// The part of the template that was being evaluated.
     pub context: String,
-    /// What is wrong, in Go's words.
+    /// Go's error message.
     pub message: String,
 }
 
@@ -65,17 +65,11 @@ pub struct Template {
 
 impl Template {
     /// Parses an anonymous template that may call `functions` and the built-in ones.
-    ///
-    /// # Errors
-    /// [`ParseError`] for the first thing that is wrong.
     pub fn parse(text: &str, functions: &Functions) -> Result<Template, ParseError> {
         Template::parse_named("", text, functions)
     }
 
-    /// Parses a template called `name`, as error messages will call it.
-    ///
-    /// # Errors
-    /// [`ParseError`] for the first thing that is wrong.
+    /// Parses a template whose `name` appears in error messages.
     pub fn parse_named(name: &str, text: &str, functions: &Functions) -> Result<Template, ParseError> {
         let is_function = |word: &str| functions.get(word).is_some() || Builtin::named(word).is_some();
         let trees = parse(name, text, &is_function)?;
@@ -89,37 +83,34 @@ impl Template {
         })
     }
 
-    /// The same template with another answer to missing map keys.
+    /// Sets the behaviour for missing map keys.
     #[must_use]
     pub fn missing_key(mut self, missing_key: MissingKey) -> Template {
         self.missing_key = missing_key;
         self
     }
 
-    /// The same template with other limits.
+    /// Sets the resource limits.
     #[must_use]
     pub fn limits(mut self, limits: Limits) -> Template {
         self.limits = limits;
         self
     }
 
-    /// The same template with `functions` in place of those of the same name.
+    /// Adds `functions`, replacing functions of the same name.
     #[must_use]
     pub fn functions(mut self, functions: &Functions) -> Template {
         self.functions = self.functions.extended(functions);
         self
     }
 
-    /// Renders the template with `data` as `.` and `$`.
-    ///
-    /// # Errors
-    /// [`ExecError`] for the first thing that is wrong; what was rendered until then is lost.
+    /// Renders the template with `data` as `.` and `$`. An error discards the partial output.
     pub fn render(&self, data: &Value) -> Result<String, ExecError> {
         let (text, error) = self.render_partly(data);
         error.map_or(Ok(text), Err)
     }
 
-    /// Renders as far as possible: the text up to the first error, and that error.
+    /// Returns the output up to the first error, and that error.
     pub fn render_partly(&self, data: &Value) -> (String, Option<ExecError>) {
         State::run(self, data)
     }

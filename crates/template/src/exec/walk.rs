@@ -6,7 +6,7 @@ use crate::gofmt::{printable, quote};
 use crate::lang::{Branch, BranchKind, Command, Node, Operand, Pipe, TemplateCall};
 use crate::value::Value;
 
-/// What was last looked at, for error messages.
+/// The syntax element being evaluated, for error messages.
 #[derive(Clone, Copy)]
 pub(super) enum At<'t> {
     Node(&'t Node),
@@ -46,7 +46,7 @@ impl At<'_> {
 /// Boxed: the error is large and rare.
 pub(super) type Run<T> = Result<T, Box<ExecError>>;
 
-/// Whether the walk goes on behind a node or leaves the innermost `range` body.
+/// Control flow after a node. `Break` and `Continue` leave the innermost `range` body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Next,
@@ -54,10 +54,10 @@ enum Flow {
     Continue,
 }
 
-/// One rendering under way.
+/// The state of one rendering.
 pub(super) struct State<'t> {
     pub(super) template: &'t Template,
-    /// The name of the template the walk is in.
+    /// The name of the template being executed.
     current: &'t str,
     at: Option<At<'t>>,
     variables: Vec<(&'t str, Item)>,
@@ -180,7 +180,7 @@ impl<'t> State<'t> {
                 }
             }
             Node::Branch(branch) => {
-                // Variables declared inside end with the control.
+                // Variables declared in a control structure go out of scope at its end.
                 let mark = self.variables.len();
                 let flow = self.deeper(|s| match branch.kind {
                     BranchKind::Range => s.range(dot, branch),
@@ -276,7 +276,7 @@ impl<'t> State<'t> {
         Ok(Flow::Next)
     }
 
-    /// Runs the body once. With one variable it gets the element, with two also the index.
+    /// Runs the body once. A single variable receives the element; two receive the index and the element.
     fn iteration(&mut self, branch: &'t Branch, index: Item, element: Item) -> Run<Flow> {
         self.step()?;
         let mark = self.variables.len();

@@ -1,6 +1,6 @@
 //! The flags, width and precision of a `Printf` verb.
 
-/// What stands between `%` and the verb.
+/// The options between `%` and the verb.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Flags {
     pub(super) width: Option<usize>,
@@ -17,7 +17,7 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    /// Fills `text` up to the width, counted in characters.
+    /// Pads `text` to the width, counted in characters.
     pub(super) fn pad(&self, text: &str) -> String {
         let missing = self.width.unwrap_or(0).saturating_sub(text.chars().count());
         if missing == 0 {
@@ -30,7 +30,7 @@ impl Flags {
         format!("{}{text}", fill.repeat(missing))
     }
 
-    /// Cuts `text` to the precision, counted in characters.
+    /// Truncates `text` to the precision, counted in characters.
     pub(super) fn cut<'t>(&self, text: &'t str) -> &'t str {
         match self.precision.and_then(|max| text.char_indices().nth(max)) {
             Some((end, _)) => &text[..end],

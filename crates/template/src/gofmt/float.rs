@@ -1,6 +1,5 @@
-//! Floating point numbers as Go's `strconv` writes them.
+//! Formats floating-point numbers like Go's `strconv`.
 
-/// The form of the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Style {
     /// `1.5`
@@ -15,7 +14,7 @@ pub(crate) enum Style {
     Binary,
 }
 
-/// Writes `value` with `precision` digits, or with as many as are needed to read it back.
+/// Formats `value` with `precision` digits, or else with the fewest digits that round-trip.
 pub(crate) fn format_float(value: f64, style: Style, precision: Option<usize>) -> String {
     if value.is_nan() {
         return "NaN".into();
@@ -57,8 +56,8 @@ fn general(value: f64, precision: Option<usize>) -> String {
     digits.truncate(digits.trim_end_matches('0').len().max(1));
     let count = i32::try_from(digits.len()).unwrap_or(i32::MAX);
     let point = exp + 1;
-    // The exponent form is for exponents that need more digits than were asked for (six when
-    // the text is to be the shortest); a whole number never needs more than it has.
+    // Go switches to exponent form when the exponent reaches the precision, which defaults to six. The threshold drops to the digit count
+    // if those digits cover the integer part.
     let threshold = match digits_max {
         Some(wanted) => {
             let wanted = i32::try_from(wanted).unwrap_or(i32::MAX);

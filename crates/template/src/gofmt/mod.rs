@@ -1,4 +1,4 @@
-//! Go's `fmt`: how values print, and `Printf` verbs.
+//! Formats values like Go's `fmt` package.
 
 mod flags;
 mod float;
@@ -12,7 +12,7 @@ pub(crate) use quoting::{is_print, quote, unicode_point};
 
 use crate::value::Value;
 
-/// How a value prints by itself: nothing as `<no value>`, pointers as what they point to.
+/// Formats the result of an action: nil prints as `<no value>`, and pointers are dereferenced.
 pub(crate) fn printable(value: &Value) -> String {
     match value {
         Value::Nil => "<no value>".to_string(),
@@ -20,7 +20,7 @@ pub(crate) fn printable(value: &Value) -> String {
     }
 }
 
-/// The struct a pointer points to, and any other value as it is.
+/// Dereferences a pointer to a struct without a `String()` method. Returns other values unchanged.
 pub(crate) fn pointee(value: &Value) -> Value {
     match value {
         Value::Struct(object) if object.is_pointer() && object.text().is_none() => Value::from(object.dereferenced()),

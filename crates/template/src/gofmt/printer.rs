@@ -1,4 +1,4 @@
-//! Prints values by verb.
+//! Formats one value for one `Printf` verb.
 
 use super::flags::Flags;
 use super::float::{Style, format_float};
@@ -6,12 +6,12 @@ use super::quoting::{can_backquote, is_print, quote, quote_ascii, quote_char};
 use crate::structs::Struct;
 use crate::value::{List, Map, Value};
 
-/// Collects text; prints values into it with the flags that are set.
+/// An output buffer and the flags of the current verb.
 #[derive(Debug, Default)]
 pub(crate) struct Printer {
     text: String,
     pub(super) flags: Flags,
-    /// Set while a value is shown inside `%!verb(type=value)`: no methods then.
+    /// Set inside `%!verb(type=value)`, where Go does not call `String()`.
     erroring: bool,
 }
 
@@ -32,7 +32,6 @@ impl Printer {
         self.text.len()
     }
 
-    /// Prints `value` with `verb`.
     pub(crate) fn print(&mut self, value: &Value, verb: char) {
         match (value, verb) {
             (Value::Nil, 'v' | 'T') => self.padded("<nil>"),
@@ -93,7 +92,7 @@ impl Printer {
             Value::Complex(re, im) => self.print_complex(value, *re, *im, verb),
             Value::String(text) | Value::Number(text) => self.print_text(value, text, verb),
             Value::Named(named) => {
-                // The basic value decides the form, the named type the error.
+                // The underlying value selects the format, but errors show the named type.
                 let basic = named.value.basic();
                 match basic {
                     Value::Int(n) => self.print_int(value, n.unsigned_abs(), *n < 0, true, verb),
@@ -127,7 +126,7 @@ impl Printer {
         }
     }
 
-    /// Like [`Self::bad_verb`] for values whose own form could fail again.
+    /// Like [`Self::bad_verb`], but avoids infinite recursion if `%v` fails too.
     fn bad_verb_shallow(&mut self, value: &Value, verb: char) {
         if verb == 'v' {
             self.text.push_str(&value.type_name());
@@ -149,7 +148,7 @@ impl Printer {
             };
         }
         let (open, separator, close) = if self.flags.sharp_v {
-            // Go knows the type by this name unless it comes upon it inside of another.
+            // Go prints `[]byte` at the top level and `[]uint8` when nested.
             let is_bytes = depth == 0 && &*list.type_name == "[]uint8";
             self.text.push_str(if is_bytes { "[]byte" } else { &list.type_name });
             if list.nil {
@@ -300,7 +299,7 @@ impl Printer {
 fn integer(flags: Flags, digits: &str, negative: bool, prefix: &str) -> String {
     let sign = flags.sign(negative);
     if flags.precision == Some(0) && digits == "0" {
-        // Nothing but the width, in spaces.
+        // Go prints only the padding.
         return Flags { zero: false, ..flags }.pad("");
     }
     let digits_min = match flags.precision {
@@ -318,7 +317,7 @@ fn integer(flags: Flags, digits: &str, negative: bool, prefix: &str) -> String {
     Flags { zero: false, ..flags }.pad(&format!("{sign}{prefix}{zeros}{digits}"))
 }
 
-/// The character of a number; what is no character shows as the replacement character.
+/// Converts a number to a character. An invalid code point becomes U+FFFD.
 fn rune(magnitude: u64, negative: bool) -> char {
     u32::try_from(magnitude).ok().filter(|_| !negative || magnitude == 0).and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER)
 }

@@ -1,12 +1,11 @@
-//! Quoted strings and characters as Go's `strconv` writes them.
+//! Quotes strings and characters like Go's `strconv`.
 
 /// Whether Go prints the character as it is rather than escaping it.
 pub(crate) fn is_print(c: char) -> bool {
     if c.is_ascii() {
         return (' '..='~').contains(&c);
     }
-    // The standard library escapes what is not printable; combining characters only at the start
-    // of a string, hence the letter in front.
+    // `escape_debug` escapes unprintable characters. It also escapes a combining character at the start, which the leading letter prevents.
     let pair: String = ['a', c].into_iter().collect();
     pair.escape_debug().count() == 2
 }
@@ -22,7 +21,7 @@ pub(crate) fn quote(text: &str) -> String {
     quote_with(text, '"', false)
 }
 
-/// A string in double quotes with nothing but ASCII.
+/// Like [`quote`], but escapes non-ASCII characters.
 pub(super) fn quote_ascii(text: &str) -> String {
     quote_with(text, '"', true)
 }

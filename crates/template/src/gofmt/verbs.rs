@@ -1,10 +1,10 @@
-//! `Sprintf`: reads the format, finds each verb its value.
+//! Parses a `Sprintf` format and matches its verbs to the arguments.
 
 use super::flags::Flags;
 use super::printer::Printer;
 use crate::value::Value;
 
-/// Widths and precisions above this are refused, as Go does.
+/// Go rejects larger widths and precisions.
 const NUMBER_MAX: i64 = 1_000_000;
 
 pub(super) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Option<String> {
@@ -30,9 +30,9 @@ pub(super) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Optio
 struct State<'f> {
     rest: &'f str,
     values: &'f [Value],
-    /// The value the next verb takes.
+    /// Index of the next argument.
     next: usize,
-    /// The current verb named its value: `%[1]d`.
+    /// The current verb has an explicit index: `%[1]d`.
     reordered: bool,
     good_index: bool,
     printer: Printer,
@@ -129,7 +129,7 @@ impl<'f> State<'f> {
         self.rest = "";
     }
 
-    /// `[n]`: the next value is the n-th. Returns whether it was there and well formed.
+    /// Parses an argument index `[n]`. Returns whether it is present and valid.
     fn read_index(&mut self) -> bool {
         let Some(inner) = self.rest.strip_prefix('[') else {
             return false;
@@ -154,7 +154,7 @@ impl<'f> State<'f> {
         index.is_some()
     }
 
-    /// The value of a `*`, if it is an integer of sensible size.
+    /// Consumes the argument of a `*`, which must be an integer within `NUMBER_MAX`.
     fn star(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;
@@ -166,7 +166,7 @@ impl<'f> State<'f> {
         (-NUMBER_MAX..=NUMBER_MAX).contains(&number).then_some(number)
     }
 
-    /// A decimal number. One that is too large swallows the rest of the format, as in Go.
+    /// Parses a decimal number. As in Go, an oversized number discards the rest of the format.
     fn read_number(&mut self) -> Option<usize> {
         let len = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         if len == 0 {
@@ -194,7 +194,7 @@ impl<'f> State<'f> {
         }
     }
 
-    /// `%!(EXTRA int=1)`: values no verb took.
+    /// Reports unused arguments: `%!(EXTRA int=1)`.
     fn extra(&mut self) {
         self.printer.flags = Flags::default();
         self.printer.push_str("%!(EXTRA ");

@@ -1,13 +1,8 @@
-//! Reformats JSON text without touching its members: their order and spelling stay.
+//! Reformats JSON text and preserves the order and spelling of its members.
 
 use super::read::{JsonError, parse};
 
-/// Puts every member on a line of its own, each level indented by `indent`.
-///
-/// Like Go's `json.Indent`: a space behind colons, empty arrays and objects on one line.
-///
-/// # Errors
-/// [`JsonError`] when `json` is not exactly one JSON value.
+/// Indents like Go's `json.Indent`: one member per line, a space after colons, and empty arrays and objects on one line.
 pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
     parse(json)?;
     let mut out = String::with_capacity(json.len() * 2);
@@ -43,9 +38,6 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
 }
 
 /// Removes all space between members.
-///
-/// # Errors
-/// [`JsonError`] when `json` is not exactly one JSON value.
 pub fn compact(json: &str) -> Result<String, JsonError> {
     parse(json)?;
     Ok(Pieces::of(json).collect())
@@ -58,7 +50,7 @@ fn new_line(out: &mut String, indent: &str, depth: usize) {
     }
 }
 
-/// The tokens of valid JSON: punctuation, whole strings, and everything else up to either.
+/// Splits valid JSON into punctuation, strings and other literals.
 struct Pieces<'t> {
     rest: &'t str,
 }

@@ -1,4 +1,4 @@
-//! JSON as Go writes, reads and reformats it.
+//! Reads, writes and reformats JSON like Go's `encoding/json`.
 
 mod layout;
 mod read;

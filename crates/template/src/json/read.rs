@@ -1,31 +1,22 @@
-//! JSON text to values, numbers kept as they are written.
+//! Parses JSON into template values and preserves the spelling of numbers.
 
 use crate::value::{List, Map, Value};
 
 /// Text that is not JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// A character that cannot stand there.
     #[error("invalid character at byte {at}")]
-    Invalid {
-        /// Where, counted from zero.
-        at: usize,
-    },
-    /// The text ends within a value.
+    Invalid { at: usize },
     #[error("unexpected end of JSON input")]
     Truncated,
-    /// More than 128 arrays and objects inside one another.
     #[error("exceeded max depth")]
     TooDeep,
 }
 
-/// How deep arrays and objects may nest; bounds the stack that reading and printing take.
+/// Limits the nesting of arrays and objects, which bounds stack use.
 const DEPTH_MAX: usize = 128;
 
 /// Parses `text` as Go does with `UseNumber`: maps of `interface {}`, numbers as `json.Number`.
-///
-/// # Errors
-/// [`JsonError`] when `text` is not exactly one JSON value.
 pub fn parse(text: &str) -> Result<Value, JsonError> {
     let mut reader = Reader { text, at: 0 };
     let value = reader.value(0)?;
@@ -117,7 +108,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the separator behind a member: whether it was the last one.
+    /// Consumes the separator after a member. Returns whether it was `close`.
     fn ends_with(&mut self, close: u8) -> Result<bool, JsonError> {
         self.skip_space();
         let ends = match self.peek() {
@@ -204,8 +195,7 @@ impl Reader<'_> {
         Ok(c)
     }
 
-    /// Four hexadecimal digits, and a second escape if they are half of a surrogate pair.
-    /// A lone half becomes the replacement character, as in Go.
+    /// Parses four hexadecimal digits, and the second escape of a surrogate pair. As in Go, a lone surrogate becomes U+FFFD.
     fn unicode_escape(&mut self) -> Result<char, JsonError> {
         let high = self.hex4()?;
         if let Some(c) = char::from_u32(high) {

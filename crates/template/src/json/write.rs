@@ -1,4 +1,4 @@
-//! Values to JSON text.
+//! Encodes template values as JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -111,7 +111,7 @@ pub(crate) fn write_string(out: &mut String, text: &str, escape_html: bool) {
     out.push('"');
 }
 
-/// Escapes the HTML characters of finished JSON; outside of strings there are none.
+/// Escapes HTML characters in encoded JSON, where they occur only inside strings.
 fn escape_html(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for c in json.chars() {

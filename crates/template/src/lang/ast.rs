@@ -1,10 +1,10 @@
-//! The syntax tree. Nodes know where they start and can be printed as error messages show them.
+//! The syntax tree. Nodes have a byte position and a `Display` form for error messages.
 
 use std::fmt;
 
 use crate::gofmt::quote;
 
-/// Something between delimiters, or the text between actions.
+/// An action, or the text between actions.
 #[derive(Debug)]
 pub(crate) enum Node {
     Text { pos: usize, text: String },
@@ -15,7 +15,7 @@ pub(crate) enum Node {
     Continue { pos: usize },
 }
 
-/// A `{{template}}` action, or the call a `{{block}}` leaves behind.
+/// A `{{template}}` action, or the implicit call of a `{{block}}`.
 #[derive(Debug)]
 pub(crate) struct TemplateCall {
     pub(crate) pos: usize,
@@ -103,7 +103,7 @@ pub(crate) enum Operand {
     Pipe(Box<Pipe>),
 }
 
-/// A number under every type that can represent it, as Go's ideal constants are.
+/// An untyped Go constant, with its value in every type that can represent it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct NumberLiteral {
     pub(crate) text: String,
@@ -130,7 +130,7 @@ impl Operand {
     }
 }
 
-/// Whether a body has nothing in it that could produce output.
+/// Whether a body contains only whitespace.
 pub(crate) fn is_empty_body(nodes: &[Node]) -> bool {
     nodes.iter().all(|node| matches!(node, Node::Text { text, .. } if text.trim().is_empty()))
 }

@@ -1,4 +1,4 @@
-//! Parses what stands inside of actions: pipelines, commands, operands.
+//! Parses the contents of actions: pipelines, commands and operands.
 
 use super::ast::{Command, NumberLiteral, Operand, Pipe};
 use super::lexer::{Kind, Token};
@@ -94,7 +94,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Operands up to a pipe, which is consumed, or to the end of the pipeline, which is not.
+    /// Parses the operands of one command. Consumes a following `|`, but not the end of the pipeline.
     fn command(&mut self) -> Parsed<Command> {
         let pos = self.peek_non_space().pos;
         let mut words = Vec::new();
@@ -118,7 +118,7 @@ impl Parser<'_> {
         Ok(Command { pos, words })
     }
 
-    /// A term and the fields behind it, if an operand is next.
+    /// Parses a term and its field accesses. Returns `None` if no operand follows.
     fn operand(&mut self) -> Parsed<Option<Operand>> {
         let Some(term) = self.term()? else {
             return Ok(None);

@@ -1,11 +1,11 @@
-//! Cuts a template text into tokens.
+//! Splits a template into tokens.
 
 use crate::gofmt::{is_print, quote, unicode_point};
 
-/// What a token is. Keywords are told apart because errors print them in angle brackets.
+/// Keywords have their own kinds, and errors print them in angle brackets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The lexer gave up; the text is the reason.
+    /// The token's text is the error message.
     Error,
     Eof,
     Text,
@@ -81,19 +81,18 @@ impl Kind {
     }
 }
 
-/// A piece of the template text, or the reason why there are no more.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) kind: Kind,
-    /// Where it starts, in bytes.
+    /// Byte offset of the start.
     pub(crate) pos: usize,
     pub(crate) text: String,
-    /// The line it starts on, counted from one.
+    /// Line of the start, counted from one.
     pub(crate) line: usize,
 }
 
 impl Token {
-    /// How error messages show the token.
+    /// Formats the token for error messages.
     pub(crate) fn shown(&self) -> String {
         match self.kind {
             Kind::Eof => "EOF".into(),
@@ -115,7 +114,7 @@ const RIGHT_COMMENT: &str = "*/";
 /// The trim marker with the space that must be next to it.
 const MARKER_LEN: usize = 2;
 
-/// Produces tokens one at a time. After an [`Kind::Error`] or [`Kind::Eof`] it repeats the end.
+/// Produces one token at a time. After [`Kind::Error`] or [`Kind::Eof`] it always returns `Eof`.
 pub(crate) struct Lexer<'t> {
     input: &'t str,
     pos: usize,
@@ -156,7 +155,7 @@ impl<'t> Lexer<'t> {
         Some(c)
     }
 
-    /// Moves over `len` bytes without making a token of them yet.
+    /// Advances by `len` bytes without emitting a token.
     fn skip(&mut self, len: usize) {
         let passed = &self.input[self.pos..self.pos + len];
         self.line += passed.bytes().filter(|b| *b == b'\n').count();
@@ -207,7 +206,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// The `{{` that is next; `None` after a comment, which leaves nothing behind.
+    /// Consumes `{{`. Returns `None` for a comment, which produces no token.
     fn left_delim(&mut self) -> Option<Token> {
         self.skip(LEFT.len());
         let marker = if has_left_marker(self.rest()) { MARKER_LEN } else { 0 };
@@ -237,7 +236,7 @@ impl<'t> Lexer<'t> {
         None
     }
 
-    /// Whether `}}` or ` -}}` is next, and if so whether it trims the text behind it.
+    /// If `}}` or ` -}}` is next, returns whether it trims the following text.
     fn at_right_delim(&self) -> Option<bool> {
         let rest = self.rest();
         if has_right_marker(rest) && rest[MARKER_LEN..].starts_with(RIGHT) {
@@ -246,7 +245,7 @@ impl<'t> Lexer<'t> {
         rest.starts_with(RIGHT).then_some(false)
     }
 
-    /// Moves over a closing delimiter and the white space it trims.
+    /// Skips a closing delimiter and the whitespace that it trims.
     fn close(&mut self, trims: bool) {
         if trims {
             self.skip(MARKER_LEN + RIGHT.len());
@@ -334,7 +333,7 @@ impl<'t> Lexer<'t> {
         self.token(Kind::Space)
     }
 
-    /// A field or variable whose first character is known to be there.
+    /// Scans a field or variable, starting at its `.` or `$`.
     fn word(&mut self, kind: Kind) -> Token {
         self.bump();
         if self.at_terminator() {
@@ -354,7 +353,7 @@ impl<'t> Lexer<'t> {
         self.terminated(kind)
     }
 
-    /// The token read so far, if what follows can stand behind a word.
+    /// Emits the current token if a valid terminator follows.
     fn terminated(&mut self, kind: Kind) -> Token {
         if self.at_terminator() {
             return self.token(kind);
@@ -396,7 +395,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// A number; whether it means anything is for the parser to say.
+    /// Scans a number. The parser validates its value.
     fn number(&mut self) -> Token {
         if !self.scan_number() {
             return self.bad_number();

@@ -1,13 +1,10 @@
-//! Literals as Go's `strconv` reads them: numbers, characters, strings.
+//! Parses number, character and string literals like Go's `strconv`.
 
 use super::ast::NumberLiteral;
 use super::lexer::Kind;
 use crate::gofmt::quote;
 
 /// Reads a number or character token.
-///
-/// # Errors
-/// The reason, in Go's words.
 pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
     let mut number = NumberLiteral { text: text.into(), int: None, uint: None, float: None, complex: None };
     match kind {
@@ -55,10 +52,7 @@ pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
     Ok(number)
 }
 
-/// Unquotes a string token with its quotes.
-///
-/// # Errors
-/// `invalid syntax`, as Go says.
+/// Unquotes a string token.
 pub(super) fn string(text: &str) -> Result<String, String> {
     if let Some(raw) = text.strip_prefix('`').and_then(|t| t.strip_suffix('`')) {
         return Ok(raw.replace('\r', ""));
@@ -194,7 +188,7 @@ fn unsigned(text: &str) -> Option<u64> {
     u64::from_str_radix(&digits.replace('_', ""), base).ok()
 }
 
-/// Reads a decimal or hexadecimal float as Go does, except that infinite values are refused.
+/// Parses a decimal or hexadecimal float like Go, but rejects infinite values.
 pub(crate) fn float(text: &str) -> Option<f64> {
     let (negative, magnitude) = match text.strip_prefix(['+', '-']) {
         Some(rest) => (text.starts_with('-'), rest),
@@ -231,7 +225,7 @@ fn hex_float(text: &str) -> Option<f64> {
     Some(value * 2f64.powi(shift))
 }
 
-/// Underscores may only stand between digits, or between a base prefix and a digit.
+/// Underscores are valid only between digits, or between a base prefix and a digit.
 fn underscores_ok(lower: &str) -> bool {
     if !lower.contains('_') {
         return true;

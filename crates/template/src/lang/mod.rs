@@ -18,6 +18,6 @@ pub struct ParseError {
     pub name: String,
     /// The line of the last token that was read, counted from one.
     pub line: usize,
-    /// What is wrong, in Go's words.
+    /// Go's error message.
     pub message: String,
 }

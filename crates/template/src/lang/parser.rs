@@ -8,17 +8,14 @@ use super::lexer::{Kind, Lexer, Token};
 use super::literal;
 use crate::gofmt::quote;
 
-/// How deep controls, blocks and parentheses may nest in one another. Reading and running a
-/// template recurses on this depth, so it bounds the stack that hostile text can take.
+/// Limits the nesting of control structures, blocks and parentheses. Parsing and execution are recursive, so this bounds the stack use of a
+/// hostile template.
 const NESTING_MAX: usize = 200;
 
 /// The bodies of a template and of those defined in it, by name.
 pub(crate) type Trees = BTreeMap<String, Vec<Node>>;
 
-/// Parses `text` as the template `name`. `is_function` tells which names can be called.
-///
-/// # Errors
-/// The first thing that is wrong.
+/// Parses `text` as the template `name`. `is_function` decides which names are callable.
 pub(crate) fn parse(name: &str, text: &str, is_function: &dyn Fn(&str) -> bool) -> Result<Trees, ParseError> {
     let mut parser = Parser {
         name,
@@ -35,7 +32,7 @@ pub(crate) fn parse(name: &str, text: &str, is_function: &dyn Fn(&str) -> bool) 
     Ok(parser.trees)
 }
 
-/// What a template body knows by itself; `define` and `block` start with a new one.
+/// The parser state of one template body. `define` and `block` open a new scope.
 pub(super) struct Scope {
     pub(super) variables: Vec<String>,
     range_depth: usize,
@@ -52,9 +49,9 @@ impl Scope {
 pub(super) struct Parser<'t> {
     name: &'t str,
     lexer: Lexer<'t>,
-    /// Tokens to read again before new ones, the next one last.
+    /// A stack of pushed-back tokens.
     ahead: Vec<Token>,
-    /// The line of the last token the lexer gave, for errors.
+    /// The line of the lexer's last token, for errors.
     last_line: usize,
     pub(super) scope: Scope,
     nesting: usize,
@@ -62,7 +59,7 @@ pub(super) struct Parser<'t> {
     pub(super) is_function: &'t dyn Fn(&str) -> bool,
 }
 
-/// What ends a list of nodes.
+/// The action that ends a list of nodes.
 enum Terminator {
     End,
     Else,
@@ -77,7 +74,6 @@ impl Terminator {
     }
 }
 
-/// A node, or the `{{end}}` or `{{else}}` that stands where one could.
 enum Item {
     Node(Node),
     Terminator(Terminator),
@@ -133,7 +129,7 @@ impl Parser<'_> {
         let mut message = token.text.clone();
         let started = self.scope.action_line;
         if started != 0 && started != token.line {
-            // Not "unclosed action in action started at".
+            // Avoids the message "unclosed action in action started at".
             let place = if message.ends_with(" action") { " started at" } else { " in action started at" };
             message = format!("{message}{place} {}:{started}", self.name);
         }
@@ -156,7 +152,6 @@ impl Parser<'_> {
         result
     }
 
-    /// Runs `parse` in the scope of a template of its own.
     fn in_new_scope<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         let outer = std::mem::replace(&mut self.scope, Scope::new());
         let result = self.nested(parse);
@@ -282,7 +277,7 @@ impl Parser<'_> {
     }
 
     fn else_control(&mut self) -> Parsed<Item> {
-        // "else if" and "else with" leave their second word to the control they belong to.
+        // For "else if" and "else with", `else_body` consumes the second keyword.
         if !matches!(self.peek_non_space().kind, Kind::If | Kind::With) {
             self.expect(Kind::RightDelim, "else")?;
         }
@@ -312,7 +307,7 @@ impl Parser<'_> {
         Ok(Node::Branch(Box::new(Branch { kind, pos: pipe.pos, pipe, body, else_body })))
     }
 
-    /// What follows an `{{else}}`, or `{{else if}}` as if it were an `if` nested in it.
+    /// Parses the body after `{{else}}`. `{{else if}}` becomes a nested `if`.
     fn else_body(&mut self, kind: BranchKind) -> Parsed<Vec<Node>> {
         let same = match kind {
             BranchKind::If => Kind::If,

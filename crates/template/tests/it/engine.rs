@@ -1,4 +1,4 @@
-//! What the recorded templates do not cover: registered functions, service templates, limits.
+//! Tests the features that the golden files do not cover: registered functions, service templates and limits.
 
 use swarm_template::{
     Function, FunctionError, Functions, Limits, Map, MissingKey, Param, Struct, Template, Value, client_functions, service_template,
@@ -56,7 +56,7 @@ fn service_templates_refuse_what_is_not_there() {
         ("{{.Service.ID", "template: expansion:1: unclosed action"),
         (r#"{{env "X"}}"#, "template: expansion:1:2: executing \"expansion\" at <env \"X\">: error calling env: no such variable"),
         ("{{join 1}}", "template: expansion:1:7: executing \"expansion\" at <1>: expected string; found 1"),
-        // The functions of the client are not there.
+        // Service templates lack the `--format` functions.
         ("{{json .}}", "template: expansion:1: function \"json\" not defined"),
     ] {
         assert_eq!(expand(template).unwrap_err(), error);

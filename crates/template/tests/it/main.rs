@@ -1,4 +1,4 @@
-//! Tests of templates, many against what Go prints.
+//! Integration tests, many of them against recorded Go output.
 
 mod engine;
 mod golden;

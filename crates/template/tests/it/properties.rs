@@ -1,11 +1,11 @@
-//! Nothing panics, whatever the text.
+//! Property tests: no input causes a panic, and formats round-trip.
 
 use proptest::prelude::*;
 use swarm_template::{
     Inspector, Limits, Template, Value, align_tabs, client_functions, duration, ellipsis, json, natural, service_functions, size,
 };
 
-/// Pieces that make random text look like templates.
+/// Fragments from which random templates are built.
 const PIECES: &[&str] = &[
     "{{",
     "}}",

@@ -1,7 +1,7 @@
-//! Objects of the API and what the docker client (28.2, Go 1.24) printed for them.
+//! Compares typed API objects with the output of the docker CLI (28.2, Go 1.24).
 //!
-//! `golden/objects.json` has each kind of object in full, with nothing but its structure, and
-//! empty; `golden/typed.json` what `docker inspect --format …` made of them.
+//! `golden/objects.json` has a full, a skeletal and an empty object of each kind. `golden/typed.json` has the recorded output of `docker
+//! inspect --format …`.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic like tests")]
 
