@@ -150,7 +150,7 @@ pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &Ce
 
 /// The agent has the node's key renewed when it sees that another seal is in force, or none any more.
 fn tell_seals(keys: &Keys, certs: &CertStore) -> Result<()> {
-    let seals: Vec<Seal> = keys.derived(PURPOSE).into_iter().map(Seal::from_bytes).collect();
+    let seals: Vec<Seal> = keys.derive_keys(PURPOSE).into_iter().map(Seal::from_bytes).collect();
     certs.keep_seals(&seals, keys.are_locked()).context("could not tell what this node's key is sealed with")
 }
 

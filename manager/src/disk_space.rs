@@ -213,7 +213,7 @@ mod tests {
         assert!(is_full(&full()));
         assert!(is_full(&Error::other(Error::other(full()))));
         assert!(is_full(&crate::raft::OpenError::Log(swarm_raftlog::LogError::File {
-            doing: "sync",
+            action: "sync",
             path: "/x".into(),
             source: Error::from_raw_os_error(28),
         })));

@@ -64,7 +64,7 @@ fn remove(marker: &Path) -> Result<()> {
 /// As opening the member would fail.
 pub(crate) async fn newest_snapshot(log: &RaftLog<TypeConfig>, dir: &Path, keys: &Keys) -> Result<Option<LogId<u64>>, OpenError> {
     let snapshots = SnapshotStore::<TypeConfig>::open(dir, keys, NonZeroUsize::MIN)?;
-    let held = log.held();
+    let held = log.index_range();
     let newest = crate::blocking::run(move || snapshots.newest(&held)).await.map_err(|error| OpenError::Raft(error.to_string()))?;
     Ok(newest.map_err(LoadError::from)?.and_then(|stored| stored.meta().last_log_id))
 }

@@ -1,4 +1,4 @@
-//! What the log needs from a database.
+//! Defines [`LogBackend`], the interface between the log and its database.
 
 use std::fmt;
 use std::ops::Range;
@@ -6,12 +6,12 @@ use std::path::Path;
 
 use crate::LogError;
 
-/// Records beside the entries, one of each.
+/// Names a metadata record. The database has at most one record per key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetaKey {
-    /// Layout version and id of the data key; the only record that is not sealed.
+    /// The layout version and the id of the data key. This is the only unencrypted record.
     Layout,
-    /// The vote.
+    /// The Raft vote.
     Vote,
     /// The last purged log id.
     Purged,
@@ -20,7 +20,6 @@ pub enum MetaKey {
 }
 
 impl MetaKey {
-    /// All of them.
     pub const ALL: [MetaKey; 4] = [MetaKey::Layout, MetaKey::Vote, MetaKey::Purged, MetaKey::Committed];
 
     /// The name under which the record is stored.
@@ -40,39 +39,36 @@ impl fmt::Display for MetaKey {
     }
 }
 
-/// An entry as it is stored: its index, and bytes the backend does not look into.
+/// A log entry in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredRecord {
-    /// Log index.
     pub index: u64,
-    /// The sealed entry.
+    /// The encrypted entry, opaque to the backend.
     pub bytes: Vec<u8>,
 }
 
-/// What a read found.
+/// The result of [`LogBackend::read`], in index order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredRecords {
-    /// The records, in order.
     pub records: Vec<StoredRecord>,
-    /// Whether the bound on bytes ended the read, so that there are more.
+    /// Whether the read stopped at the byte limit, before the end of the range.
     pub more: bool,
 }
 
-/// Counts bytes against a bound. The first record passes whatever its size, so that nothing is too
-/// large to be read at all.
+/// Counts bytes against a limit. The first record always fits, so that records of any size can be read.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct ByteBudget {
     left: usize,
     first: bool,
 }
 
-impl Budget {
+impl ByteBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Budget { left: bytes_max, first: true }
+        ByteBudget { left: bytes_max, first: true }
     }
 
-    /// Whether a record of this size still fits; it is counted if so.
-    pub(crate) fn admits(&mut self, bytes: usize) -> bool {
+    /// Counts the record if it fits, and returns whether it does.
+    pub(crate) fn try_spend(&mut self, bytes: usize) -> bool {
         let fits = self.first || bytes <= self.left;
         if fits {
             self.first = false;
@@ -82,52 +78,43 @@ impl Budget {
     }
 }
 
-/// How far a step of purging came.
+/// Whether [`LogBackend::purge`] has more records to delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PurgeStep {
-    /// Nothing is left to delete.
     Done,
-    /// More steps are needed.
     More,
 }
 
-/// An ordered store of log records and a few single records. Calls block.
+/// An ordered store of log records and a few metadata records. All calls block.
 ///
-/// Promises the log relies on:
+/// The log relies on these guarantees:
 ///
-/// - What was written is visible to reads at once, and durable when the next [`sync`](Self::sync)
-///   returns. Until then a crash may lose it, but only from the end: if a write survived, all
-///   earlier ones did.
-/// - A record is there completely or not at all.
-/// - After an error nothing may be assumed about writes since the last sync; the caller stops.
+/// - A write is visible to reads at once, and durable when the next [`sync`](Self::sync) returns.
+/// - A crash loses only the newest writes: if a write survives, all earlier writes survive.
+/// - A record is stored completely or not at all.
 ///
-/// One thread calls the writing methods; `read` and `get_meta` may be called from others meanwhile.
+/// After an error the state of all unsynced writes is unknown, and the caller stops. One thread calls the writing methods. Other threads
+/// may call `read` and `get_meta` concurrently.
 pub trait LogBackend: Send + Sync + 'static {
-    /// Where the data is, for error messages.
+    /// The location of the data, for error messages.
     fn path(&self) -> &Path;
 
-    /// Adds records, whose indexes are consecutive and not in the log yet.
-    ///
-    /// # Errors
-    /// See [`LogError`]; also for the methods below.
+    /// Adds records. Their indexes must be consecutive and new to the log.
     fn append(&self, records: &[StoredRecord]) -> Result<(), LogError>;
 
-    /// Deletes all records from `from` on, the last one first, so that no crash leaves a hole.
+    /// Deletes all records from index `from` on. Deletes the newest first, so that a crash leaves no hole.
     fn truncate(&self, from: u64) -> Result<(), LogError>;
 
-    /// Deletes some records up to and including `upto`, the first one first. The work of one call is
-    /// bounded (a few milliseconds), because it holds up appends.
+    /// Deletes some records up to and including `upto`, oldest first. A call blocks appends, so it takes only a few milliseconds.
     fn purge(&self, upto: u64) -> Result<PurgeStep, LogError>;
 
-    /// Reads the records in `range` in order, stopping before one that would exceed `bytes_max`; at
-    /// least one if there is any. Missing records are left out, the caller looks for gaps. A record
-    /// of which only parts are there is [`LogError::Corrupt`].
+    /// Reads the records in `range` up to `bytes_max`, but at least one if any exists. Skips missing records, so the caller checks for
+    /// gaps. An incomplete record is [`LogError::Corrupt`].
     fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<StoredRecords, LogError>;
 
-    /// Stores a single record, replacing the one before.
+    /// Stores or replaces a metadata record.
     fn put_meta(&self, key: MetaKey, bytes: &[u8]) -> Result<(), LogError>;
 
-    /// Reads a single record.
     fn get_meta(&self, key: MetaKey) -> Result<Option<Vec<u8>>, LogError>;
 
     /// Makes everything written so far survive a power cut.

@@ -1,4 +1,4 @@
-//! MessagePack with field names behind a leading format byte: versions N and N+1 read each other.
+//! Encodes records as a format byte followed by MessagePack with field names, so that versions N and N+1 read each other's data.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,19 +6,13 @@ use serde::de::DeserializeOwned;
 /// Format byte of everything this version writes.
 pub(crate) const FORMAT: u8 = 1;
 
-/// Why a record that passed authentication could not be understood.
+/// An authenticated record could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The record has no content at all.
     #[error("record is empty")]
     Empty,
-    /// Written by a version with another format.
     #[error("format {found} is not known to this version")]
-    Format {
-        /// The leading format byte.
-        found: u8,
-    },
-    /// The fields are not those of the expected type.
+    Format { found: u8 },
     #[error("content is not of the expected type")]
     Content(#[source] rmp_serde::decode::Error),
 }

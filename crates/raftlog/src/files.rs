@@ -7,24 +7,27 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
-/// Only the daemon's user reads anything of this room.
+/// Subdirectories of the state directory.
+pub(crate) const LOG_DIR: &str = "log";
+pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
+
+/// Only the daemon's user may read the state directory.
 pub(crate) const PRIVATE_DIR_MODE: u32 = 0o700;
 pub(crate) const PRIVATE_FILE_MODE: u32 = 0o600;
 
-/// A file operation that failed, with what it was and where.
 #[derive(Debug, thiserror::Error)]
-#[error("could not {doing} {path}")]
+#[error("could not {action} {path}")]
 pub(crate) struct FileError {
-    pub(crate) doing: &'static str,
+    pub(crate) action: &'static str,
     pub(crate) path: PathBuf,
     #[source]
     pub(crate) source: io::Error,
 }
 
-/// Attaches what was being done to which path to an I/O error.
-pub(crate) fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
+/// Adds the operation and the path to an I/O error.
+pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
     let path = path.to_path_buf();
-    move |source| FileError { doing, path, source }
+    move |source| FileError { action, path, source }
 }
 
 /// Makes the entries of a directory (creations, renames, removals) durable.
@@ -32,7 +35,7 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<(), FileError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync directory", dir))
 }
 
-/// Makes a directory exist, private to this user, and its entry in the parent durable; its parents too.
+/// Durably creates a private directory and its parents, unless they exist.
 pub(crate) fn ensure_dir(dir: &Path) -> Result<(), FileError> {
     if dir.is_dir() {
         return Ok(());
@@ -40,32 +43,32 @@ pub(crate) fn ensure_dir(dir: &Path) -> Result<(), FileError> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     parent.map_or(Ok(()), ensure_dir)?;
     match DirBuilder::new().mode(PRIVATE_DIR_MODE).create(dir) {
-        // Somebody else made it meanwhile.
+        // Another thread or process created the directory concurrently.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         made => made.map_err(failed("create directory", dir))?,
     }
     parent.map_or(Ok(()), sync_dir)
 }
 
-/// Makes the system forget what it remembers of a file but has not to write any more, so that what is read next comes from the disk.
+/// Drops the clean pages of a file from the page cache, so that the next read comes from the disk. Ignores a missing file.
 ///
-/// After a write that failed in the background, Linux keeps the bytes in memory and calls them written: whoever reads the file
-/// then finds what is not on the disk, and the next sync finds nothing to do. A file that does not exist is left alone.
-pub(crate) fn forget_cached(path: &Path) -> Result<(), FileError> {
+/// After a failed write-back Linux keeps the pages and marks them clean. Reads then return data that is not on the disk, and the next sync
+/// writes nothing.
+pub(crate) fn drop_page_cache(path: &Path) -> Result<(), FileError> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened.map_err(failed("open", path))?,
     };
     let advised = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-    advised.map_err(|errno| failed("read afresh", path)(errno.into()))
+    advised.map_err(|errno| failed("drop the page cache of", path)(errno.into()))
 }
 
-/// Creates a private file for writing, emptying one that is left from before.
+/// Creates a private file for writing, or truncates an existing one.
 pub(crate) fn create_private(path: &Path) -> Result<File, FileError> {
     OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(PRIVATE_FILE_MODE).open(path).map_err(failed("create", path))
 }
 
-/// Replaces a file in one step: after a crash it holds either the old bytes or the new ones.
+/// Replaces a file atomically: after a crash it holds either the old or the new bytes.
 pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let temporary = path.with_extension("tmp");
     let mut file = create_private(&temporary)?;
@@ -73,12 +76,11 @@ pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError
     publish(&temporary, path)
 }
 
-/// Fails unless the disk takes this many bytes more. They are written and removed again: what the disk
-/// says of itself knows nothing of quotas.
-pub(crate) fn require_room(dir: &Path, bytes: usize) -> Result<(), FileError> {
-    let path = dir.join("room.tmp");
+/// Fails unless `bytes` more fit on the disk. Writes and removes a probe file, because `statvfs` ignores quotas.
+pub(crate) fn require_free_space(dir: &Path, bytes: usize) -> Result<(), FileError> {
+    let path = dir.join("space-probe.tmp");
     let mut file = create_private(&path)?;
-    let written = file.write_all(&vec![0; bytes]).and_then(|()| file.sync_all()).map_err(failed("find room for", &path));
+    let written = file.write_all(&vec![0; bytes]).and_then(|()| file.sync_all()).map_err(failed("allocate disk space for", &path));
     std::fs::remove_file(&path).map_err(failed("remove", &path))?;
     written
 }

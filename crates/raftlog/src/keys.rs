@@ -1,4 +1,4 @@
-//! The data key, and the key-encryption key that may lock it.
+//! Stores the data keys in `dek.json`, and wraps them with the key-encryption key while autolock is on.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::files::{self, FileError};
-use crate::seal::{Kind, Label, Sealer};
+use crate::seal::{Label, RecordKind, Sealer};
 
 pub(crate) const FILE_NAME: &str = "dek.json";
 const FILE_VERSION: u32 = 1;
@@ -38,49 +38,30 @@ impl fmt::Debug for Kek {
     }
 }
 
-/// Why the data key could not be opened or stored.
+/// The data key could not be opened or stored.
 #[derive(Debug, thiserror::Error)]
 pub enum KeysError {
     /// The data key is locked and no key-encryption key was given.
     #[error("data key in {path} is locked")]
-    Locked {
-        /// The key file.
-        path: PathBuf,
-    },
-    /// The data key is locked with another key-encryption key.
+    Locked { path: PathBuf },
     #[error("data key in {path} is locked with another key")]
-    WrongKek {
-        /// The key file.
-        path: PathBuf,
-    },
-    /// There is sealed data but no key file. A new key could not open it, so none is made.
-    #[error("{path} is missing although there is data sealed with it")]
-    Missing {
-        /// The key file.
-        path: PathBuf,
-    },
-    /// The key file is not what this program writes.
+    WrongKek { path: PathBuf },
+    /// Encrypted data exists without a key file. No new key is generated, because it could not decrypt that data.
+    #[error("{path} is missing although data encrypted with it exists")]
+    Missing { path: PathBuf },
     #[error("{path} is not a data key file of version {FILE_VERSION}")]
-    Malformed {
-        /// The key file.
-        path: PathBuf,
-    },
-    /// The operating system refused an operation on a file.
-    #[error("could not {doing} {path}")]
+    Malformed { path: PathBuf },
+    #[error("could not {action} {path}")]
     File {
-        /// The operation.
-        doing: &'static str,
-        /// The file or directory.
+        action: &'static str,
         path: PathBuf,
-        /// What the operating system said.
         #[source]
         source: std::io::Error,
     },
 }
 
 impl KeysError {
-    /// Whether the data key is lost for good, and with it everything sealed with it, so that only
-    /// rebuilding this member from its peers helps.
+    /// Whether the data key is permanently lost, so that this member must be rebuilt from its peers.
     pub fn needs_rebuild(&self) -> bool {
         match self {
             KeysError::Missing { .. } | KeysError::Malformed { .. } => true,
@@ -91,21 +72,19 @@ impl KeysError {
 
 impl From<FileError> for KeysError {
     fn from(error: FileError) -> Self {
-        KeysError::File { doing: error.doing, path: error.path, source: error.source }
+        KeysError::File { action: error.action, path: error.path, source: error.source }
     }
 }
 
-/// Bytes of one key.
 const KEY_BYTES: usize = 32;
 
-/// The data keys of one member, opened. Wiped from memory when dropped.
+/// The unlocked data keys of one member. Wiped from memory when dropped.
 ///
-/// As a rule there is one. What was sealed with it before the cluster was locked could be read by whoever copied the open key file
-/// then, so a new one is made when locking begins. Older ones are kept for what was sealed with them: it goes with the next
-/// snapshots, at no moment that would be worth noting.
+/// There is usually one key. Enabling autolock adds a new one, because an attacker may have copied the unlocked key file. Older keys are
+/// kept to decrypt older data. Later snapshots replace that data, but nothing tracks when.
 pub struct Keys {
     path: PathBuf,
-    /// One after the other, the newest first.
+    /// The concatenated keys, newest first.
     deks: Zeroizing<Vec<u8>>,
     sealer: Sealer,
     is_locked: bool,
@@ -118,7 +97,7 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// The form of `dek.json`.
+/// The content of `dek.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KeyFile {
@@ -127,7 +106,7 @@ struct KeyFile {
     sealed: bool,
     /// Base64 of the data keys, the newest first, or of their sealed form.
     dek: String,
-    /// Which of the cluster's decisions about the key-encryption key the file follows; 0 before the first one.
+    /// The version of the cluster's autolock setting that this file reflects; 0 before the first one.
     #[serde(default)]
     kek_version: u64,
 }
@@ -139,91 +118,81 @@ impl Drop for KeyFile {
 }
 
 impl Keys {
-    /// Opens the data key of the state directory `dir`, or makes one (and the directory) if there is
-    /// neither key nor data. A new key is on disk, durably, before anything can be sealed with it.
+    /// Opens the data keys in the state directory `dir`. `kek` is needed if they are locked. Blocks on the disk.
     ///
-    /// `kek` is needed if the key is locked and not looked at otherwise. Blocks on the disk.
+    /// Creates the directory and a key if neither key nor data exist. A new key is durable before this function returns.
     ///
     /// # Errors
-    /// [`KeysError::Locked`] and [`KeysError::WrongKek`] ask for the operator's unlock key.
+    /// [`KeysError::Locked`] and [`KeysError::WrongKek`] mean that the operator must supply the unlock key.
     pub fn open(dir: &Path, kek: Option<&Kek>) -> Result<Keys, KeysError> {
         files::ensure_dir(dir)?;
         let path = dir.join(FILE_NAME);
         match read_file(&path)? {
             Some(file) => {
                 let deks = unlock(&path, &file, kek)?;
-                Ok(Keys::of(path, deks, file.sealed, file.kek_version))
+                Ok(Keys::new(path, deks, file.sealed, file.kek_version))
             }
             None if has_data(dir) => Err(KeysError::Missing { path }),
             None => {
                 let deks = Zeroizing::new(new_key().to_vec());
-                let mut keys = Keys::of(path, deks, kek.is_some(), 0);
+                let mut keys = Keys::new(path, deks, kek.is_some(), 0);
                 keys.reseal(kek, 0)?;
                 Ok(keys)
             }
         }
     }
 
-    fn of(path: PathBuf, deks: Zeroizing<Vec<u8>>, is_locked: bool, kek_version: u64) -> Self {
+    fn new(path: PathBuf, deks: Zeroizing<Vec<u8>>, is_locked: bool, kek_version: u64) -> Self {
         let (keys, _) = deks.as_chunks::<KEY_BYTES>();
         let (newest, older) = (keys.first().expect("there is always a key"), &keys[1..]);
         let sealer = Sealer::new(newest);
-        older.iter().for_each(|key| sealer.also_opens(key));
+        older.iter().for_each(|key| sealer.add_old_key(key));
         Keys { path, deks, sealer, is_locked, kek_version }
     }
 
-    /// Whether the data key in `dir` is locked; `None` if there is none. Blocks on the disk.
-    ///
-    /// # Errors
-    /// Those of reading the file.
+    /// Whether the data key in `dir` is locked; `None` if there is no key. Blocks on the disk.
     pub fn is_locked(dir: &Path) -> Result<Option<bool>, KeysError> {
         let file = read_file(&dir.join(FILE_NAME))?;
         Ok(file.map(|file| file.sealed))
     }
 
-    /// Stores the data keys anew: locked with `kek`, or open with `None`. Where locking begins a new key is added, and whatever is
-    /// sealed from then on is sealed with that one, also by logs and snapshots that are open. In one rename, so a
-    /// crash leaves either the old or the new file; what was sealed before stays readable.
-    /// `kek_version` counts the cluster's decisions about the key and is kept with it: whoever follows them must not go back
-    /// to an older one. Whether there is a new key. Blocks on the disk.
+    /// Atomically rewrites the key file, locked with `kek` or unlocked. Returns whether it added a data key. Blocks on the disk.
     ///
-    /// # Errors
-    /// Those of writing the file; everything stays as it was.
+    /// Locking an unlocked file adds a data key. Open logs and snapshot stores encrypt with it at once, and older data stays readable.
+    /// `kek_version` is stored so that the caller never reverts to an older autolock setting. An error changes nothing.
     pub fn reseal(&mut self, kek: Option<&Kek>, kek_version: u64) -> Result<bool, KeysError> {
         let new = (kek.is_some() && !self.is_locked).then(new_key);
         let mut deks = Zeroizing::new(new.as_ref().map_or_else(Vec::new, |key| key.to_vec()));
         deks.extend_from_slice(&self.deks);
         let dek = match kek {
-            Some(kek) => BASE64.encode(Sealer::new(kek.as_bytes()).seal(Label::single(Kind::DataKey), &deks)),
+            Some(kek) => BASE64.encode(Sealer::new(kek.as_bytes()).seal(Label::single(RecordKind::DataKey), &deks)),
             None => BASE64.encode(&deks[..]),
         };
         let file = KeyFile { version: FILE_VERSION, sealed: kek.is_some(), dek, kek_version };
         let bytes = Zeroizing::new(serde_json::to_vec_pretty(&file).expect("a struct of plain fields becomes JSON"));
         files::replace_private(&self.path, &bytes)?;
-        // Only now: nothing may be sealed with a key that a crash could lose.
+        // The new key is used only after it is durable, so that a crash cannot lose it.
         if let Some(key) = &new {
-            self.sealer.renew(key);
+            self.sealer.rotate(key);
         }
         (self.deks, self.is_locked, self.kek_version) = (deks, kek.is_some(), kek_version);
         Ok(new.is_some())
     }
 
-    /// Which decision about the key-encryption key the file follows; 0 before the first one.
+    /// The version of the autolock setting that the key file reflects; 0 before the first one.
     #[must_use]
     pub fn kek_version(&self) -> u64 {
         self.kek_version
     }
 
-    /// Whether the data keys on the disk are locked.
     #[must_use]
     pub fn are_locked(&self) -> bool {
         self.is_locked
     }
 
-    /// Keys for something else that is to be as safe as what the data keys seal, one for each of them, the newest first. Other
-    /// purposes have other keys, and none tells the data keys.
+    /// Derives one key for `purpose` from each data key, newest first. The derived keys do not reveal the data keys.
     #[must_use]
-    pub fn derived(&self, purpose: &str) -> Vec<[u8; KEY_BYTES]> {
+    pub fn derive_keys(&self, purpose: &str) -> Vec<[u8; KEY_BYTES]> {
         let (keys, _) = self.deks.as_chunks::<KEY_BYTES>();
         let derive = |key: &[u8; KEY_BYTES]| Sha256::new_with_prefix(b"swarm-raftlog derived key").chain_update(key).chain_update(purpose);
         keys.iter().map(|key| derive(key).finalize().into()).collect()
@@ -240,11 +209,11 @@ fn new_key() -> Zeroizing<[u8; KEY_BYTES]> {
     key
 }
 
-/// Whether `dir` has a key file that is none: torn, altered, or of an unknown version.
+/// Whether the key file in `dir` is torn, altered, or of an unknown version.
 pub(crate) fn is_malformed(dir: &Path) -> Result<bool, KeysError> {
     match read_file(&dir.join(FILE_NAME)) {
         Ok(None) => Ok(false),
-        // What is locked cannot be judged without its key, and may be good.
+        // A locked key cannot be checked without the key-encryption key.
         Ok(Some(file)) if file.sealed => Ok(false),
         Ok(Some(file)) => Ok(unlock(&dir.join(FILE_NAME), &file, None).is_err()),
         Err(KeysError::Malformed { .. }) => Ok(true),
@@ -264,7 +233,6 @@ fn read_file(path: &Path) -> Result<Option<KeyFile>, KeysError> {
     if file.version == FILE_VERSION { Ok(Some(file)) } else { Err(malformed()) }
 }
 
-/// The data keys in a file.
 fn unlock(path: &Path, file: &KeyFile, kek: Option<&Kek>) -> Result<Zeroizing<Vec<u8>>, KeysError> {
     let path = || path.to_path_buf();
     let malformed = || KeysError::Malformed { path: path() };
@@ -273,7 +241,7 @@ fn unlock(path: &Path, file: &KeyFile, kek: Option<&Kek>) -> Result<Zeroizing<Ve
         (false, _) => stored,
         (true, None) => return Err(KeysError::Locked { path: path() }),
         (true, Some(kek)) => Sealer::new(kek.as_bytes())
-            .open(Label::single(Kind::DataKey), &stored)
+            .open(Label::single(RecordKind::DataKey), &stored)
             .map(Zeroizing::new)
             .map_err(|_| KeysError::WrongKek { path: path() })?,
     };
@@ -281,7 +249,7 @@ fn unlock(path: &Path, file: &KeyFile, kek: Option<&Kek>) -> Result<Zeroizing<Ve
 }
 
 fn has_data(dir: &Path) -> bool {
-    [crate::log::LOG_DIR, crate::snapshot::SNAPSHOT_DIR].iter().any(|name| dir.join(name).exists())
+    [files::LOG_DIR, files::SNAPSHOT_DIR].iter().any(|name| dir.join(name).exists())
 }
 
 #[cfg(test)]
@@ -302,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_stays_readable_over_locking_and_unlocking() {
+    fn data_keys_survive_locking_and_unlocking() {
         let dir = tempfile::tempdir().unwrap();
         let mut keys = Keys::open(dir.path(), None).unwrap();
         let (first, first_path) = (keys.deks.clone(), keys.path.clone());
@@ -318,19 +286,19 @@ mod tests {
         let opened = Keys::open(dir.path(), Some(&kek)).unwrap();
         assert_eq!((&opened.deks, opened.kek_version()), (&keys.deks, 4));
 
-        // What was derived is still derived, behind what is derived of the new key.
-        let derived = keys.derived("a purpose");
-        assert_eq!((derived.len(), &derived[1..]), (2, &Keys::of(first_path, first.clone(), false, 0).derived("a purpose")[..]));
-        assert!(derived != keys.derived("another") && !keys.deks.windows(KEY_BYTES).any(|dek| dek == derived[0]));
+        // The old derived key follows the new one.
+        let derived = keys.derive_keys("a purpose");
+        assert_eq!((derived.len(), &derived[1..]), (2, &Keys::new(first_path, first.clone(), false, 0).derive_keys("a purpose")[..]));
+        assert!(derived != keys.derive_keys("another") && !keys.deks.windows(KEY_BYTES).any(|dek| dek == derived[0]));
 
-        // Another unlock key is no reason for another data key.
+        // Rotating the unlock key adds no data key.
         assert!(!keys.reseal(Some(&Kek::from_bytes([5; 32])), 5).unwrap());
         assert!(!keys.reseal(None, 6).unwrap());
         assert_eq!(Keys::open(dir.path(), None).unwrap().deks, keys.deks);
     }
 
     #[test]
-    fn a_key_that_lay_open_before_locking_opens_nothing_that_came_after() {
+    fn a_key_copied_before_locking_cannot_decrypt_later_records() {
         let dir = tempfile::tempdir().unwrap();
         let mut keys = Keys::open(dir.path(), None).unwrap();
         let stolen = Keys::open(dir.path(), None).unwrap().sealer();
@@ -346,9 +314,9 @@ mod tests {
     }
 
     #[test]
-    fn no_new_key_is_made_over_existing_data_and_no_broken_file_is_believed() {
+    fn a_missing_or_malformed_key_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir(dir.path().join(crate::log::LOG_DIR)).unwrap();
+        std::fs::create_dir(dir.path().join(files::LOG_DIR)).unwrap();
         assert!(matches!(Keys::open(dir.path(), None), Err(KeysError::Missing { .. })));
         for text in ["", "{}", r#"{"version":2,"sealed":false,"dek":""}"#, r#"{"version":1,"sealed":false,"dek":"AAAA"}"#] {
             std::fs::write(dir.path().join(FILE_NAME), text).unwrap();

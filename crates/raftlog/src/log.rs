@@ -1,4 +1,4 @@
-//! The log and the vote as openraft wants them.
+//! Defines [`RaftLog`] and [`LogReader`], and reads entries from memory and from the backend.
 
 mod open;
 mod storage;
@@ -11,41 +11,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::{LogId, RaftTypeConfig, Vote};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backend::{Budget, MetaKey, StoredRecord, StoredRecords};
+use crate::backend::{ByteBudget, MetaKey, StoredRecord, StoredRecords};
 use crate::codec;
-use crate::seal::{Kind, Label, Sealer};
+use crate::seal::{Label, RecordKind, Sealer};
 use crate::view::LogView;
-use crate::writer::{Request, SharedBackend, with_backend};
+use crate::writer::{LogStatus, SharedBackend, WriteRequest, with_backend};
 use crate::{LogError, LogUsage, SyncTime};
 
-/// Folder of the database within the state directory.
-pub(crate) const LOG_DIR: &str = "log";
-
-/// Entry bytes that go to a follower in one message at most, unless one entry is larger. openraft
-/// gives such a message one heartbeat interval to be answered.
+/// Limits the entry bytes in one message to a follower, unless a single entry is larger. openraft waits only one heartbeat interval for the
+/// response.
 const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
 
-/// The condition of a log.
-#[derive(Debug, Clone)]
-pub enum LogStatus {
-    /// It reads and writes.
-    Open,
-    /// A write failed; nothing is written any more, so the member must stop.
-    Failed(Arc<LogError>),
-    /// The database is closed and may be opened again or wiped. With the failure, if there was one.
-    Closed(Option<Arc<LogError>>),
-}
-
-/// The sealed log of one Raft member; see the crate's documentation for what it guarantees.
+/// The encrypted log of one Raft member. The crate documentation lists its guarantees.
 ///
-/// There is one per open database. Dropping it lets what was handed over be written and then closes
-/// the database, which [`status`](Self::status) tells.
+/// Dropping the log finishes the queued writes and then closes the database, which [`status`](Self::status) reports.
 pub struct RaftLog<C: RaftTypeConfig<NodeId = u64>> {
     reader: LogReader<C>,
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<WriteRequest>,
     status: watch::Receiver<LogStatus>,
     sync_time: SyncTime,
-    /// Number of the last append handed to the writer.
+    /// The sequence number of the last queued append.
     appends: u64,
     written: Arc<AtomicU64>,
     vote: Option<Vote<u64>>,
@@ -54,7 +39,7 @@ pub struct RaftLog<C: RaftTypeConfig<NodeId = u64>> {
 
 /// Reads a log; cheap to clone. Keeps working until the log is closed.
 pub struct LogReader<C: RaftTypeConfig<NodeId = u64>> {
-    shared: Arc<Shared<C>>,
+    shared: Arc<SharedLog<C>>,
 }
 
 impl<C: RaftTypeConfig<NodeId = u64>> Clone for LogReader<C> {
@@ -63,54 +48,51 @@ impl<C: RaftTypeConfig<NodeId = u64>> Clone for LogReader<C> {
     }
 }
 
-/// What the log and its readers share.
-struct Shared<C: RaftTypeConfig<NodeId = u64>> {
+struct SharedLog<C: RaftTypeConfig<NodeId = u64>> {
     backend: SharedBackend,
     sealer: Sealer,
     path: PathBuf,
     view: Mutex<LogView<C::Entry>>,
-    /// Reads block the caller instead of a thread of their own.
+    /// Whether reads block the caller instead of running on a blocking thread.
     in_place: bool,
 }
 
 impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
-    /// The condition of the log, for whoever must stop the member when the log fails, or wait for
-    /// the database to be closed before opening it again.
+    /// Reports when the log fails, and when the database is closed and can be reopened.
     pub fn status(&self) -> watch::Receiver<LogStatus> {
         self.status.clone()
     }
 
-    /// The last purged log id. If it is beyond the newest snapshot, the member cannot be restored
-    /// from its own disk and must be rebuilt from its peers.
+    /// If this id is beyond the newest snapshot, the member must be rebuilt from its peers.
     pub fn last_purged(&self) -> Option<LogId<u64>> {
         self.reader.shared.view().purged()
     }
 
-    /// Indexes of the entries in the log, those handed over but not written included.
-    pub fn held(&self) -> Range<u64> {
+    /// The indexes of the entries in the log, including queued ones.
+    pub fn index_range(&self) -> Range<u64> {
         let view = self.reader.shared.view();
         let start = view.purged().map_or(0, |purged| purged.index + 1);
         start..view.next_index().unwrap_or(start)
     }
 
-    /// Tells how much the log holds, also after the log was handed to consensus.
+    /// Returns a handle to the size of the log. It stays current after openraft takes the log.
     pub fn usage(&self) -> LogUsage {
         self.reader.shared.view().usage().clone()
     }
 
-    /// Tells how long the disk takes for a sync, also after the log was handed to consensus.
+    /// Returns a handle to the sync time of the disk. It stays current after openraft takes the log.
     pub fn sync_time(&self) -> SyncTime {
         self.sync_time.clone()
     }
 
-    /// Waits for room in the writer's queue. What is sent through the permit cannot fail, so bounds
-    /// in memory and what is handed over change together even if the caller is dropped.
-    async fn reserve(&self) -> Result<mpsc::Permit<'_, Request>, LogError> {
+    /// Waits for capacity in the writer's queue. Sending through the permit neither fails nor waits, so the view and the queue stay
+    /// consistent even if the caller is cancelled.
+    async fn reserve(&self) -> Result<mpsc::Permit<'_, WriteRequest>, LogError> {
         let permit = self.requests.reserve().await;
         permit.map_err(|_| self.reader.shared.stopped(&self.status))
     }
 
-    /// Waits until a write that was handed over is durable.
+    /// Waits until a queued write is durable.
     async fn wait(&self, outcome: oneshot::Receiver<Result<(), Arc<LogError>>>) -> Result<(), LogError> {
         match outcome.await {
             Ok(Ok(())) => Ok(()),
@@ -129,17 +111,16 @@ impl<C: RaftTypeConfig<NodeId = u64>> LogReader<C>
 where
     C::Entry: Clone,
 {
-    /// Reads the entries of `range` that are in the log, stopping before one that would exceed
-    /// `bytes_max` encoded bytes; at least one entry if there is any.
+    /// Reads the entries of `range` up to `bytes_max` encoded bytes, but at least one entry if any exists.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<C::Entry>, LogError> {
         {
             let view = self.shared.view();
-            let wanted = view.clamp(&range);
-            if wanted.is_empty() {
+            let requested = view.clamp(&range);
+            if requested.is_empty() {
                 return Ok(Vec::new());
             }
-            if wanted.start >= view.tail_start() {
-                let copied = view.copy(wanted, bytes_max).into_iter();
+            if requested.start >= view.tail_start() {
+                let copied = view.copy(requested, bytes_max).into_iter();
                 return Ok(copied.map(|(_, entry)| entry).collect());
             }
         }
@@ -156,7 +137,7 @@ where
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> Shared<C> {
+impl<C: RaftTypeConfig<NodeId = u64>> SharedLog<C> {
     fn view(&self) -> MutexGuard<'_, LogView<C::Entry>> {
         // Poisoned only if an entry's own `clone` panicked, which leaves the view as it was.
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
@@ -172,29 +153,29 @@ impl<C: RaftTypeConfig<NodeId = u64>> Shared<C> {
     }
 }
 
-impl<C: RaftTypeConfig<NodeId = u64>> Shared<C>
+impl<C: RaftTypeConfig<NodeId = u64>> SharedLog<C>
 where
     C::Entry: Clone,
 {
-    /// Reads from the backend what is not in memory, and the rest from memory. Blocks on the disk.
+    /// Reads older entries from the backend and recent ones from memory. Blocks on the disk.
     fn read(&self, range: &Range<u64>, bytes_max: usize) -> Result<Vec<C::Entry>, LogError> {
         let closed = || LogError::Stopped { path: self.path.clone(), source: None };
         with_backend(
             &self.backend,
             |backend| {
-                // Within the backend's lock, so that nothing in these bounds is deleted meanwhile.
+                // The backend's lock prevents deletions within these bounds until the read ends.
                 let (stored, recent) = {
                     let view = self.view();
-                    let wanted = view.clamp(range);
-                    let split = view.tail_start().clamp(wanted.start, wanted.end.max(wanted.start));
-                    let recent = if split < wanted.end { view.copy(split..wanted.end, bytes_max) } else { Vec::new() };
-                    (wanted.start..split, recent)
+                    let requested = view.clamp(range);
+                    let split = view.tail_start().clamp(requested.start, requested.end.max(requested.start));
+                    let recent = if split < requested.end { view.copy(split..requested.end, bytes_max) } else { Vec::new() };
+                    (requested.start..split, recent)
                 };
                 let StoredRecords { records, more } = match stored.is_empty() {
                     true => StoredRecords::default(),
                     false => backend.read(stored.clone(), bytes_max)?,
                 };
-                let mut budget = Budget::new(bytes_max);
+                let mut budget = ByteBudget::new(bytes_max);
                 let mut expected = stored.start;
                 let mut entries = Vec::with_capacity(records.len() + recent.len());
                 for record in &records {
@@ -202,7 +183,7 @@ where
                         return Err(hole(expected, Some(record.index), &self.path));
                     }
                     expected += 1;
-                    budget.admits(record.bytes.len());
+                    budget.try_spend(record.bytes.len());
                     entries.push(open_entry::<C>(&self.sealer, record, &self.path)?);
                 }
                 if more {
@@ -211,7 +192,7 @@ where
                 if expected < stored.end {
                     return Err(hole(expected, None, &self.path));
                 }
-                let fitting = recent.into_iter().take_while(|(bytes, _)| budget.admits(*bytes));
+                let fitting = recent.into_iter().take_while(|(bytes, _)| budget.try_spend(*bytes));
                 entries.extend(fitting.map(|(_, entry)| entry));
                 Ok(entries)
             },
@@ -220,7 +201,7 @@ where
     }
 }
 
-/// Opens and decodes a stored entry.
+/// Decrypts and decodes a stored entry.
 fn open_entry<C: RaftTypeConfig<NodeId = u64>>(sealer: &Sealer, record: &StoredRecord, path: &Path) -> Result<C::Entry, LogError> {
     use openraft::RaftLogId;
 
@@ -235,12 +216,11 @@ fn hole(expected: u64, found: Option<u64>, path: &Path) -> LogError {
     LogError::Hole { expected, found, path: path.to_path_buf() }
 }
 
-/// The kind under which a single record is sealed.
-fn kind_of(key: MetaKey) -> Kind {
+fn kind_of(key: MetaKey) -> RecordKind {
     match key {
-        MetaKey::Vote => Kind::Vote,
-        MetaKey::Purged => Kind::Purged,
-        MetaKey::Committed => Kind::Committed,
+        MetaKey::Vote => RecordKind::Vote,
+        MetaKey::Purged => RecordKind::Purged,
+        MetaKey::Committed => RecordKind::Committed,
         MetaKey::Layout => unreachable!("the layout is read before there is a key, so not sealed"),
     }
 }

@@ -1,8 +1,7 @@
-//! Authenticated encryption of single records.
+//! Encrypts and authenticates single records with XChaCha20-Poly1305.
 //!
-//! XChaCha20-Poly1305 with a random 192-bit nonce per record: a counter would have to be durable
-//! before its first use, and the 96-bit nonce of plain ChaCha20-Poly1305 is too short to be drawn at
-//! random for the number of records a busy log writes in a year.
+//! Each record gets a random 192-bit nonce. A counter would have to be durable before its first use. The 96-bit nonce of plain
+//! ChaCha20-Poly1305 is too short to be random for the number of records that a busy log writes in a year.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -12,13 +11,13 @@ use swarm_aead::{Cipher, NONCE_BYTES};
 
 /// First byte of every sealed record, so that the construction can change later.
 const SEAL_VERSION: u8 = 1;
-/// How much longer a sealed record is than what is in it.
+/// The difference in length between a sealed record and its plaintext.
 pub(crate) const SEAL_OVERHEAD_BYTES: usize = 1 + swarm_aead::OVERHEAD_BYTES;
 
-/// What a record is. Part of the authenticated label, so no record passes for one of another kind.
+/// Part of the authenticated label, so that a record cannot replace one of another kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum RecordKind {
     Entry = 1,
     Vote = 2,
     Purged = 3,
@@ -29,24 +28,23 @@ pub(crate) enum Kind {
     DataKey = 8,
 }
 
-/// The place of a record: it opens only where it was sealed for.
+/// The associated data of a record. A record opens only with the label that it was sealed with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label<'a> {
-    pub(crate) kind: Kind,
+    pub(crate) kind: RecordKind,
     /// Log index or chunk number; zero where there is only one record of the kind.
     pub(crate) number: u64,
-    /// The file the record belongs to, where files could be mixed up.
+    /// The id of the record's snapshot file; empty for other records.
     pub(crate) owner: &'a [u8],
 }
 
 impl Label<'static> {
-    /// The label of a log entry.
     pub(crate) fn entry(index: u64) -> Self {
-        Label { kind: Kind::Entry, number: index, owner: &[] }
+        Label { kind: RecordKind::Entry, number: index, owner: &[] }
     }
 
-    /// The label of a record of which there is only one.
-    pub(crate) fn single(kind: Kind) -> Self {
+    /// The label of the only record of its kind.
+    pub(crate) fn single(kind: RecordKind) -> Self {
         Label { kind, number: 0, owner: &[] }
     }
 }
@@ -65,12 +63,11 @@ impl Label<'_> {
 /// The record was altered, moved, or sealed with another key.
 #[derive(Debug, thiserror::Error)]
 #[error("record fails authentication")]
-pub(crate) struct Forged;
+pub(crate) struct AuthenticationError;
 
-/// Names a key without telling it, to tell a wrong key from a damaged record.
+/// Identifies a key without revealing it. Distinguishes a wrong key from a damaged record.
 pub(crate) type KeyId = [u8; 16];
 
-/// One key, ready for use.
 struct Key {
     cipher: Cipher,
     id: KeyId,
@@ -85,10 +82,10 @@ impl Key {
     }
 }
 
-/// Seals records with its newest key, and opens what was sealed with any. Clones share the keys, which are wiped with the last one.
+/// Seals records with its newest key, and opens them with any of its keys. Clones share the keys, and the last clone wipes them.
 #[derive(Clone)]
 pub(crate) struct Sealer {
-    /// The newest first; there is always one.
+    /// Newest first; never empty.
     keys: Arc<RwLock<Vec<Key>>>,
 }
 
@@ -103,28 +100,27 @@ impl Sealer {
         Sealer { keys: Arc::new(RwLock::new(vec![Key::new(key)])) }
     }
 
-    /// From now on everything is sealed with this key, here and in all clones.
-    pub(crate) fn renew(&self, key: &[u8; 32]) {
+    /// Makes `key` the sealing key of this sealer and all its clones.
+    pub(crate) fn rotate(&self, key: &[u8; 32]) {
         self.keys.write().unwrap_or_else(PoisonError::into_inner).insert(0, Key::new(key));
     }
 
-    /// Opens what was sealed with this key too.
-    pub(crate) fn also_opens(&self, key: &[u8; 32]) {
+    /// Adds a key that only opens records.
+    pub(crate) fn add_old_key(&self, key: &[u8; 32]) {
         self.keys.write().unwrap_or_else(PoisonError::into_inner).push(Key::new(key));
     }
 
     fn keys(&self) -> RwLockReadGuard<'_, Vec<Key>> {
-        // Nothing is done while holding it that could leave it half changed.
+        // No critical section can leave the keys inconsistent.
         self.keys.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Names the key that records are sealed with.
+    /// The id of the sealing key.
     pub(crate) fn key_id(&self) -> KeyId {
         self.keys()[0].id
     }
 
-    /// Whether this opens what was sealed with the key of that name.
-    pub(crate) fn knows(&self, key_id: &[u8]) -> bool {
+    pub(crate) fn has_key(&self, key_id: &[u8]) -> bool {
         self.keys().iter().any(|key| key.id == key_id)
     }
 
@@ -138,13 +134,13 @@ impl Sealer {
         sealed
     }
 
-    /// Returns what was sealed under this label, or [`Forged`] and not one byte of it.
-    pub(crate) fn open(&self, label: Label<'_>, sealed: &[u8]) -> Result<Vec<u8>, Forged> {
+    /// Returns the plaintext, and only if the whole record is authentic.
+    pub(crate) fn open(&self, label: Label<'_>, sealed: &[u8]) -> Result<Vec<u8>, AuthenticationError> {
         let Some((&SEAL_VERSION, rest)) = sealed.split_first() else {
-            return Err(Forged);
+            return Err(AuthenticationError);
         };
         let data = label.associated_data();
-        self.keys().iter().find_map(|key| key.cipher.open(&data, rest)).ok_or(Forged)
+        self.keys().iter().find_map(|key| key.cipher.open(&data, rest)).ok_or(AuthenticationError)
     }
 }
 
@@ -158,7 +154,7 @@ mod tests {
         let sealed = sealer.seal(Label::entry(5), b"five");
         assert_eq!(sealer.open(Label::entry(5), &sealed).unwrap(), b"five");
         assert!(sealer.open(Label::entry(6), &sealed).is_err());
-        assert!(sealer.open(Label::single(Kind::Vote), &sealed).is_err());
+        assert!(sealer.open(Label::single(RecordKind::Vote), &sealed).is_err());
         let owned = Label { owner: b"file", ..Label::entry(5) };
         assert!(sealer.open(owned, &sealed).is_err());
         let other = Sealer::new(&[8; 32]);
@@ -170,16 +166,16 @@ mod tests {
     fn a_new_key_seals_from_then_on_and_older_ones_still_open() {
         let sealer = Sealer::new(&[7; 32]);
         let (clone, old) = (sealer.clone(), sealer.seal(Label::entry(1), b"old"));
-        sealer.renew(&[8; 32]);
+        sealer.rotate(&[8; 32]);
         let new = clone.seal(Label::entry(2), b"new");
         assert_eq!(clone.open(Label::entry(1), &old).unwrap(), b"old");
         assert_eq!(Sealer::new(&[8; 32]).open(Label::entry(2), &new).unwrap(), b"new");
         assert!(Sealer::new(&[7; 32]).open(Label::entry(2), &new).is_err());
-        assert!(clone.knows(&Sealer::new(&[7; 32]).key_id()) && clone.knows(&clone.key_id()));
+        assert!(clone.has_key(&Sealer::new(&[7; 32]).key_id()) && clone.has_key(&clone.key_id()));
     }
 
     #[test]
-    fn every_altered_bit_and_every_cut_is_noticed() {
+    fn every_flipped_bit_and_truncation_is_detected() {
         let sealer = Sealer::new(&[7; 32]);
         let sealed = sealer.seal(Label::entry(1), b"some text");
         for bit in 0..sealed.len() * 8 {

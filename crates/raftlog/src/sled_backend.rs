@@ -1,20 +1,14 @@
-//! The log on sled 0.34, with guards around what sled does not promise.
+//! Stores the log in sled 0.34, and adds the guarantees that sled lacks.
 //!
-//! - `flush` only starts write-back on Linux (sled issue 1452): [`LogBackend::sync`] adds an
-//!   `fdatasync` of the database file.
-//! - A page larger than a quarter of a segment goes to a file of its own, without any sync. A leaf
-//!   holds up to about 20 values before it is split, so values are [`chunks`] of 16 KiB; the
-//!   folder of such files is synced too, should one ever appear.
-//! - A segment whose pages were rewritten elsewhere is used again once a later segment is full, which
-//!   sled believes durable by then. So that it is, no more than [`UNSYNCED_BYTES_MAX`] of values
-//!   change between two syncs: with everything sled writes besides, that stays below one segment.
-//! - A small change becomes durable in a [`journal`] of fixed size, at a fraction of what a sync of sled's growing file
-//!   costs; sled is synced every few hundred kilobytes.
-//! - After a sync that failed nothing is written any more. Whoever opens the database again reads the disk, and not what the
-//!   system still remembers of the writes that it lost.
-//! - Damaged pages make sled panic. Panics are caught and end the use of this database.
-//! - Damage may also make sled open as it was earlier, without a word. A [`mark`] beside the database
-//!   says what must be there at least.
+//! - `flush` only starts write-back on Linux (sled issue 1452). [`LogBackend::sync`] adds an `fdatasync`.
+//! - sled writes a page larger than a quarter of a segment to an unsynced blob file. A leaf holds up to about 20 values, so values are
+//!   [`chunks`] of 16 KiB. Blob files are synced too, in case one appears.
+//! - sled reuses a segment once a later segment is full, and assumes that the later one is durable. So at most [`UNSYNCED_BYTES_MAX`] of
+//!   values change between two syncs, which stays below one segment including sled's overhead.
+//! - Syncing sled's growing file is expensive. Small changes become durable in a fixed-size [`journal`] instead.
+//! - Nothing is written after a failed sync. The next open drops the page cache, which may hold the lost writes.
+//! - Damaged pages make sled panic. The backend catches the panic and stops using the database.
+//! - Damage can also make sled silently open an earlier state. The [`mark`] detects that.
 
 mod chunks;
 mod journal;
@@ -31,7 +25,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::LogError;
-use crate::backend::{Budget, LogBackend, MetaKey, PurgeStep, StoredRecord, StoredRecords};
+use crate::backend::{ByteBudget, LogBackend, MetaKey, PurgeStep, StoredRecord, StoredRecords};
 use crate::files;
 use chunks::{ReadStep, RecordReader, key};
 use journal::{Journal, Op};
@@ -41,25 +35,25 @@ use mark::{Mark, MarkFile, fingerprint};
 const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
 /// Value bytes that may change between two syncs of sled itself.
 const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
-/// What a change costs in sled's log besides its value: key, page header, its share of an index.
+/// The cost of a change in sled's log besides its value: key, page header, and a share of an index node.
 const CHANGE_OVERHEAD_BYTES: usize = 64;
-/// sled's page cache. Its default is 1 GiB; recent entries are cached above it anyway.
+/// sled's default is 1 GiB. The log caches recent entries itself.
 const PAGE_CACHE_BYTES: u64 = 16 * 1024 * 1024;
 /// How long to wait for a database that is in use. sled's own threads, and a child process between
 /// `fork` and `exec`, hold the lock for some milliseconds after it was closed.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
-/// Room without which the database is not opened. sled writes its recovery snapshot on every start, and one that found no
-/// room in the middle of that cannot be opened any more (measured: once in five rounds).
-const OPEN_BYTES: usize = 4 * 1024 * 1024;
+/// The free disk space required to open the database. sled writes its recovery snapshot on every start. If the disk fills during that
+/// write, the database may never open again (measured: once in five rounds).
+const FREE_BYTES_TO_OPEN: usize = 4 * 1024 * 1024;
 /// Keys deleted by one step of purging: 2 to 4 ms.
 const PURGE_KEYS_PER_STEP: usize = 512;
-/// Keys collected at once when the log is cut.
+/// Keys collected at once during a truncation.
 const TRUNCATE_KEYS_PER_STEP: usize = 1024;
 
-/// A single record starts with the number of times it was stored.
+/// A metadata record starts with its version: the number of times it was stored.
 const VERSION_BYTES: usize = 8;
-/// Under this name sled has the number of the last frame of the journal whose changes it holds.
+/// The key under which sled stores the number of the last journal frame that it contains.
 const FRAME_KEY: &str = "frame";
 
 /// A log in a sled database of its own.
@@ -70,13 +64,13 @@ pub struct SledBackend {
     unsynced_bytes: AtomicUsize,
     /// sled panicked: its locks and buffers are in an unknown state.
     broken: AtomicBool,
-    marker: Mutex<Marker>,
+    marker: Mutex<MarkState>,
     /// `None` only while opening.
     journal: Mutex<Option<Journal>>,
 }
 
-/// The mark as it is in its file, and as it will be after the next sync.
-struct Marker {
+/// The mark in the file, and the mark to write after the next sync.
+struct MarkState {
     file: MarkFile,
     pending: Mark,
     /// The next write of the mark must be durable.
@@ -99,18 +93,17 @@ impl std::fmt::Debug for SledBackend {
 }
 
 impl SledBackend {
-    /// Opens the database in `path`, or makes one. Blocks on the disk.
+    /// Opens or creates the database in `path`. Blocks on the disk.
     ///
     /// # Errors
-    /// [`LogError::Damaged`] if sled cannot make sense of its files, [`LogError::Reverted`] if it
-    /// found less than it once had, [`LogError::InUse`] if it stays open elsewhere,
-    /// [`LogError::File`] if the disk refuses.
+    /// [`LogError::Damaged`] if sled cannot read its files, [`LogError::Reverted`] if durable data is missing, [`LogError::InUse`] if the
+    /// database stays open elsewhere.
     pub fn open(path: &Path) -> Result<SledBackend, LogError> {
         files::ensure_dir(path)?;
-        files::require_room(path, OPEN_BYTES)?;
-        // A former life may have ended with a sync that failed.
+        files::require_free_space(path, FREE_BYTES_TO_OPEN)?;
+        // The previous process may have exited after a failed sync.
         for file in [path.join("db"), path.join("journal"), mark_path(path)] {
-            files::forget_cached(&file)?;
+            files::drop_page_cache(&file)?;
         }
         let marker = MarkFile::open(&mark_path(path), path.join("db").exists())?;
         let mut backend = SledBackend {
@@ -118,28 +111,28 @@ impl SledBackend {
             database: None,
             unsynced_bytes: AtomicUsize::new(0),
             broken: AtomicBool::new(false),
-            marker: Mutex::new(Marker { pending: *marker.written(), file: marker, must_sync: false }),
+            marker: Mutex::new(MarkState { pending: *marker.written(), file: marker, must_sync: false }),
             journal: Mutex::new(None),
         };
-        let database = backend.open_unlocked()?;
+        let database = backend.open_with_retry()?;
         backend.database = Some(database);
         let journal = backend.replay(&path.join("journal"))?;
         backend.check_mark()?;
         *backend.journal() = Some(journal);
         backend.checkpoint()?;
-        // sled creates its files, and replaces its recovery snapshot on every start, without syncing
-        // the folder. Segments the new snapshot calls free must not be used before it is durable.
+        // sled creates its files and replaces its recovery snapshot without syncing the directory. Segments that the new snapshot marks as
+        // free must not be reused before the snapshot is durable.
         sync_files(path)?;
         Ok(backend)
     }
 
-    /// Opens the database once nobody else has it.
-    fn open_unlocked(&self) -> Result<Database, LogError> {
+    /// Opens the database, and retries for [`LOCK_WAIT`] while it is locked.
+    fn open_with_retry(&self) -> Result<Database, LogError> {
         let deadline = Instant::now() + LOCK_WAIT;
         loop {
             match self.guard("open", || Database::open(&self.path)) {
                 Err(LogError::InUse { .. }) if Instant::now() < deadline => {
-                    // There is nothing to be woken by: sled can only be asked again.
+                    // sled offers no blocking lock.
                     std::thread::sleep(LOCK_RETRY);
                 }
                 opened => return opened,
@@ -147,20 +140,20 @@ impl SledBackend {
         }
     }
 
-    /// Carries out what was acknowledged and sled may not have.
+    /// Applies the journal frames that sled may lack.
     fn replay(&self, path: &Path) -> Result<Journal, LogError> {
         let last = self.guard("read a record of", || self.database().meta.get(FRAME_KEY))?;
         let last = match last.as_deref().map(<[u8; 8]>::try_from) {
             None => 0,
             Some(Ok(number)) => u64::from_be_bytes(number),
-            Some(Err(_)) => return Err(self.damaged("read a record of", "the number of a frame is cut short".to_owned())),
+            Some(Err(_)) => return Err(self.damaged("read a record of", "the frame number is truncated".to_owned())),
         };
         let (journal, frames) = Journal::open(path, last)?;
         for frame in frames {
             for op in frame.ops {
                 match op {
                     Op::Append(record) => self.store(&record)?,
-                    Op::Truncate { from } => self.cut(from)?,
+                    Op::Truncate { from } => self.delete_from(from)?,
                     Op::Meta { key, value } => self.put(key.name(), &value)?,
                 }
             }
@@ -170,33 +163,32 @@ impl SledBackend {
     }
 
     fn journal(&self) -> MutexGuard<'_, Option<Journal>> {
-        // Nothing panics while holding it.
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, note: impl FnOnce(&mut Journal)) {
+    fn with_journal(&self, update: impl FnOnce(&mut Journal)) {
         if let Some(journal) = &mut *self.journal() {
-            note(journal);
+            update(journal);
         }
     }
 
-    /// Syncs sled itself, so that the journal begins anew.
+    /// Syncs sled itself and rewinds the journal.
     fn checkpoint(&self) -> Result<(), LogError> {
         let database = self.database();
         self.guard("flush", || database.db.flush())?;
         sync_blobs(&database.blobs)?;
         database.file.sync_data().map_err(files::failed("sync", &self.path.join("db")))?;
         self.unsynced_bytes.store(0, Ordering::Relaxed);
-        self.note(Journal::start_over);
+        self.with_journal(Journal::rewind);
         Ok(())
     }
 
-    /// What was written is durable, so it must be there from now on.
+    /// Records in the mark that all writes so far are durable.
     fn raise_mark(&self) -> Result<(), LogError> {
         let mut marker = self.marker();
-        let Marker { file, pending, must_sync } = &mut *marker;
-        // What elections depend on, so it is synced soon; with the next sync, because a vote waits for this one. Of the entries' mark
-        // the last seconds may be lost.
+        let MarkState { file, pending, must_sync } = &mut *marker;
+        // Elections depend on the vote, so its mark is synced. That happens with the next sync, because a vote waits for this one. The mark
+        // of entries may lose its last seconds.
         let has_vote = pending.without_committed() != file.written().without_committed();
         file.write(pending, std::mem::replace(must_sync, has_vote))
     }
@@ -207,10 +199,10 @@ impl SledBackend {
 
     fn put(&self, name: &str, value: &[u8]) -> Result<(), LogError> {
         self.guard("write a record to", || self.database().meta.insert(name, value))?;
-        self.changed(value.len())
+        self.count_unsynced(value.len())
     }
 
-    fn cut(&self, from: u64) -> Result<(), LogError> {
+    fn delete_from(&self, from: u64) -> Result<(), LogError> {
         let mut unlinked = None;
         loop {
             let keys = self.guard("truncate", || {
@@ -223,7 +215,7 @@ impl SledBackend {
             }
             for found in keys {
                 let (index, chunk_index) = self.parse_key("truncate", &found)?;
-                // The first chunk goes first: without it the record is gone, whatever is left.
+                // Deleting the first chunk removes the record atomically, so it is deleted first.
                 if chunk_index > 0 && unlinked != Some(index) {
                     self.remove("truncate", &key(index, 0))?;
                     unlinked = Some(index);
@@ -233,58 +225,57 @@ impl SledBackend {
         }
     }
 
-    /// Compares what sled found with what must be there.
+    /// Checks that sled has all data that the mark requires.
     fn check_mark(&self) -> Result<(), LogError> {
         let reverted = |lost: String| LogError::Reverted { lost, path: self.path.clone() };
-        let must = *self.marker().file.written();
+        let required = *self.marker().file.written();
         let mut found = Mark::default();
         for key in MetaKey::ALL {
-            let version = self.versioned(key)?.map_or(0, |(version, _)| version);
-            if version < must.versions[key as usize] {
+            let version = self.read_versioned(key)?.map_or(0, |(version, _)| version);
+            if version < required.versions[key as usize] {
                 return Err(reverted(format!("record {key}")));
             }
             found.versions[key as usize] = version;
         }
-        if let Some((index, wanted)) = must.last {
+        if let Some((index, expected)) = required.last {
             let records = self.read(index..index + 1, 0)?.records;
-            if records.first().map(fingerprint) != Some(wanted) {
+            if records.first().map(fingerprint) != Some(expected) {
                 return Err(reverted(format!("entry {index}")));
             }
-            found.last = must.last;
+            found.last = required.last;
         }
         self.marker().pending = found;
         Ok(())
     }
 
-    fn marker(&self) -> MutexGuard<'_, Marker> {
-        // Nothing panics while holding it.
+    fn marker(&self) -> MutexGuard<'_, MarkState> {
         self.marker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Before records are deleted: the mark must not ask for one of them any more.
-    fn lower_mark(&self, goes: impl Fn(u64) -> bool) -> Result<(), LogError> {
+    /// Removes an entry from the mark before that entry is deleted.
+    fn lower_mark(&self, is_deleted: impl Fn(u64) -> bool) -> Result<(), LogError> {
         let mut marker = self.marker();
-        let Marker { file, pending, .. } = &mut *marker;
-        if pending.last.is_some_and(|(index, _)| goes(index)) {
+        let MarkState { file, pending, .. } = &mut *marker;
+        if pending.last.is_some_and(|(index, _)| is_deleted(index)) {
             pending.last = None;
         }
-        if file.written().last.is_some_and(|(index, _)| goes(index)) {
+        if file.written().last.is_some_and(|(index, _)| is_deleted(index)) {
             let lowered = Mark { last: None, ..*file.written() };
             file.write(&lowered, true)?;
         }
         Ok(())
     }
 
-    /// A single record and its version.
-    fn versioned(&self, key: MetaKey) -> Result<Option<(u64, Vec<u8>)>, LogError> {
-        const DOING: &str = "read a record of";
-        let value = self.guard(DOING, || self.database().meta.get(key.name()))?;
+    /// Returns the version and the content of a metadata record.
+    fn read_versioned(&self, key: MetaKey) -> Result<Option<(u64, Vec<u8>)>, LogError> {
+        const ACTION: &str = "read a record of";
+        let value = self.guard(ACTION, || self.database().meta.get(key.name()))?;
         let Some(value) = value else {
             return Ok(None);
         };
         match value.split_first_chunk::<VERSION_BYTES>() {
             Some((version, bytes)) => Ok(Some((u64::from_be_bytes(*version), bytes.to_vec()))),
-            None => Err(self.damaged(DOING, format!("record {key} is cut short"))),
+            None => Err(self.damaged(ACTION, format!("record {key} is truncated"))),
         }
     }
 
@@ -292,61 +283,61 @@ impl SledBackend {
         self.database.as_ref().expect("the database is taken only by drop")
     }
 
-    /// Runs a sled operation, naming its errors and catching its panics.
-    fn guard<T>(&self, doing: &'static str, operation: impl FnOnce() -> sled::Result<T>) -> Result<T, LogError> {
+    /// Runs a sled operation, and converts its errors and panics.
+    fn guard<T>(&self, action: &'static str, operation: impl FnOnce() -> sled::Result<T>) -> Result<T, LogError> {
         if self.broken.load(Ordering::Acquire) {
-            return Err(self.damaged(doing, "it panicked before".to_owned()));
+            return Err(self.damaged(action, "sled panicked earlier".to_owned()));
         }
         match catch_unwind(AssertUnwindSafe(operation)) {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(self.named(doing, error)),
+            Ok(Err(error)) => Err(self.convert_error(action, error)),
             Err(panic) => {
                 self.broken.store(true, Ordering::Release);
                 let reason = panic_text(panic.as_ref());
-                // Some writes of sled's that find no room panic. That is no damage: what was synced before is there.
-                if is_about_space(&reason) {
+                // Some sled writes panic on a full disk. Synced data is intact then.
+                if is_disk_full_message(&reason) {
                     let source = std::io::Error::new(ErrorKind::StorageFull, reason);
-                    return Err(LogError::File { doing, path: self.path.clone(), source });
+                    return Err(LogError::File { action, path: self.path.clone(), source });
                 }
-                Err(self.damaged(doing, reason))
+                Err(self.damaged(action, reason))
             }
         }
     }
 
-    fn named(&self, doing: &'static str, error: sled::Error) -> LogError {
+    fn convert_error(&self, action: &'static str, error: sled::Error) -> LogError {
         match error {
-            // sled has no better name for it.
+            // sled has no error variant for a held lock.
             sled::Error::Io(source) if source.to_string().starts_with("could not acquire lock") => {
                 LogError::InUse { path: self.path.clone() }
             }
-            // Reads past the end of the file are pages that should be there.
+            // A read past the end of the file means missing pages, which is damage.
             sled::Error::Io(source) if !matches!(source.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) => {
-                LogError::File { doing, path: self.path.clone(), source }
+                LogError::File { action, path: self.path.clone(), source }
             }
-            sled::Error::Unsupported(reason) => LogError::Refused { doing, path: self.path.clone(), reason },
-            sled::Error::ReportableBug(reason) if is_about_space(&reason) => {
-                LogError::File { doing, path: self.path.clone(), source: std::io::Error::new(ErrorKind::StorageFull, reason) }
+            sled::Error::Unsupported(reason) => LogError::Refused { action, path: self.path.clone(), reason },
+            sled::Error::ReportableBug(reason) if is_disk_full_message(&reason) => {
+                LogError::File { action, path: self.path.clone(), source: std::io::Error::new(ErrorKind::StorageFull, reason) }
             }
             sled::Error::Io(_) | sled::Error::Corruption { .. } | sled::Error::ReportableBug(_) | sled::Error::CollectionNotFound(_) => {
-                self.damaged(doing, error.to_string())
+                self.damaged(action, error.to_string())
             }
         }
     }
 
-    fn damaged(&self, doing: &'static str, reason: String) -> LogError {
-        LogError::Damaged { doing, path: self.path.clone(), reason }
+    fn damaged(&self, action: &'static str, reason: String) -> LogError {
+        LogError::Damaged { action, path: self.path.clone(), reason }
     }
 
     fn corrupt(&self, index: u64) -> LogError {
         LogError::Corrupt { index, path: self.path.clone() }
     }
 
-    fn parse_key(&self, doing: &'static str, key: &[u8]) -> Result<(u64, u32), LogError> {
-        chunks::parse_key(key).ok_or_else(|| self.damaged(doing, "strange key".to_owned()))
+    fn parse_key(&self, action: &'static str, key: &[u8]) -> Result<(u64, u32), LogError> {
+        chunks::parse_key(key).ok_or_else(|| self.damaged(action, "malformed key".to_owned()))
     }
 
     /// Counts changed bytes, and syncs before they could fill a segment.
-    fn changed(&self, value_bytes: usize) -> Result<(), LogError> {
+    fn count_unsynced(&self, value_bytes: usize) -> Result<(), LogError> {
         let bytes = value_bytes + CHANGE_OVERHEAD_BYTES;
         let before = self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes >= UNSYNCED_BYTES_MAX {
@@ -356,17 +347,16 @@ impl SledBackend {
     }
 
     fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), LogError> {
-        // One by one and not as a `Batch`: a batch keeps sled's write buffer open, and a page that is
-        // evicted and needed again within it would wait for that buffer forever. Nothing is lost, as
-        // the order of the writes alone makes a record appear at once.
+        // A `Batch` would keep sled's write buffer open, and a page that is evicted and needed again would wait for that buffer forever.
+        // Single inserts suffice, because the order of the chunks makes a record appear atomically.
         self.guard("append to", || self.database().log.insert(key, value))?;
-        self.changed(value.len())
+        self.count_unsynced(value.len())
     }
 
-    fn remove(&self, doing: &'static str, key: &[u8]) -> Result<usize, LogError> {
-        let removed = self.guard(doing, || self.database().log.remove(key))?;
+    fn remove(&self, action: &'static str, key: &[u8]) -> Result<usize, LogError> {
+        let removed = self.guard(action, || self.database().log.remove(key))?;
         let bytes = removed.map_or(0, |value| value.len());
-        self.changed(bytes)?;
+        self.count_unsynced(bytes)?;
         Ok(bytes)
     }
 }
@@ -379,7 +369,7 @@ impl LogBackend for SledBackend {
     fn append(&self, records: &[StoredRecord]) -> Result<(), LogError> {
         for record in records {
             self.store(record)?;
-            self.note(|journal| journal.note_append(record));
+            self.with_journal(|journal| journal.record_append(record));
             self.marker().pending.last = Some((record.index, fingerprint(record)));
         }
         Ok(())
@@ -387,8 +377,8 @@ impl LogBackend for SledBackend {
 
     fn truncate(&self, from: u64) -> Result<(), LogError> {
         self.lower_mark(|index| index >= from)?;
-        self.cut(from)?;
-        self.note(|journal| journal.note_truncate(from));
+        self.delete_from(from)?;
+        self.with_journal(|journal| journal.record_truncate(from));
         Ok(())
     }
 
@@ -416,15 +406,15 @@ impl LogBackend for SledBackend {
     fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<StoredRecords, LogError> {
         let mut found = StoredRecords::default();
         let mut reader = RecordReader::default();
-        let mut budget = Budget::new(bytes_max);
+        let mut budget = ByteBudget::new(bytes_max);
         let mut chunks = self.database().log.range(key(range.start, 0)..key(range.end, 0));
         while let Some((key, value)) = self.guard("read", || chunks.next().transpose())? {
             let (index, chunk_index) = self.parse_key("read", &key)?;
-            let step = reader.take(index, chunk_index, &value, &mut budget).map_err(|index| self.corrupt(index))?;
+            let step = reader.push_chunk(index, chunk_index, &value, &mut budget).map_err(|index| self.corrupt(index))?;
             match step {
-                ReadStep::Goes => {}
-                ReadStep::Completes(record) => found.records.push(record),
-                ReadStep::Exceeds => {
+                ReadStep::NeedsMore => {}
+                ReadStep::Complete(record) => found.records.push(record),
+                ReadStep::OverBudget => {
                     found.more = true;
                     break;
                 }
@@ -439,26 +429,26 @@ impl LogBackend for SledBackend {
         let mut value = version.to_be_bytes().to_vec();
         value.extend_from_slice(bytes);
         self.put(key.name(), &value)?;
-        self.note(|journal| journal.note_meta(key, &value));
+        self.with_journal(|journal| journal.record_meta(key, &value));
         self.marker().pending.versions[key as usize] = version;
         Ok(())
     }
 
     fn get_meta(&self, key: MetaKey) -> Result<Option<Vec<u8>>, LogError> {
-        Ok(self.versioned(key)?.map(|(_, bytes)| bytes))
+        Ok(self.read_versioned(key)?.map(|(_, bytes)| bytes))
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        let Some(number) = self.journal().as_mut().filter(|journal| journal.is_waiting()).map(Journal::next_number) else {
+        let Some(number) = self.journal().as_mut().filter(|journal| journal.has_pending()).map(Journal::next_number) else {
             return Ok(());
         };
         self.put(FRAME_KEY, &number.to_be_bytes())?;
-        let takes_frame = self.journal().as_ref().is_some_and(Journal::takes_frame);
-        if takes_frame {
+        let frame_fits = self.journal().as_ref().is_some_and(Journal::frame_fits);
+        if frame_fits {
             self.journal().as_mut().map_or(Ok(()), Journal::write)?;
         } else {
             self.checkpoint()?;
-            self.note(Journal::forget_waiting);
+            self.with_journal(Journal::clear_pending);
         }
         self.raise_mark()
     }
@@ -503,12 +493,12 @@ impl Database {
     }
 }
 
-/// The mark of a database, beside its folder.
+/// The mark file is next to the database directory.
 pub(crate) fn mark_path(database: &Path) -> PathBuf {
     database.with_extension("mark")
 }
 
-/// Syncs what sled put into files of their own; by the size of our values that is nothing.
+/// Syncs sled's blob files. The values are small, so there are normally none.
 fn sync_blobs(dir: &Path) -> Result<(), LogError> {
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -526,7 +516,7 @@ fn sync_blobs(dir: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Syncs all files directly in a folder, then the folder.
+/// Syncs all files directly in a directory, then the directory.
 fn sync_files(dir: &Path) -> Result<(), LogError> {
     for entry in std::fs::read_dir(dir).map_err(files::failed("list", dir))? {
         let path = entry.map_err(files::failed("list", dir))?.path();
@@ -538,8 +528,8 @@ fn sync_files(dir: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Whether a text of sled's tells of a full disk: the system's words, or Rust's names for them.
-fn is_about_space(text: &str) -> bool {
+/// Whether a message from sled reports a full disk.
+fn is_disk_full_message(text: &str) -> bool {
     ["No space left on device", "StorageFull", "os error 28", "Disk quota exceeded"].iter().any(|words| text.contains(words))
 }
 

@@ -1,22 +1,22 @@
-//! How long the disk takes to make a write durable.
+//! Measures how long the disk takes to sync, and decides whether it is slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A sync counts for this part of the average.
+/// Each sync contributes one eighth to the moving average.
 const WEIGHT: u64 = 8;
-/// A disk is slow from here on: a change of the cluster takes one or two syncs, an election three.
+/// A disk is slow above this average. A cluster change takes one or two syncs, an election three.
 const SLOW: Duration = Duration::from_millis(100);
-/// And fast enough again below this time.
+/// A slow disk counts as fast again below this average.
 const FAST: Duration = Duration::from_millis(60);
 
 /// Average time of a sync of the log; cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct SyncTime(Arc<Shared>);
+pub struct SyncTime(Arc<SyncStats>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct SyncStats {
     average_us: AtomicU64,
     is_slow: AtomicBool,
 }
@@ -27,12 +27,12 @@ impl SyncTime {
         Duration::from_micros(self.0.average_us.load(Ordering::Relaxed))
     }
 
-    /// Whether the operator should know of it.
+    /// Whether the disk is slow enough to warn the operator.
     pub fn is_slow(&self) -> bool {
         self.0.is_slow.load(Ordering::Relaxed)
     }
 
-    /// Counts a sync. Only the log's writer does.
+    /// Only the log's writer calls this, so the update need not be atomic.
     pub(crate) fn record(&self, took: Duration) {
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX / WEIGHT);
         let before = self.0.average_us.load(Ordering::Relaxed);
@@ -53,7 +53,7 @@ mod tests {
         time.record(fast);
         assert_eq!((time.average(), time.is_slow()), (fast, false));
         time.record(Duration::from_millis(700));
-        assert!(!time.is_slow(), "one sync that takes long is no slow disk");
+        assert!(!time.is_slow(), "one slow sync does not mark the disk as slow");
         (0..30).for_each(|_| time.record(slow));
         assert!(time.is_slow() && time.average() <= slow);
         (0..30).for_each(|_| time.record(fast));

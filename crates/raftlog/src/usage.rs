@@ -1,16 +1,16 @@
-//! How much the log holds.
+//! Tracks the size of the log in bytes.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Encoded bytes of every entry in the log; cheap to clone. Follows the log while that is open.
+/// The encoded size of every entry in the open log; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct LogUsage(Arc<Mutex<Sizes>>);
 
 #[derive(Debug, Default)]
 struct Sizes {
-    /// Index of the first of them.
+    /// The log index of `bytes[0]`.
     first: u64,
     bytes: VecDeque<u32>,
 }
@@ -23,8 +23,8 @@ impl LogUsage {
         sizes.bytes.range(start..end.max(start)).map(|bytes| u64::from(*bytes)).sum()
     }
 
-    /// The first index from which on the entries before `end` are no more than `bytes_max` together.
-    pub fn start_of_last(&self, bytes_max: u64, end: u64) -> u64 {
+    /// The lowest index such that the entries from there to `end` (exclusive) take at most `bytes_max`.
+    pub fn suffix_start(&self, bytes_max: u64, end: u64) -> u64 {
         let sizes = self.sizes();
         let mut position = sizes.position(end);
         let mut left = bytes_max;
@@ -60,13 +60,12 @@ impl LogUsage {
     }
 
     fn sizes(&self) -> MutexGuard<'_, Sizes> {
-        // Nothing panics while holding it.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Sizes {
-    /// Where an index is, or would be, among the entries.
+    /// The position of a log index in `bytes`, clamped to its bounds.
     fn position(&self, index: u64) -> usize {
         usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX).min(self.bytes.len())
     }
@@ -77,20 +76,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_follow_appends_cuts_and_purges() {
+    fn usage_follows_appends_truncations_and_purges() {
         let usage = LogUsage::default();
         for index in 5..15 {
             usage.appended(index, 10);
         }
         assert_eq!((usage.bytes(0..u64::MAX), usage.bytes(7..9), usage.bytes(20..30)), (100, 20, 0));
-        assert_eq!((usage.start_of_last(30, 15), usage.start_of_last(35, 15), usage.start_of_last(30, 10)), (12, 12, 7));
-        assert_eq!((usage.start_of_last(u64::MAX, 15), usage.start_of_last(0, 15)), (5, 15));
+        assert_eq!((usage.suffix_start(30, 15), usage.suffix_start(35, 15), usage.suffix_start(30, 10)), (12, 12, 7));
+        assert_eq!((usage.suffix_start(u64::MAX, 15), usage.suffix_start(0, 15)), (5, 15));
         usage.truncated(12);
         usage.purged(6);
         assert_eq!((usage.bytes(0..u64::MAX), usage.bytes(0..8)), (50, 10));
-        // As when a snapshot replaces the log.
+        // A snapshot replaces the whole log.
         usage.purged(100);
         usage.appended(101, 3);
-        assert_eq!((usage.bytes(0..u64::MAX), usage.start_of_last(3, 102)), (3, 101));
+        assert_eq!((usage.bytes(0..u64::MAX), usage.suffix_start(3, 102)), (3, 101));
     }
 }

@@ -1,4 +1,4 @@
-//! The log as readers see it: its bounds, and its most recent entries in memory.
+//! Keeps the bounds of the log and its most recent entries in memory.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -6,17 +6,17 @@ use std::ops::Range;
 use openraft::{LogId, RaftLogId};
 
 use crate::LogUsage;
-use crate::backend::Budget;
+use crate::backend::ByteBudget;
 
-/// Encoded bytes of entries kept in memory. Entries not yet written are kept beyond it.
+/// Encoded bytes kept in memory. Unwritten entries may exceed this limit.
 const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Number of entries kept in memory, for logs of tiny entries.
 const TAIL_ENTRIES_MAX: usize = 4096;
 
-/// Bounds and tail of the log, including what is handed to the writer but not written yet.
+/// The bounds and the tail of the log, including queued writes.
 ///
-/// The tail is contiguous and ends with the last entry of the log. An entry leaves it only after the
-/// writer has stored it, so every entry of the log is in the tail or in the backend.
+/// The tail is contiguous and ends with the last entry. An entry is evicted only after the writer has stored it, so every entry is in the
+/// tail or in the backend.
 #[derive(Debug)]
 pub(crate) struct LogView<E> {
     purged: Option<LogId<u64>>,
@@ -31,7 +31,7 @@ pub(crate) struct LogView<E> {
 pub(crate) struct TailEntry<E> {
     pub(crate) entry: E,
     pub(crate) encoded_bytes: usize,
-    /// The write that stores it, in the order in which writes are handed over.
+    /// The sequence number of the append that stores this entry.
     pub(crate) write: u64,
 }
 
@@ -59,12 +59,12 @@ impl<E: RaftLogId<u64>> LogView<E> {
         self.entries.map(|(_, last)| last).or(self.purged)
     }
 
-    /// Index the next entry must have; `None` if any will do, because the log never had one.
+    /// The index that the next entry must have; `None` if the log never had an entry.
     pub(crate) fn next_index(&self) -> Option<u64> {
         self.last().map(|last| last.index + 1)
     }
 
-    /// Adds entries that continue the log, and forgets old ones that `written` writes have stored.
+    /// Adds entries that continue the log. Evicts old entries whose append number is at most `written`.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = TailEntry<E>>, written: u64) {
         for added in entries {
             let log_id = *added.entry.get_log_id();
@@ -77,7 +77,7 @@ impl<E: RaftLogId<u64>> LogView<E> {
         while (self.tail_bytes > TAIL_BYTES_MAX || self.tail.len() > TAIL_ENTRIES_MAX)
             && self.tail.front().is_some_and(|oldest| oldest.write <= written)
         {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
@@ -103,11 +103,11 @@ impl<E: RaftLogId<u64>> LogView<E> {
         self.usage.purged(upto.index);
         self.entries = self.entries.filter(|(_, last)| last.index > upto.index).map(|(first, last)| (first.max(upto.index + 1), last));
         while self.tail.front().is_some_and(|oldest| oldest.index() <= upto.index) {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         let oldest = self.tail.pop_front();
         self.tail_bytes -= oldest.map_or(0, |oldest| oldest.encoded_bytes);
     }
@@ -130,17 +130,16 @@ impl<E: RaftLogId<u64>> LogView<E> {
 }
 
 impl<E: RaftLogId<u64> + Clone> LogView<E> {
-    /// Copies the entries of `range`, all of which are in memory, with their encoded lengths; as many
-    /// as the bound allows.
+    /// Copies the entries of `range` with their encoded lengths, up to `bytes_max`. The range must be in memory.
     pub(crate) fn copy(&self, range: Range<u64>, bytes_max: usize) -> Vec<(usize, E)> {
         let skip = usize::try_from(range.start - self.tail_start()).unwrap_or(usize::MAX);
         let count = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-        let mut budget = Budget::new(bytes_max);
+        let mut budget = ByteBudget::new(bytes_max);
         self.tail
             .iter()
             .skip(skip)
             .take(count)
-            .take_while(|cached| budget.admits(cached.encoded_bytes))
+            .take_while(|cached| budget.try_spend(cached.encoded_bytes))
             .map(|cached| (cached.encoded_bytes, cached.entry.clone()))
             .collect()
     }
@@ -174,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn only_written_entries_leave_the_memory() {
+    fn only_written_entries_are_evicted() {
         let mut view = LogView::new(None);
         let third = TAIL_BYTES_MAX / 3;
         view.append(entries(0..3, third, 1), 0);
@@ -190,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_below_the_memory_keeps_the_rest_of_the_log() {
+    fn truncating_before_the_tail_keeps_the_earlier_entries() {
         let mut view = LogView::new(Some(log_id(9)));
         view.append(entries(10..20, TAIL_BYTES_MAX, 1), 1);
         assert_eq!(view.tail_start(), 19);

@@ -1,84 +1,69 @@
-//! Throwing the state of a member away.
+//! Deletes the state of a member, or moves it aside.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::files::{self, FileError};
+use crate::files::{self, FileError, LOG_DIR, SNAPSHOT_DIR};
 use crate::keys::{self, KeysError};
-use crate::log::LOG_DIR;
 use crate::sled_backend::mark_path;
-use crate::snapshot::SNAPSHOT_DIR;
 
-/// How much to throw away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wipe {
-    /// Log, vote and snapshots. The data key stays, locked or not as it was.
+    /// Log, vote and snapshots. The key file stays unchanged.
     State,
-    /// Everything, the data key too: what is left on the disk's free blocks can be read by nobody.
+    /// The data key too, which makes the remains in the disk's free blocks unreadable.
     StateAndKeys,
 }
 
-/// A step of wiping failed; what was wiped before stays wiped, and wiping again goes on.
+/// A step of a wipe failed. Repeating the wipe continues it.
 #[derive(Debug, thiserror::Error)]
-#[error("could not {doing} {path}")]
+#[error("could not {action} {path}")]
 pub struct WipeError {
-    /// The step.
-    pub doing: &'static str,
-    /// The file or directory.
+    pub action: &'static str,
     pub path: PathBuf,
-    /// What the operating system said.
     #[source]
     pub source: std::io::Error,
 }
 
 impl From<FileError> for WipeError {
     fn from(error: FileError) -> Self {
-        WipeError { doing: error.doing, path: error.path, source: error.source }
+        WipeError { action: error.action, path: error.path, source: error.source }
     }
 }
 
-/// Throws away the state in `dir`, whatever its condition. The log must be closed. Blocks on the
-/// disk; may be repeated, also when there is nothing.
+/// Deletes the state in `dir`, even if it is damaged. The log must be closed. Idempotent; blocks on the disk.
 ///
-/// The member must not come back under its old Raft id: its vote is forgotten too.
-///
-/// # Errors
-/// The first step that failed.
+/// This deletes the vote, so the member must not reuse its Raft id.
 pub fn wipe(dir: &Path, what: Wipe) -> Result<(), WipeError> {
     if !dir.is_dir() {
         return Ok(());
     }
     if what == Wipe::StateAndKeys {
-        // First, so that a wipe that is cut short leaves nothing readable.
+        // The key is deleted first, so that an interrupted wipe leaves nothing readable.
         remove_file(&dir.join(keys::FILE_NAME))?;
         remove_file(&dir.join("dek.tmp"))?;
     }
     for name in [LOG_DIR, SNAPSHOT_DIR] {
         discard(dir, name)?;
     }
-    // After the database: a crash between the two leaves a mark that asks for a wipe, while a database
-    // without its mark could be anything.
+    // The mark is deleted after the database. A crash in between leaves a mark that reveals the loss.
     remove_file(&mark_path(&dir.join(LOG_DIR)))?;
     files::sync_dir(dir)?;
     Ok(())
 }
 
-/// Moves log, mark and snapshots out of `dir` into the folder `aside` in it, so that a member can
-/// start anew and nothing is lost for whoever wants to look. The data key goes too if it cannot be
-/// read; a readable one stays, locked or not as it was. The log must be closed. Blocks on the disk.
+/// Moves log, mark and snapshots into the subdirectory `aside` for later inspection. Moves the key file only if it is malformed. The log
+/// must be closed. Blocks on the disk.
 ///
-/// May be repeated until it succeeds, as long as the member was not started in between.
-///
-/// # Errors
-/// The first step that failed.
+/// The call may be repeated until it succeeds, provided that the member was not started in between.
 pub fn set_aside(dir: &Path, aside: &str) -> Result<(), WipeError> {
     let to = dir.join(aside);
     files::ensure_dir(&to)?;
     let mut names = vec![LOG_DIR.to_owned(), SNAPSHOT_DIR.to_owned()];
     names.extend(mark_path(Path::new(LOG_DIR)).to_str().map(str::to_owned));
     let is_malformed = keys::is_malformed(dir).map_err(|error| match error {
-        KeysError::File { doing, path, source } => WipeError { doing, path, source },
-        other => WipeError { doing: "judge", path: dir.join(keys::FILE_NAME), source: std::io::Error::other(other) },
+        KeysError::File { action, path, source } => WipeError { action, path, source },
+        other => WipeError { action: "check", path: dir.join(keys::FILE_NAME), source: std::io::Error::other(other) },
     })?;
     if is_malformed {
         names.push(keys::FILE_NAME.to_owned());
@@ -95,8 +80,8 @@ pub fn set_aside(dir: &Path, aside: &str) -> Result<(), WipeError> {
     Ok(())
 }
 
-/// Finishes a wipe that a crash cut short.
-pub(crate) fn sweep(dir: &Path, name: &str) -> Result<(), FileError> {
+/// Finishes a wipe that a crash interrupted.
+pub(crate) fn remove_discarded(dir: &Path, name: &str) -> Result<(), FileError> {
     let discarded = discarded(dir, name);
     match std::fs::remove_dir_all(&discarded) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(files::failed("remove", &discarded)(error)),
@@ -104,9 +89,9 @@ pub(crate) fn sweep(dir: &Path, name: &str) -> Result<(), FileError> {
     }
 }
 
-/// Renames before removing: half a database must never be found under its name.
+/// Renames a directory before removing it, so that a partly deleted database is never opened.
 fn discard(dir: &Path, name: &str) -> Result<(), FileError> {
-    sweep(dir, name)?;
+    remove_discarded(dir, name)?;
     let path = dir.join(name);
     let discarded = discarded(dir, name);
     match std::fs::rename(&path, &discarded) {
@@ -114,7 +99,7 @@ fn discard(dir: &Path, name: &str) -> Result<(), FileError> {
         renamed => renamed.map_err(files::failed("set aside", &path))?,
     }
     files::sync_dir(dir)?;
-    sweep(dir, name)?;
+    remove_discarded(dir, name)?;
     files::sync_dir(dir)
 }
 

@@ -1,4 +1,4 @@
-//! The one thread that writes.
+//! The writer thread: performs all writes in order, and groups queued writes under one sync.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,31 +9,37 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, watch};
 
 use crate::backend::{LogBackend, MetaKey, PurgeStep, StoredRecord};
-use crate::log::LogStatus;
 use crate::seal::{Label, Sealer};
 use crate::{LogError, SyncTime};
 
-/// Writes waiting for the thread. openraft waits for most of them, so few are ever used; whoever
-/// finds the queue full waits.
+/// openraft waits for most writes, so the queue is usually short. A full queue makes the sender wait.
 pub(crate) const WRITES_QUEUED_MAX: usize = 64;
-/// Entry bytes joined under one sync at most: beyond it the first of them would wait too long.
+/// Limits the entry bytes under one sync, so that the first write of a group does not wait too long.
 const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Called on the writer thread once the write is durable, or failed.
-pub(crate) type Done = Box<dyn FnOnce(Result<(), Arc<LogError>>) + Send>;
+#[derive(Debug, Clone)]
+pub enum LogStatus {
+    Open,
+    /// A write failed and the log accepts no more writes. The member must stop.
+    Failed(Arc<LogError>),
+    /// The database is closed and may be reopened or wiped. Carries the failure, if any.
+    Closed(Option<Arc<LogError>>),
+}
 
-/// One write, and who waits for it.
-pub(crate) struct Request {
+/// Called on the writer thread once the write is durable, or failed.
+pub(crate) type WriteCallback = Box<dyn FnOnce(Result<(), Arc<LogError>>) + Send>;
+
+pub(crate) struct WriteRequest {
     pub(crate) write: Write,
     /// Whether the write must be durable before `done` is called.
     pub(crate) durable: bool,
-    pub(crate) done: Option<Done>,
+    pub(crate) done: Option<WriteCallback>,
 }
 
 pub(crate) enum Write {
-    /// Entries, encoded but not sealed: sealing is work for this thread.
+    /// Encoded entries. The writer thread encrypts them.
     Append {
-        /// Rising number of the write, published once it is stored.
+        /// The sequence number of the append, published once it is stored.
         number: u64,
         records: Vec<StoredRecord>,
     },
@@ -59,10 +65,9 @@ impl Write {
     }
 }
 
-/// The backend as writer and readers share it; `None` once the log is closed.
+/// The backend that the writer and the readers share; `None` once the log is closed.
 ///
-/// Deletions take the lock exclusively. A reader that took it may rely on the bounds of the log it
-/// looks up next, until it is done.
+/// Deletions take the lock exclusively. So the entries within the log's bounds stay readable while a reader holds the lock.
 pub(crate) type SharedBackend = Arc<RwLock<Option<Box<dyn LogBackend>>>>;
 
 /// Runs a read or an append on the backend.
@@ -71,7 +76,7 @@ pub(crate) fn with_backend<T>(
     operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>,
     closed: impl FnOnce() -> LogError,
 ) -> Result<T, LogError> {
-    // A poisoned lock means that decoding an entry panicked; the backend itself is whole.
+    // A poisoned lock means that decoding an entry panicked. The backend is intact.
     let guard = backend.read().unwrap_or_else(PoisonError::into_inner);
     match guard.as_deref() {
         Some(backend) => operation(backend),
@@ -79,18 +84,18 @@ pub(crate) fn with_backend<T>(
     }
 }
 
-/// Owns the order of writes. Runs until every sender of requests is gone.
+/// Runs until all request senders are dropped.
 pub(crate) struct Writer {
     pub(crate) backend: SharedBackend,
     pub(crate) sealer: Sealer,
-    pub(crate) requests: mpsc::Receiver<Request>,
+    pub(crate) requests: mpsc::Receiver<WriteRequest>,
     /// Number of the last append that is stored.
     pub(crate) written: Arc<AtomicU64>,
     pub(crate) status: watch::Sender<LogStatus>,
     pub(crate) sync_time: SyncTime,
-    /// What each sync takes besides, in a simulation.
+    /// Simulated time that is added to each sync.
     pub(crate) latency: Duration,
-    /// Entries up to here are purged, durably, and not all deleted yet.
+    /// Entries up to this index are durably purged, but not all deleted yet.
     pub(crate) purge_upto: Option<u64>,
     /// The failure after which nothing is written.
     pub(crate) failed: Option<Arc<LogError>>,
@@ -100,7 +105,7 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn run(mut self) {
         while let Some(first) = self.next() {
-            let group = self.join(first);
+            let group = self.collect_group(first);
             self.perform(group);
         }
         self.close();
@@ -115,14 +120,14 @@ impl Writer {
             let Some(first) = self.requests.recv().await else { break };
             self.latency = latency();
             tokio::time::sleep(self.latency).await;
-            let group = self.join(first);
+            let group = self.collect_group(first);
             self.perform(group);
         }
         self.close();
     }
 
     /// Waits for the next request, deleting purged entries meanwhile.
-    fn next(&mut self) -> Option<Request> {
+    fn next(&mut self) -> Option<WriteRequest> {
         while let Some(upto) = self.purge_upto {
             match self.requests.try_recv() {
                 Ok(request) => return Some(request),
@@ -133,8 +138,8 @@ impl Writer {
         self.requests.blocking_recv()
     }
 
-    /// Adds the requests that wait already, as far as one sync should carry them.
-    fn join(&mut self, first: Request) -> Vec<Request> {
+    /// Collects the queued requests that can share a sync with `first`.
+    fn collect_group(&mut self, first: WriteRequest) -> Vec<WriteRequest> {
         let mut bytes = first.write.entry_bytes();
         let mut group = vec![first];
         while bytes < GROUP_BYTES_MAX && group.len() < WRITES_QUEUED_MAX {
@@ -149,13 +154,13 @@ impl Writer {
         group
     }
 
-    fn perform(&mut self, group: Vec<Request>) {
+    fn perform(&mut self, group: Vec<WriteRequest>) {
         let mut waiting = Vec::with_capacity(group.len());
         let mut written = None;
         let mut purged = None;
         let mut result = Ok(());
         let mut durable = false;
-        for Request { write, durable: needs_sync, done } in group {
+        for WriteRequest { write, durable: needs_sync, done } in group {
             waiting.extend(done);
             durable |= needs_sync;
             match &write {
@@ -230,13 +235,13 @@ impl Writer {
         }
     }
 
-    /// Runs a write beside which reads may go on.
+    /// Runs a write that allows concurrent reads.
     fn write<T>(&self, operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>) -> Result<T, LogError> {
         self.check()?;
         with_backend(&self.backend, operation, || self.stopped())
     }
 
-    /// Runs a deletion, beside which nothing may be read.
+    /// Runs a deletion, which excludes concurrent reads.
     fn delete<T>(&self, operation: impl FnOnce(&dyn LogBackend) -> Result<T, LogError>) -> Result<T, LogError> {
         self.check()?;
         let guard = self.backend.write().unwrap_or_else(PoisonError::into_inner);
@@ -246,8 +251,7 @@ impl Writer {
         }
     }
 
-    /// After a failed write or sync the disk may hold anything since the last sync that worked, and
-    /// the kernel reports a lost page only once. So nothing is tried again.
+    /// Rejects all writes after a failure. A retry would be unsafe, because the kernel reports a lost page only once.
     fn check(&self) -> Result<(), LogError> {
         match &self.failed {
             None => Ok(()),
@@ -265,7 +269,7 @@ impl Writer {
             tracing::error!(
                 path = %self.path.display(),
                 error = &*error as &(dyn std::error::Error + 'static),
-                "log stops writing"
+                "the log failed and accepts no more writes"
             );
             self.failed = Some(Arc::clone(&error));
             self.purge_upto = None;
@@ -274,7 +278,7 @@ impl Writer {
         error
     }
 
-    /// Stores what did not need a sync of its own, and gives the database back.
+    /// Syncs the remaining writes and closes the database.
     fn close(mut self) {
         if self.failed.is_none()
             && let Err(error) = self.sync()

@@ -56,7 +56,7 @@ impl Compaction {
         self.node.room.expect_snapshot(next_bytes);
         let is_short = self.node.room.check(Purpose::Addition, next_bytes).is_err();
         let kept_bytes = if is_short { 0 } else { self.tuning.bytes_for_slow_followers };
-        let kept_from = self.node.log_usage.start_of_last(kept_bytes, snapshot);
+        let kept_from = self.node.log_usage.suffix_start(kept_bytes, snapshot);
         if kept_from > 0 && self.node.log_usage.bytes(0..kept_from) > 0 {
             self.node.raft.trigger().purge_log(kept_from - 1).await?;
         }

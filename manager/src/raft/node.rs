@@ -397,7 +397,7 @@ async fn load_machine(
     log: &mut RaftLog<TypeConfig>,
 ) -> Result<StateMachine, OpenError> {
     let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());
-    let (held, room) = (log.held(), room.clone());
+    let (held, room) = (log.index_range(), room.clone());
     let machine = blocking::run(move || StateMachine::load(snapshots, room, &held)).await;
     let mut machine = machine.map_err(|e| failed(&e))??;
     // A crash between writing a leader's snapshot and handing it to consensus leaves the log as it was. Where the two differ,

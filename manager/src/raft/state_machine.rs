@@ -181,7 +181,7 @@ pub(super) async fn save(
 async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, room: &DiskSpace) -> Result<(), SaveError> {
     let (snapshots, meta, state, room) = (Arc::clone(snapshots), meta.clone(), state.clone(), room.clone());
     let written = blocking::run(move || -> Result<(), SaveError> {
-        if snapshots.holds(&meta)? {
+        if snapshots.is_newest(&meta)? {
             return Ok(());
         }
         let mut writer = snapshots.create(meta)?;

@@ -1,6 +1,6 @@
-//! Opening a log: everything is read and checked once, before Raft may believe any of it.
+//! Opens a log, and verifies all its records before Raft uses any of them.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
@@ -9,51 +9,43 @@ use openraft::{LogId, RaftTypeConfig};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 
-use super::{LOG_DIR, LogReader, LogStatus, RaftLog, Shared, hole, kind_of, open_entry};
+use super::{LogReader, RaftLog, SharedLog, hole, kind_of, open_entry};
 use crate::backend::{LogBackend, MetaKey};
+use crate::files::LOG_DIR;
 use crate::seal::{KeyId, Label, Sealer};
 use crate::view::{LogView, TailEntry};
-use crate::writer::{WRITES_QUEUED_MAX, Writer};
+use crate::writer::{LogStatus, WRITES_QUEUED_MAX, Writer};
 use crate::{Keys, LogError, SledBackend, SyncTime, codec, wipe};
 
-/// How entries and records are laid out in the backend.
+/// The version of the record layout in the backend.
 const LAYOUT: u8 = 1;
 /// Bytes read at once while checking the log.
 const CHECK_BYTES: usize = 1024 * 1024;
 
 impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
-    /// Opens the log in the state directory `dir`, or makes one, and checks every entry of it.
-    /// `keys` must be those of the same directory.
+    /// Opens or creates the log in the state directory `dir`, and verifies every entry. `keys` must belong to the same directory.
     ///
-    /// Must be called within a tokio runtime. Dropping the future leaves the database closed, soon.
+    /// Requires a tokio runtime. If the future is dropped, the database closes shortly afterwards.
     ///
     /// # Errors
-    /// [`LogError::needs_rebuild`] tells whether only wiping helps.
+    /// [`LogError::needs_rebuild`] says whether the data is lost.
     pub async fn open(dir: &Path, keys: &Keys) -> Result<RaftLog<C>, LogError> {
         let dir = dir.to_path_buf();
         let path = dir.join(LOG_DIR);
-        Self::open_blocking(path, keys, move |path| {
-            wipe::sweep(&dir, LOG_DIR)?;
-            Ok(Box::new(SledBackend::open(path)?))
+        let (sealer, database) = (keys.sealer(), path.clone());
+        let opened = tokio::task::spawn_blocking(move || {
+            wipe::remove_discarded(&dir, LOG_DIR)?;
+            start(Box::new(SledBackend::open(&database)?), sealer)
+        });
+        opened.await.unwrap_or_else(|failed| match failed.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down.
+            Err(_) => Err(LogError::Stopped { path, source: None }),
         })
-        .await
     }
 
-    /// Like [`open`](Self::open), on a backend of the caller's choice.
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open).
-    pub async fn open_with(backend: Box<dyn LogBackend>, keys: &Keys) -> Result<RaftLog<C>, LogError> {
-        let path = backend.path().to_path_buf();
-        Self::open_blocking(path, keys, move |_| Ok(backend)).await
-    }
-
-    /// Like [`open_with`](Self::open_with), without threads: the caller's runtime writes, and reads block it. For simulations,
-    /// where everything has to happen in the same order again. `latency` says how long the next write takes; in that time
-    /// what was handed over is not in the backend yet.
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open).
+    /// Opens a log that uses no threads, for deterministic simulation. Reads and writes run on the caller's runtime. `latency` returns the
+    /// time until the next write reaches the backend.
     pub fn open_in_place(
         backend: Box<dyn LogBackend>,
         keys: &Keys,
@@ -63,21 +55,6 @@ impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
         tokio::spawn(writer.run_in_place(latency));
         Ok(log)
     }
-
-    async fn open_blocking(
-        path: PathBuf,
-        keys: &Keys,
-        backend: impl FnOnce(&Path) -> Result<Box<dyn LogBackend>, LogError> + Send + 'static,
-    ) -> Result<RaftLog<C>, LogError> {
-        let sealer = keys.sealer();
-        let opening = path.clone();
-        let opened = tokio::task::spawn_blocking(move || start(backend(&opening)?, sealer)).await;
-        opened.unwrap_or_else(|failed| match failed.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down.
-            Err(_) => Err(LogError::Stopped { path, source: None }),
-        })
-    }
 }
 
 /// Checks the log and starts its writer.
@@ -85,35 +62,35 @@ fn start<C: RaftTypeConfig<NodeId = u64>>(backend: Box<dyn LogBackend>, sealer: 
     let path = backend.path().to_path_buf();
     let (log, writer) = prepare(backend, sealer, false)?;
     let started = std::thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
-    started.map_err(|source| LogError::File { doing: "start the writer thread of", path, source })?;
+    started.map_err(|source| LogError::File { action: "start the writer thread of", path, source })?;
     Ok(log)
 }
 
-/// Checks the log.
+/// Verifies the log, and returns it with a writer that does not run yet.
 fn prepare<C: RaftTypeConfig<NodeId = u64>>(
     backend: Box<dyn LogBackend>,
     sealer: Sealer,
     in_place: bool,
 ) -> Result<(RaftLog<C>, Writer), LogError> {
     let path = backend.path().to_path_buf();
-    let stored = Stored { backend: backend.as_ref(), sealer: &sealer, path: &path };
+    let stored = LogVerifier { backend: backend.as_ref(), sealer: &sealer, path: &path };
     stored.check_layout()?;
     let vote = stored.meta(MetaKey::Vote)?;
     let purged: Option<LogId<u64>> = stored.meta(MetaKey::Purged)?;
     let committed = stored.meta(MetaKey::Committed)?;
     let view = stored.check_entries::<C>(purged)?;
 
-    let (requests, requests_received) = mpsc::channel(WRITES_QUEUED_MAX);
-    let (status_sent, status) = watch::channel(LogStatus::Open);
+    let (requests, requests_rx) = mpsc::channel(WRITES_QUEUED_MAX);
+    let (status_tx, status) = watch::channel(LogStatus::Open);
     let backend = Arc::new(RwLock::new(Some(backend)));
     let written = Arc::new(AtomicU64::new(0));
     let sync_time = SyncTime::default();
     let writer = Writer {
         backend: Arc::clone(&backend),
         sealer: sealer.clone(),
-        requests: requests_received,
+        requests: requests_rx,
         written: Arc::clone(&written),
-        status: status_sent,
+        status: status_tx,
         sync_time: sync_time.clone(),
         latency: Duration::ZERO,
         // A crash may have come between a purge and its deletions.
@@ -122,7 +99,7 @@ fn prepare<C: RaftTypeConfig<NodeId = u64>>(
         path: path.clone(),
     };
     let log = RaftLog {
-        reader: LogReader { shared: Arc::new(Shared { backend, sealer, path, view: Mutex::new(view), in_place }) },
+        reader: LogReader { shared: Arc::new(SharedLog { backend, sealer, path, view: Mutex::new(view), in_place }) },
         requests,
         status,
         sync_time,
@@ -134,19 +111,19 @@ fn prepare<C: RaftTypeConfig<NodeId = u64>>(
     Ok((log, writer))
 }
 
-/// A log as it is found.
-struct Stored<'a> {
+/// Verifies the records of a log that is being opened.
+struct LogVerifier<'a> {
     backend: &'a dyn LogBackend,
     sealer: &'a Sealer,
     path: &'a Path,
 }
 
-impl Stored<'_> {
-    /// Compares layout and key with ours, or writes ours to an empty database.
+impl LogVerifier<'_> {
+    /// Checks the stored layout version and key id, or writes them to an empty database.
     fn check_layout(&self) -> Result<(), LogError> {
         let path = || self.path.to_path_buf();
         let Some(found) = self.backend.get_meta(MetaKey::Layout)? else {
-            // Written first and synced before anything else, so without it there is nothing.
+            // The layout record is synced first, so a database without it must be empty.
             if self.backend.read(0..u64::MAX, 0)?.records.is_empty() {
                 let mut layout = vec![LAYOUT];
                 layout.extend_from_slice(&self.sealer.key_id());
@@ -156,7 +133,7 @@ impl Stored<'_> {
             return Err(self.corrupt(MetaKey::Layout));
         };
         match found.split_first() {
-            Some((&LAYOUT, key_id)) if self.sealer.knows(key_id) => Ok(()),
+            Some((&LAYOUT, key_id)) if self.sealer.has_key(key_id) => Ok(()),
             Some((&LAYOUT, key_id)) if key_id.len() == size_of::<KeyId>() => Err(LogError::WrongKey { path: path() }),
             Some((&LAYOUT, _)) | None => Err(self.corrupt(MetaKey::Layout)),
             Some((&found, _)) => Err(LogError::Layout { found, known: LAYOUT, path: path() }),
@@ -172,7 +149,7 @@ impl Stored<'_> {
         Ok(Some(value))
     }
 
-    /// Reads all entries after the purged ones: they must be without a gap and authentic.
+    /// Checks that all entries after the purged ones are consecutive and authentic.
     fn check_entries<C: RaftTypeConfig<NodeId = u64>>(&self, purged: Option<LogId<u64>>) -> Result<LogView<C::Entry>, LogError> {
         let mut view = LogView::new(purged);
         let mut expected = purged.map_or(0, |purged| purged.index + 1);
@@ -190,7 +167,7 @@ impl Stored<'_> {
                 view.append([stored], 0);
             }
         }
-        // Chunks of an entry that a crash kept from being finished, which nobody was told of.
+        // Removes the chunks of an unacknowledged entry that a crash left incomplete.
         self.backend.truncate(expected)?;
         self.backend.sync()?;
         Ok(view)

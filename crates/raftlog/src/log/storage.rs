@@ -1,4 +1,4 @@
-//! openraft's traits.
+//! Implements openraft's storage traits for the log.
 
 use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{LogReader, REPLICATION_BYTES_MAX, RaftLog};
 use crate::backend::{MetaKey, StoredRecord};
 use crate::view::TailEntry;
-use crate::writer::{Request, Write};
+use crate::writer::{Write, WriteRequest};
 use crate::{LogError, codec};
 
 impl<C> RaftLogReader<C> for LogReader<C>
@@ -79,8 +79,8 @@ where
         Ok(self.vote)
     }
 
-    /// Travels with the next sync: after a crash an older one is read back, and the entries between
-    /// are applied once the leader says again that they are committed.
+    /// Becomes durable with the next sync. After a crash an older id may be read back. The entries in between are then applied when the
+    /// leader sends its commit index.
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
         if let Some(log_id) = committed {
             let written = self.write_with_next_sync(MetaKey::Committed, &log_id).await;
@@ -99,7 +99,7 @@ where
         I: IntoIterator<Item = C::Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // What is purged is applied and in a snapshot; being given it again changes nothing.
+        // Purged entries are in a snapshot already, so they are ignored.
         let purged = self.reader.shared.view().purged();
         let entries = entries.into_iter().filter(|entry| Some(entry.get_log_id().index) > purged.map(|purged| purged.index)).collect();
         self.append_entries(entries, callback).await.map_err(|error| storage_error(ErrorSubject::Logs, ErrorVerb::Write, &error))
@@ -115,10 +115,9 @@ where
         }
         let write = Write::Purge { upto: log_id.index, sealed: self.seal_meta(MetaKey::Purged, &log_id) };
         let permit = self.reserve().await.map_err(|error| storage_error(ErrorSubject::Log(log_id), ErrorVerb::Delete, &error))?;
-        // Hidden before it is deleted. Not waited for: a crash that loses the purge loses no entry
-        // either, as the writer deletes after the purge is durable.
+        // The entries are hidden before they are deleted. Waiting is unnecessary: the writer deletes only after the purge is durable.
         self.reader.shared.view().purge(log_id);
-        permit.send(Request { write, durable: true, done: None });
+        permit.send(WriteRequest { write, durable: true, done: None });
         Ok(())
     }
 }
@@ -128,10 +127,7 @@ where
     C: RaftTypeConfig<NodeId = u64>,
     C::Entry: Clone,
 {
-    /// Stores a vote with the next sync, before all that is written later. After a crash the earlier vote may be read back.
-    ///
-    /// # Errors
-    /// When the log has stopped.
+    /// Stores a vote with the next sync, before all later writes. After a crash the previous vote may be read back.
     pub async fn save_vote_with_next_sync(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
         self.write_with_next_sync(MetaKey::Vote, vote)
             .await
@@ -142,7 +138,7 @@ where
 
     async fn write_with_next_sync<T: serde::Serialize>(&self, key: MetaKey, value: &T) -> Result<(), LogError> {
         let write = Write::Meta { key, sealed: self.seal_meta(key, value) };
-        self.reserve().await?.send(Request { write, durable: false, done: None });
+        self.reserve().await?.send(WriteRequest { write, durable: false, done: None });
         Ok(())
     }
 
@@ -159,7 +155,7 @@ where
             entries.into_iter().zip(&records).map(|(entry, record)| TailEntry { entry, encoded_bytes: record.bytes.len(), write: number });
         let written = self.written.load(Ordering::Acquire);
         self.reader.shared.view().append(tail, written);
-        permit.send(Request {
+        permit.send(WriteRequest {
             write: Write::Append { number, records },
             durable: true,
             done: Some(Box::new(move |result| {
@@ -216,13 +212,13 @@ where
     }
 }
 
-/// Hands a write over that must be durable; the receiver tells when it is.
-fn send(permit: mpsc::Permit<'_, Request>, write: Write) -> oneshot::Receiver<Result<(), Arc<LogError>>> {
+/// Queues a durable write. The receiver gets its result.
+fn send(permit: mpsc::Permit<'_, WriteRequest>, write: Write) -> oneshot::Receiver<Result<(), Arc<LogError>>> {
     let (done, outcome) = oneshot::channel();
-    permit.send(Request {
+    permit.send(WriteRequest {
         write,
         durable: true,
-        // Nobody listens if the caller was dropped; the write counts all the same.
+        // The write still happens if the caller was cancelled.
         done: Some(Box::new(move |result| drop(done.send(result)))),
     });
     outcome

@@ -1,11 +1,11 @@
-//! Records as rows of at most 16 KiB.
+//! Splits records into database rows of at most 16 KiB, and reassembles them.
 //!
-//! A record exists once its first chunk does. That one is written last and deleted first, so a crash
-//! leaves a record whole or, at worst, orphaned chunks that nobody was told of.
+//! A record exists once its first chunk does. That chunk is written last and deleted first. A crash therefore leaves either a complete
+//! record or orphaned chunks of an unacknowledged one.
 
 use std::borrow::Cow;
 
-use crate::backend::{Budget, StoredRecord};
+use crate::backend::{ByteBudget, StoredRecord};
 
 /// Largest value given to sled: 20 of them are far below a quarter of a segment.
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -39,39 +39,38 @@ pub(super) fn parse_key(key: &[u8]) -> Option<(u64, u32)> {
     Some((u64::from_be_bytes(*index), u32::from_be_bytes(chunk_index)))
 }
 
-/// Puts records together from their chunks.
+/// Reassembles records from their chunks.
 #[derive(Default)]
 pub(super) struct RecordReader {
-    current: Option<Partial>,
-    /// Index of chunks that belong to no record: what a crash left of one that was never finished.
+    current: Option<PartialRecord>,
+    /// The log index of orphaned chunks that a crash left.
     orphan: Option<u64>,
 }
 
-struct Partial {
+struct PartialRecord {
     record: StoredRecord,
-    bytes_wanted: usize,
+    length_bytes: usize,
     next_chunk_index: u32,
 }
 
 pub(super) enum ReadStep {
-    /// More chunks are needed.
-    Goes,
-    Completes(StoredRecord),
-    /// The record that starts here does not fit any more.
-    Exceeds,
+    NeedsMore,
+    Complete(StoredRecord),
+    /// The record that starts here exceeds the byte limit.
+    OverBudget,
 }
 
 impl RecordReader {
-    /// Takes the next chunk. An error is the index of a record of which a part is missing.
-    pub(super) fn take(&mut self, index: u64, chunk_index: u32, value: &[u8], budget: &mut Budget) -> Result<ReadStep, u64> {
+    /// Adds the next chunk. The error is the index of an incomplete record.
+    pub(super) fn push_chunk(&mut self, index: u64, chunk_index: u32, value: &[u8], budget: &mut ByteBudget) -> Result<ReadStep, u64> {
         if chunk_index == 0 {
             self.finish()?;
             let (length, first) = value.split_first_chunk::<LENGTH_BYTES>().ok_or(index)?;
-            let bytes_wanted = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| index)?;
-            if !budget.admits(bytes_wanted) {
-                return Ok(ReadStep::Exceeds);
+            let length_bytes = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| index)?;
+            if !budget.try_spend(length_bytes) {
+                return Ok(ReadStep::OverBudget);
             }
-            self.current = Some(Partial { record: StoredRecord { index, bytes: first.to_vec() }, bytes_wanted, next_chunk_index: 1 });
+            self.current = Some(PartialRecord { record: StoredRecord { index, bytes: first.to_vec() }, length_bytes, next_chunk_index: 1 });
         } else {
             match &mut self.current {
                 Some(partial) if partial.record.index == index && partial.next_chunk_index == chunk_index => {
@@ -85,15 +84,15 @@ impl RecordReader {
                 None => return Err(index),
             }
         }
-        let complete = |partial: &mut Partial| partial.record.bytes.len() >= partial.bytes_wanted;
+        let complete = |partial: &mut PartialRecord| partial.record.bytes.len() >= partial.length_bytes;
         match self.current.take_if(complete) {
-            Some(partial) if partial.record.bytes.len() == partial.bytes_wanted => Ok(ReadStep::Completes(partial.record)),
+            Some(partial) if partial.record.bytes.len() == partial.length_bytes => Ok(ReadStep::Complete(partial.record)),
             Some(partial) => Err(partial.record.index),
-            None => Ok(ReadStep::Goes),
+            None => Ok(ReadStep::NeedsMore),
         }
     }
 
-    /// At the end of a range: no record may be waiting for chunks.
+    /// Fails if the current record is incomplete.
     pub(super) fn finish(&mut self) -> Result<(), u64> {
         match self.current.take() {
             Some(partial) => Err(partial.record.index),
@@ -119,11 +118,11 @@ mod tests {
 
     fn read(rows: &[([u8; KEY_BYTES], Vec<u8>)]) -> Result<Vec<StoredRecord>, u64> {
         let mut reader = RecordReader::default();
-        let mut budget = Budget::new(usize::MAX);
+        let mut budget = ByteBudget::new(usize::MAX);
         let mut records = Vec::new();
         for (key, value) in rows {
             let (index, chunk_index) = parse_key(key).unwrap();
-            if let ReadStep::Completes(record) = reader.take(index, chunk_index, value, &mut budget)? {
+            if let ReadStep::Complete(record) = reader.push_chunk(index, chunk_index, value, &mut budget)? {
                 records.push(record);
             }
         }
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_any_length_come_together_again() {
+    fn records_of_any_length_are_reassembled() {
         let lengths = [0, 1, CHUNK_BYTES - LENGTH_BYTES, CHUNK_BYTES, 5 * CHUNK_BYTES + 3];
         let records: Vec<_> = (7..).zip(lengths).map(|(i, len)| record(i, len)).collect();
         let rows = rows(&records);
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_there_with_its_first_row_and_damaged_without_another() {
+    fn a_record_is_absent_without_its_first_chunk_and_damaged_without_another() {
         let records = [record(1, 10), record(2, 3 * CHUNK_BYTES), record(3, 10)];
         let whole = rows(&records);
         for gone in 1..5 {

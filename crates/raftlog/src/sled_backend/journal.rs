@@ -1,16 +1,12 @@
-//! A small file of fixed size in which changes become durable before sled has them so.
+//! A write-ahead journal that makes small changes durable without syncing sled.
 //!
-//! Making sled durable costs a growing file, and with it several writes of the disk per sync. This file is written over and
-//! over in place, so its `fdatasync` is one. A sync puts the changes since the last one into a *frame*; when enough has
-//! changed, sled itself is synced and the frames begin again at the start of the file.
+//! sled's file grows, so each sync costs several disk writes. The journal has a fixed size and is overwritten in place, so its `fdatasync`
+//! costs one. Each sync writes the new changes as one *frame*. After enough changes sled is synced and the journal rewinds.
 //!
-//! - sled holds the number of the last frame whose changes it has. So on opening, the frames after it are carried out again.
-//!   A crash may have left some changes of the next frame in sled; changes say what to store or to delete whatever was there
-//!   before, so carrying all of them out again makes the same.
-//! - Frames are numbered without gaps. The first one in the file can only follow what sled was synced with: if sled is older
-//!   than that, it went back in time.
-//! - A frame counts if it is whole. One that is torn was never acknowledged; one that was damaged later is missed by the
-//!   [`mark`](super::mark).
+//! - sled stores the number of the last frame that it contains. Opening replays the later frames. Replay is idempotent, so sled may already
+//!   contain a part of the next frame.
+//! - Frame numbers have no gaps. A gap between sled's number and the first frame in the file means that sled lost synced data.
+//! - Only intact frames count. A torn frame was never acknowledged. The [`mark`](super::mark) detects a frame that was damaged later.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -25,13 +21,13 @@ use crate::files;
 
 /// Size of the file. Far more than all frames between two syncs of sled.
 const FILE_BYTES: usize = 1024 * 1024;
-/// A frame with more is not worth being written twice: sled is synced instead.
+/// A larger frame is not worth writing twice, so sled is synced instead.
 pub(super) const FRAME_BYTES_MAX: usize = 96 * 1024;
-/// Length of the body, number, checksum of these and the body.
-const HEAD_BYTES: usize = 4 + 8 + CHECKSUM_BYTES;
+/// The header holds the body length, the frame number, and a checksum of both and the body.
+const HEADER_BYTES: usize = 4 + 8 + CHECKSUM_BYTES;
 const CHECKSUM_BYTES: usize = 16;
 
-/// A change as it is carried out again.
+/// A change to replay.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Op {
     Append(StoredRecord),
@@ -43,20 +39,18 @@ const TAG_APPEND: u8 = 1;
 const TAG_TRUNCATE: u8 = 2;
 const TAG_META: u8 = 3;
 
-/// The file, and the changes that wait for the next frame.
 #[derive(Debug)]
 pub(super) struct Journal {
     file: File,
     path: PathBuf,
     /// Number of the last frame.
     last: u64,
-    /// Where the next frame goes.
+    /// The file offset of the next frame.
     position: usize,
-    /// Head and body of the next frame, the head not filled in.
+    /// The next frame, with a blank header.
     frame: Vec<u8>,
 }
 
-/// A frame as it was found.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) number: u64,
@@ -64,26 +58,25 @@ pub(super) struct Frame {
 }
 
 impl Journal {
-    /// Opens the file, or makes one if sled knows of none, which is so if `last` is zero. `last` is the number of the last
-    /// frame that sled has. Gives the frames to carry out.
+    /// Opens the journal and returns the frames after `last`, which is sled's last frame. Creates a missing file only if `last` is zero.
     pub(super) fn open(path: &Path, last: u64) -> Result<(Journal, Vec<Frame>), LogError> {
         let file = match File::options().read(true).write(true).open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound && last == 0 => create(path)?,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Err(damaged(path, "it is missing")),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(damaged(path, "the file is missing")),
             Err(error) => return Err(files::failed("open", path)(error).into()),
         };
         let mut bytes = vec![0; FILE_BYTES];
         match file.read_exact_at(&mut bytes, 0) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(damaged(path, "it is cut short")),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(damaged(path, "the file is truncated")),
             Err(error) => return Err(files::failed("read", path)(error).into()),
         }
         let mut frames = Vec::new();
         let mut rest = bytes.as_slice();
         let mut expected = None;
         while let Some((number, body, after)) = next_frame(rest).filter(|(number, ..)| expected.is_none_or(|e| e == *number)) {
-            let ops = decode(body).ok_or_else(|| damaged(path, "a frame of it is not understood"))?;
+            let ops = decode(body).ok_or_else(|| damaged(path, "a frame cannot be decoded"))?;
             frames.push(Frame { number, ops });
             expected = Some(number + 1);
             rest = after;
@@ -93,31 +86,29 @@ impl Journal {
         }
         frames.retain(|frame| frame.number > last);
         let last = frames.last().map_or(last, |frame| frame.number);
-        // Nothing is written before sled was synced with these frames, and then from the start.
+        // The journal counts as full until sled is synced with these frames.
         Ok((Journal { file, path: path.to_path_buf(), last, position: FILE_BYTES, frame: Vec::new() }, frames))
     }
 
-    /// Notes a change for the next frame.
-    pub(super) fn note_append(&mut self, record: &StoredRecord) {
-        self.note(TAG_APPEND, record.index, &record.bytes);
+    /// Adds an append to the next frame.
+    pub(super) fn record_append(&mut self, record: &StoredRecord) {
+        self.record(TAG_APPEND, record.index, &record.bytes);
     }
 
-    /// As [`note_append`](Self::note_append).
-    pub(super) fn note_truncate(&mut self, from: u64) {
-        self.note(TAG_TRUNCATE, from, &[]);
+    pub(super) fn record_truncate(&mut self, from: u64) {
+        self.record(TAG_TRUNCATE, from, &[]);
     }
 
-    /// As [`note_append`](Self::note_append).
-    pub(super) fn note_meta(&mut self, key: MetaKey, value: &[u8]) {
-        self.note(TAG_META, key as u64, value);
+    pub(super) fn record_meta(&mut self, key: MetaKey, value: &[u8]) {
+        self.record(TAG_META, key as u64, value);
     }
 
-    fn note(&mut self, tag: u8, number: u64, bytes: &[u8]) {
+    fn record(&mut self, tag: u8, number: u64, bytes: &[u8]) {
         if self.frame.is_empty() {
-            self.frame.resize(HEAD_BYTES, 0);
+            self.frame.resize(HEADER_BYTES, 0);
         }
         if self.frame.len() + bytes.len() > FRAME_BYTES_MAX {
-            // It will not be written; its length alone counts.
+            // An oversized frame is never written, so only its length matters.
             self.frame.resize(FRAME_BYTES_MAX + 1, 0);
             return;
         }
@@ -127,25 +118,24 @@ impl Journal {
         self.frame.extend_from_slice(bytes);
     }
 
-    /// Whether changes wait for a frame.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         !self.frame.is_empty()
     }
 
-    /// Whether the next frame is worth writing, and has room.
-    pub(super) fn takes_frame(&self) -> bool {
+    /// Whether the next frame is small enough and fits into the file.
+    pub(super) fn frame_fits(&self) -> bool {
         self.frame.len() <= FRAME_BYTES_MAX && self.position + self.frame.len() <= FILE_BYTES
     }
 
-    /// Begins the next frame's number; sled must be given it, after the frame's changes.
+    /// Allocates the number of the next frame. The caller must store it in sled after the frame's changes.
     pub(super) fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// Makes the changes that wait durable here, as the frame that was numbered last.
+    /// Writes and syncs the pending changes under the last allocated frame number.
     pub(super) fn write(&mut self) -> Result<(), LogError> {
-        let (head, body) = self.frame.split_at_mut(HEAD_BYTES);
+        let (head, body) = self.frame.split_at_mut(HEADER_BYTES);
         let length = u32::try_from(body.len()).map_err(|_| damaged(&self.path, "a frame is too long"))?;
         head[..4].copy_from_slice(&length.to_be_bytes());
         head[4..12].copy_from_slice(&self.last.to_be_bytes());
@@ -154,22 +144,22 @@ impl Journal {
         let written = self.file.write_all_at(&self.frame, self.position as u64).and_then(|()| self.file.sync_data());
         written.map_err(files::failed("write", &self.path))?;
         self.position += self.frame.len();
-        self.forget_waiting();
+        self.clear_pending();
         Ok(())
     }
 
-    /// sled was synced with all frames, so they are of no more use.
-    pub(super) fn start_over(&mut self) {
+    /// Call this after sled was synced with all frames.
+    pub(super) fn rewind(&mut self) {
         self.position = 0;
     }
 
-    /// sled was synced with the changes that wait, too.
-    pub(super) fn forget_waiting(&mut self) {
+    /// Call this after the pending changes became durable.
+    pub(super) fn clear_pending(&mut self) {
         self.frame.clear();
     }
 }
 
-/// Makes the file in full length, so that writing to it never changes anything but its content.
+/// Creates the file at its full length, so that later writes change no file system metadata.
 fn create(path: &Path) -> Result<File, LogError> {
     let temporary = path.with_extension("tmp");
     let file = files::create_private(&temporary)?;
@@ -178,7 +168,7 @@ fn create(path: &Path) -> Result<File, LogError> {
     Ok(file)
 }
 
-/// Number and body of the frame that the bytes start with, and what follows it; `None` if there is no whole one.
+/// Returns the number and body of the first frame, and the remaining bytes; `None` if the frame is not intact.
 fn next_frame(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (number, rest) = rest.split_first_chunk::<8>()?;
@@ -188,7 +178,7 @@ fn next_frame(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     (checksum(length, number, body) == *found).then_some((number, body, after))
 }
 
-/// Against torn writes and decay; what is in the records is sealed.
+/// Detects torn writes and bit rot. The records are authenticated separately.
 fn checksum(length: u32, number: u64, body: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let digest = Sha256::new_with_prefix(length.to_be_bytes()).chain_update(number.to_be_bytes()).chain_update(body).finalize();
     let mut checksum = [0; CHECKSUM_BYTES];
@@ -215,7 +205,7 @@ fn decode(mut body: &[u8]) -> Option<Vec<Op>> {
 }
 
 fn damaged(path: &Path, reason: &str) -> LogError {
-    LogError::Damaged { doing: "read the journal of", path: path.to_path_buf(), reason: reason.to_owned() }
+    LogError::Damaged { action: "read the journal of", path: path.to_path_buf(), reason: reason.to_owned() }
 }
 
 #[cfg(test)]
@@ -227,8 +217,8 @@ mod tests {
     }
 
     fn write(journal: &mut Journal, index: u64) {
-        journal.note_append(&record(index));
-        assert!(journal.takes_frame());
+        journal.record_append(&record(index));
+        assert!(journal.frame_fits());
         journal.next_number();
         journal.write().unwrap();
     }
@@ -239,15 +229,15 @@ mod tests {
     }
 
     #[test]
-    fn what_sled_may_lack_is_given_back_in_order() {
+    fn open_returns_the_frames_that_sled_lacks_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let (mut journal, frames) = Journal::open(&path, 0).unwrap();
-        assert!(frames.is_empty() && !journal.is_waiting());
-        journal.start_over();
-        journal.note_append(&record(7));
-        journal.note_truncate(3);
-        journal.note_meta(MetaKey::Vote, b"vote");
+        assert!(frames.is_empty() && !journal.has_pending());
+        journal.rewind();
+        journal.record_append(&record(7));
+        journal.record_truncate(3);
+        journal.record_meta(MetaKey::Vote, b"vote");
         journal.next_number();
         journal.write().unwrap();
         write(&mut journal, 8);
@@ -257,12 +247,12 @@ mod tests {
         assert_eq!(found(&path, 0), [1, 2]);
         assert_eq!(found(&path, 1), [2]);
         assert!(found(&path, 5).is_empty(), "sled was synced later");
-        // The frames that are written over are no part of the new ones.
-        journal.start_over();
+        // Old frames after the overwritten one are ignored.
+        journal.rewind();
         write(&mut journal, 9);
         assert_eq!(found(&path, 2), [3]);
         let reverted = Journal::open(&path, 1);
-        assert!(matches!(reverted, Err(LogError::Reverted { .. })), "frame 2 is gone for good");
+        assert!(matches!(reverted, Err(LogError::Reverted { .. })), "frame 2 is lost");
     }
 
     #[test]
@@ -270,12 +260,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let (mut journal, _) = Journal::open(&path, 0).unwrap();
-        journal.start_over();
+        journal.rewind();
         for index in 0..3 {
             write(&mut journal, index);
         }
         let mut bytes = std::fs::read(&path).unwrap();
-        bytes[HEAD_BYTES + 1013 + HEAD_BYTES + 500] ^= 1;
+        bytes[HEADER_BYTES + 1013 + HEADER_BYTES + 500] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(found(&path, 0), [1]);
         std::fs::write(&path, &bytes[..1000]).unwrap();
@@ -288,21 +278,21 @@ mod tests {
     fn large_groups_of_changes_are_left_to_sled() {
         let dir = tempfile::tempdir().unwrap();
         let (mut journal, _) = Journal::open(&dir.path().join("journal"), 0).unwrap();
-        journal.start_over();
+        journal.rewind();
         for index in 0..200 {
-            journal.note_append(&record(index));
+            journal.record_append(&record(index));
         }
-        assert!(!journal.takes_frame());
+        assert!(!journal.frame_fits());
         journal.next_number();
-        journal.forget_waiting();
-        journal.start_over();
+        journal.clear_pending();
+        journal.rewind();
         let mut filled = 0;
-        journal.note_append(&record(filled));
-        while journal.takes_frame() {
+        journal.record_append(&record(filled));
+        while journal.frame_fits() {
             journal.next_number();
             journal.write().unwrap();
             filled += 1;
-            journal.note_append(&record(filled));
+            journal.record_append(&record(filled));
         }
         assert!(filled > 900);
         assert_eq!(found(&dir.path().join("journal"), 1).len() as u64, filled);

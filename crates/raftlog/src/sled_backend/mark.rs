@@ -22,15 +22,14 @@ use crate::backend::{MetaKey, StoredRecord};
 use crate::files;
 
 const META_COUNT: usize = MetaKey::ALL.len();
-/// Slots are written in turn, each in a block of its own, so that a torn write leaves the other.
+/// Writes alternate between two slots in separate blocks, so that a torn write leaves one slot intact.
 const SLOTS: u64 = 2;
 const SLOT_DISTANCE: u64 = 4096;
-/// Sequence number, last entry (whether, index, fingerprint), versions, checksum.
+/// Sequence number, last entry (presence, index, fingerprint) and versions. The checksum follows.
 const BODY_BYTES: usize = 8 + 1 + 8 + 16 + 8 * META_COUNT;
 const SLOT_BYTES: usize = BODY_BYTES + 16;
 
-/// Tells a record from another of the same index: the end of its bytes, which for a sealed record is
-/// its authentication tag.
+/// Distinguishes records of the same index by their last bytes, which are the authentication tag.
 pub(super) type Fingerprint = [u8; 16];
 
 pub(super) fn fingerprint(record: &StoredRecord) -> Fingerprint {
@@ -41,17 +40,17 @@ pub(super) fn fingerprint(record: &StoredRecord) -> Fingerprint {
     fingerprint
 }
 
-/// What the database must hold at least.
+/// A lower bound for the content of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Mark {
-    /// An entry that must be there.
+    /// An entry that must exist.
     pub(super) last: Option<(u64, Fingerprint)>,
-    /// Version of each single record: how often it was stored.
+    /// How often each metadata record was stored.
     pub(super) versions: [u64; META_COUNT],
 }
 
 impl Mark {
-    /// The versions of the records a member must not forget. The committed log id is not one of them.
+    /// The versions of the records that a member must never lose, which excludes the committed log id.
     pub(super) fn without_committed(&self) -> [u64; META_COUNT] {
         let mut versions = self.versions;
         versions[MetaKey::Committed as usize] = 0;
@@ -59,19 +58,18 @@ impl Mark {
     }
 }
 
-/// The file, and what it says.
 #[derive(Debug)]
 pub(super) struct MarkFile {
     file: File,
     path: PathBuf,
     sequence: u64,
     written: Mark,
-    /// Whether a power cut could bring an older mark back.
+    /// While this is `false`, a power cut can restore an older mark.
     synced: bool,
 }
 
 impl MarkFile {
-    /// Opens the mark, or makes an empty one for a database that does not exist yet.
+    /// Opens the mark, or creates an empty one for a database that does not exist yet.
     pub(super) fn open(path: &Path, database_exists: bool) -> Result<MarkFile, LogError> {
         match File::options().read(true).write(true).open(path) {
             Ok(file) => MarkFile::read(file, path),
@@ -80,7 +78,7 @@ impl MarkFile {
                 let file = File::options().read(true).write(true).open(path);
                 MarkFile::read(file.map_err(files::failed("open", path))?, path)
             }
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(damaged(path, "it is missing")),
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(damaged(path, "the file is missing")),
             Err(error) => Err(files::failed("open", path)(error).into()),
         }
     }
@@ -96,7 +94,7 @@ impl MarkFile {
             }
             newest = newest.into_iter().chain(decode(&bytes)).max_by_key(|(sequence, _)| *sequence);
         }
-        let (sequence, written) = newest.ok_or_else(|| damaged(path, "it is not readable"))?;
+        let (sequence, written) = newest.ok_or_else(|| damaged(path, "no slot is intact"))?;
         Ok(MarkFile { file, path: path.to_path_buf(), sequence, written, synced: true })
     }
 
@@ -104,8 +102,7 @@ impl MarkFile {
         &self.written
     }
 
-    /// Writes a mark. Without `durable` it survives a crash of this process, and a power cut some
-    /// seconds later.
+    /// Writes a mark. Without `durable` the mark survives a process crash at once, but a power cut only after write-back.
     pub(super) fn write(&mut self, mark: &Mark, durable: bool) -> Result<(), LogError> {
         if *mark != self.written {
             let sequence = self.sequence + 1;
@@ -155,8 +152,7 @@ fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Mark)> {
     Some((u64::from_be_bytes(*sequence), Mark { last, versions }))
 }
 
-/// Against torn writes and decay, not against forgery: who can write here can also put back an old
-/// copy of everything.
+/// Detects torn writes and bit rot, not forgery. An attacker with write access could restore an old copy of all files anyway.
 fn checksum(body: &[u8]) -> [u8; 16] {
     let digest = Sha256::digest(body);
     let mut checksum = [0; 16];
@@ -165,7 +161,7 @@ fn checksum(body: &[u8]) -> [u8; 16] {
 }
 
 fn damaged(path: &Path, reason: &str) -> LogError {
-    LogError::Damaged { doing: "read the mark of", path: path.to_path_buf(), reason: reason.to_owned() }
+    LogError::Damaged { action: "read the mark of", path: path.to_path_buf(), reason: reason.to_owned() }
 }
 
 #[cfg(test)]
@@ -177,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_whole_slot_counts() {
+    fn the_newest_intact_slot_is_used() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("mark");
         let mut file = MarkFile::open(&path, false).unwrap();
@@ -197,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_without_its_mark_is_not_believed() {
+    fn a_missing_mark_is_damage() {
         let dir = tempfile::tempdir().unwrap();
         let missing = MarkFile::open(&dir.path().join("mark"), true);
         assert!(matches!(missing, Err(LogError::Damaged { .. })));

@@ -1,4 +1,4 @@
-//! What can go wrong with a snapshot.
+//! Defines the errors of snapshot files, and decides which of them require a rebuild.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,81 +6,46 @@ use std::path::{Path, PathBuf};
 use crate::codec::DecodeError;
 use crate::files::FileError;
 
-/// Why a snapshot could not be written or read.
+/// A snapshot could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The operating system refused an operation on a file.
-    #[error("could not {doing} {path}")]
+    #[error("could not {action} {path}")]
     File {
-        /// The operation.
-        doing: &'static str,
-        /// The file or directory.
+        action: &'static str,
         path: PathBuf,
-        /// What the operating system said.
         #[source]
         source: io::Error,
     },
-    /// A chunk fails authentication: it was altered or moved.
     #[error("chunk {chunk_index} of snapshot {path} fails authentication")]
-    Corrupt {
-        /// Number of the chunk, from zero.
-        chunk_index: u64,
-        /// The file.
-        path: PathBuf,
-    },
-    /// The record that describes the snapshot fails authentication.
-    #[error("description of snapshot {path} fails authentication")]
-    CorruptMeta {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file ends before its last chunk, or goes on after it.
+    Corrupt { chunk_index: u64, path: PathBuf },
+    #[error("metadata of snapshot {path} fails authentication")]
+    CorruptMeta { path: PathBuf },
     #[error("snapshot {path} does not end with its last chunk")]
-    WrongLength {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file does not start like a snapshot of this version.
+    WrongLength { path: PathBuf },
     #[error("{path} is not a snapshot of a known version")]
-    NotASnapshot {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The snapshot was sealed with another data key than the one in `dek.json`.
-    #[error("snapshot {path} was sealed with another data key")]
-    WrongKey {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The description is authentic but not understood by this version.
-    #[error("description of snapshot {path} cannot be decoded")]
+    NotASnapshot { path: PathBuf },
+    #[error("snapshot {path} was encrypted with another data key")]
+    WrongKey { path: PathBuf },
+    /// The metadata is authentic, but this version cannot decode it.
+    #[error("metadata of snapshot {path} cannot be decoded")]
     DecodeMeta {
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: DecodeError,
     },
-    /// The description cannot be written as MessagePack.
-    #[error("description of snapshot {path} cannot be encoded")]
+    #[error("metadata of snapshot {path} cannot be encoded")]
     EncodeMeta {
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: rmp_serde::encode::Error,
     },
-    /// The thread that writes or reads is gone, because the runtime is shutting down.
+    /// The background thread is gone because the runtime is shutting down.
     #[error("work on snapshots in {path} was stopped")]
-    Stopped {
-        /// The directory or file.
-        path: PathBuf,
-    },
+    Stopped { path: PathBuf },
 }
 
 impl SnapshotError {
-    /// Whether the file is lost for good: rebuilding this member from its peers helps, waiting or
-    /// another key does not.
+    /// Whether the file is permanently lost, so that this member must be rebuilt from its peers.
     pub fn needs_rebuild(&self) -> bool {
         match self {
             SnapshotError::Corrupt { .. }
@@ -102,7 +67,7 @@ impl SnapshotError {
 
 impl From<FileError> for SnapshotError {
     fn from(error: FileError) -> Self {
-        SnapshotError::File { doing: error.doing, path: error.path, source: error.source }
+        SnapshotError::File { action: error.action, path: error.path, source: error.source }
     }
 }
 

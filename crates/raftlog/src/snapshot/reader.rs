@@ -1,4 +1,4 @@
-//! Reading a snapshot chunk by chunk.
+//! Reads and authenticates a snapshot chunk by chunk.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,14 +13,13 @@ use crate::codec;
 use crate::files;
 use crate::seal::{SEAL_OVERHEAD_BYTES, Sealer};
 
-/// The content of a snapshot, authenticated chunk by chunk. Blocks on the disk; holds 2 MiB.
+/// Reads the content of a snapshot. Blocks on the disk; holds 2 MiB.
 ///
-/// Ends only after the chunk that is marked as the last one, so who reads to the end has read what
-/// was written. An error comes before any byte of the chunk at fault, and comes again on every
-/// further read.
+/// The reader reports the end only after the chunk that is marked as last. It returns no byte of a damaged chunk, and repeats the error on
+/// every further read.
 #[derive(Debug)]
 pub struct SnapshotReader {
-    records: Records,
+    records: RecordCursor,
     file_id: FileId,
     sealer: Sealer,
     chunk_index: u64,
@@ -31,11 +30,7 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Takes the next chunk (up to 1 MiB, not empty), or `None` at the end. What
-    /// [`Read`] left of the current chunk comes first.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`].
+    /// Returns the unread rest of the current chunk, or the next chunk (up to 1 MiB, never empty); `None` at the end.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
         if self.position == self.chunk.len() && !self.advance()? {
             return Ok(None);
@@ -48,7 +43,7 @@ impl SnapshotReader {
         Ok(Some(chunk))
     }
 
-    /// Makes the next chunk that is not empty the current one; `false` at the end.
+    /// Loads the next non-empty chunk. Returns `false` at the end.
     fn advance(&mut self) -> Result<bool, SnapshotError> {
         while !self.ended {
             let sealed = self.records.next(CHUNK_BYTES + SEAL_OVERHEAD_BYTES)?;
@@ -56,7 +51,7 @@ impl SnapshotReader {
             let label = chunk_label(&self.file_id, self.chunk_index, last);
             self.chunk = match self.sealer.open(label, &sealed) {
                 Ok(chunk) => chunk,
-                Err(_) => return Err(self.not_authentic(&sealed, last)),
+                Err(_) => return Err(self.authentication_error(&sealed, last)),
             };
             self.position = 0;
             self.ended = last;
@@ -68,9 +63,9 @@ impl SnapshotReader {
         Ok(false)
     }
 
-    /// Tells a file of the wrong length from a damaged chunk.
-    fn not_authentic(&mut self, sealed: &[u8], last: bool) -> SnapshotError {
-        // So that reading on finds the same chunk again and not the one after it.
+    /// Distinguishes a file of the wrong length from a damaged chunk.
+    fn authentication_error(&mut self, sealed: &[u8], last: bool) -> SnapshotError {
+        // The next read must fail on the same chunk.
         self.records.step_back(sealed.len());
         let opposite = chunk_label(&self.file_id, self.chunk_index, !last);
         match self.sealer.open(opposite, sealed) {
@@ -93,9 +88,9 @@ impl Read for SnapshotReader {
     }
 }
 
-/// A snapshot file whose description was read and found authentic.
+/// An open snapshot file with authenticated metadata.
 #[derive(Debug, Clone)]
-pub(super) struct Opened {
+pub(super) struct SnapshotFile {
     file: Arc<File>,
     pub(super) path: PathBuf,
     file_id: FileId,
@@ -104,12 +99,11 @@ pub(super) struct Opened {
     sealer: Sealer,
 }
 
-impl Opened {
-    /// Opens a file and reads its description.
-    pub(super) fn open<M: DeserializeOwned>(path: &Path, sealer: &Sealer) -> Result<(Opened, M), SnapshotError> {
+impl SnapshotFile {
+    pub(super) fn open<M: DeserializeOwned>(path: &Path, sealer: &Sealer) -> Result<(SnapshotFile, M), SnapshotError> {
         let file = File::open(path).map_err(files::failed("open", path))?;
         let size = file.metadata().map_err(files::failed("read the size of", path))?.len();
-        let mut records = Records { file: Arc::new(file), path: path.to_path_buf(), position: 0, size };
+        let mut records = RecordCursor { file: Arc::new(file), path: path.to_path_buf(), position: 0, size };
         let not_a_snapshot = || SnapshotError::NotASnapshot { path: path.to_path_buf() };
         let mut preamble = [0; PREAMBLE_BYTES];
         if size < PREAMBLE_BYTES as u64 {
@@ -121,7 +115,7 @@ impl Opened {
         if magic != MAGIC {
             return Err(not_a_snapshot());
         }
-        if !sealer.knows(key_id) {
+        if !sealer.has_key(key_id) {
             return Err(SnapshotError::WrongKey { path: path.to_path_buf() });
         }
         let file_id = FileId::try_from(file_id).map_err(|_| not_a_snapshot())?;
@@ -129,7 +123,7 @@ impl Opened {
         let plain = sealer.open(meta_label(&file_id), &sealed).map_err(|_| SnapshotError::CorruptMeta { path: path.to_path_buf() })?;
         let meta = codec::decode(&plain).map_err(|source| SnapshotError::DecodeMeta { path: path.to_path_buf(), source })?;
         let opened =
-            Opened { file: records.file, path: records.path, file_id, first_chunk: records.position, size, sealer: sealer.clone() };
+            SnapshotFile { file: records.file, path: records.path, file_id, first_chunk: records.position, size, sealer: sealer.clone() };
         Ok((opened, meta))
     }
 
@@ -140,7 +134,7 @@ impl Opened {
     /// Reads from the first chunk on, independently of other readers.
     pub(super) fn reader(&self) -> SnapshotReader {
         SnapshotReader {
-            records: Records { file: Arc::clone(&self.file), path: self.path.clone(), position: self.first_chunk, size: self.size },
+            records: RecordCursor { file: Arc::clone(&self.file), path: self.path.clone(), position: self.first_chunk, size: self.size },
             file_id: self.file_id,
             sealer: self.sealer.clone(),
             chunk_index: 0,
@@ -151,21 +145,19 @@ impl Opened {
     }
 }
 
-/// Length-prefixed records of a file, read at positions of our own: the file stays readable after it
-/// was removed, and by several readers.
+/// Reads length-prefixed records with `pread`. Several readers can share the descriptor, even after the file was removed.
 #[derive(Debug)]
-struct Records {
+struct RecordCursor {
     file: Arc<File>,
     path: PathBuf,
     position: u64,
     size: u64,
 }
 
-/// Length prefix of a record.
 const LENGTH_BYTES: usize = 4;
 
-impl Records {
-    /// Reads the next record, whose length is checked before memory is taken for it.
+impl RecordCursor {
+    /// Reads the next record. Checks its length before allocating memory.
     fn next(&mut self, bytes_max: usize) -> Result<Vec<u8>, SnapshotError> {
         let start = self.position;
         let mut length = [0; LENGTH_BYTES];

@@ -1,4 +1,4 @@
-//! Writing a snapshot from asynchronous code.
+//! Writes a snapshot from asynchronous code.
 
 use std::path::PathBuf;
 
@@ -16,12 +16,11 @@ enum Message {
 
 type Outcome<C> = Result<Option<StoredSnapshot<C>>, SnapshotError>;
 
-/// A snapshot being written by a background thread. Dropped before [`commit`](Self::commit), it is
-/// removed.
+/// A snapshot that a background thread writes. Dropping the sink before [`commit`](Self::commit) removes the file.
 #[derive(Debug)]
 pub struct SnapshotSink<C: RaftTypeConfig<NodeId = u64>> {
     messages: mpsc::Sender<Message>,
-    /// Taken once its outcome is known.
+    /// `None` after the thread was joined.
     thread: Option<JoinHandle<Outcome<C>>>,
     dir: PathBuf,
 }
@@ -34,12 +33,8 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotSink<C> {
         SnapshotSink { messages, thread: Some(thread), dir }
     }
 
-    /// Adds content; chunks of any size, best some hundred kilobytes. Waits while the disk is behind.
-    /// Dropping the future before it is done may or may not have added the chunk: give the snapshot
-    /// up then.
-    ///
-    /// # Errors
-    /// The failure that ended the writing thread, once. The snapshot must be given up.
+    /// Adds a chunk of any size, ideally a few hundred kilobytes. Waits while the queue is full. Abandon the snapshot after an error, or
+    /// after dropping this future.
     pub async fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
         match self.messages.send(Message::Chunk(chunk)).await {
             Ok(()) => Ok(()),
@@ -48,9 +43,6 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotSink<C> {
     }
 
     /// Finishes the snapshot; see [`SnapshotWriter::commit`](super::SnapshotWriter::commit).
-    ///
-    /// # Errors
-    /// The failure that ended the writing thread. There is no snapshot then.
     pub async fn commit(mut self) -> Result<StoredSnapshot<C>, SnapshotError> {
         if self.messages.send(Message::Commit).await.is_err() {
             return Err(self.failure().await);
@@ -83,7 +75,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotSink<C> {
     }
 }
 
-/// Runs on the background thread until the snapshot is committed or given up.
+/// Runs on the background thread until the snapshot is committed or abandoned.
 fn write<C: RaftTypeConfig<NodeId = u64>>(
     store: &SnapshotStore<C>,
     meta: SnapshotMeta<u64, C::Node>,

@@ -1,4 +1,4 @@
-//! The folder of snapshots.
+//! Manages the snapshot directory: finds the newest intact snapshot and removes old ones.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -13,10 +13,10 @@ use bytes::Bytes;
 use openraft::{RaftTypeConfig, SnapshotMeta};
 use tokio::sync::mpsc;
 
-use super::reader::Opened;
+use super::reader::SnapshotFile;
 use super::sink::SnapshotSink;
-use super::{CHUNKS_QUEUED_MAX, SNAPSHOT_DIR, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::files;
+use super::{CHUNKS_QUEUED_MAX, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::files::{self, SNAPSHOT_DIR};
 use crate::seal::Sealer;
 use crate::{Keys, wipe};
 
@@ -25,11 +25,10 @@ const TEMPORARY_SUFFIX: &str = "tmp";
 
 /// The snapshots of one member; cheap to clone.
 ///
-/// The newest is the one with the highest log index, and of those the one committed last: a snapshot
-/// built slowly here must not hide a later one that the leader sent meanwhile.
+/// Snapshots are ordered by log index, then by commit order. A slow local snapshot therefore cannot hide a newer one from the leader.
 #[derive(Debug)]
 pub struct SnapshotStore<C> {
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     config: PhantomData<fn() -> C>,
 }
 
@@ -40,36 +39,33 @@ impl<C> Clone for SnapshotStore<C> {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedStore {
     dir: PathBuf,
     sealer: Sealer,
     keep: NonZeroUsize,
-    state: Mutex<State>,
+    state: Mutex<FileIndex>,
 }
 
 #[derive(Debug)]
-struct State {
-    /// Number of the next file, rising over the life of the folder.
+struct FileIndex {
+    /// The sequence number of the next file.
     next_number: u64,
     /// Files that were written by this process or read to the end once.
     verified: BTreeSet<PathBuf>,
 }
 
-/// A finished snapshot; cheap to clone. Stays readable when the store drops it for newer ones.
+/// A finished snapshot; cheap to clone. It stays readable after the store removes its file.
 #[derive(Debug, Clone)]
 pub struct StoredSnapshot<C: RaftTypeConfig<NodeId = u64>> {
     meta: SnapshotMeta<u64, C::Node>,
-    opened: Opened,
+    file: SnapshotFile,
 }
 
 impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
-    /// Opens the folder in the state directory `dir`, or makes it, and removes what earlier runs left
-    /// unfinished. `keep` finished snapshots are kept. Blocks on the disk.
-    ///
-    /// # Errors
-    /// Those of the file system.
+    /// Opens or creates the store in the state directory `dir`, and removes unfinished files. The store retains `keep` snapshots. Blocks on
+    /// the disk.
     pub fn open(dir: &Path, keys: &Keys, keep: NonZeroUsize) -> Result<Self, SnapshotError> {
-        wipe::sweep(dir, SNAPSHOT_DIR)?;
+        wipe::remove_discarded(dir, SNAPSHOT_DIR)?;
         let dir = dir.join(SNAPSHOT_DIR);
         files::ensure_dir(&dir)?;
         for path in list(&dir, TEMPORARY_SUFFIX)? {
@@ -78,42 +74,32 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         let numbers = list(&dir, SUFFIX)?;
         let last_number = numbers.iter().filter_map(|path| number_of(path)).max();
         Ok(SnapshotStore {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedStore {
                 dir,
                 sealer: keys.sealer(),
                 keep,
-                state: Mutex::new(State { next_number: last_number.map_or(0, |number| number + 1), verified: BTreeSet::new() }),
+                state: Mutex::new(FileIndex { next_number: last_number.map_or(0, |number| number + 1), verified: BTreeSet::new() }),
             }),
             config: PhantomData,
         })
     }
 
-    /// Starts a snapshot that is written by the caller's thread. Several may be written at once.
-    ///
-    /// # Errors
-    /// Those of the file system.
+    /// Starts a snapshot that the caller's thread writes. Several may be written at once.
     pub fn create(&self, meta: SnapshotMeta<u64, C::Node>) -> Result<SnapshotWriter<C>, SnapshotError> {
         let number = self.take_number();
         let path = self.shared.dir.join(format!("{number:010}.{TEMPORARY_SUFFIX}"));
         SnapshotWriter::create(self.clone(), meta, path)
     }
 
-    /// Starts a snapshot that is written by a background thread from chunks pushed to it.
-    ///
-    /// Must be called within a tokio runtime.
+    /// Starts a snapshot that a background thread writes. Requires a tokio runtime.
     pub fn receive(&self, meta: SnapshotMeta<u64, C::Node>) -> SnapshotSink<C> {
         SnapshotSink::start(self.clone(), meta)
     }
 
-    /// Finds the newest snapshot, reading it to the end unless that was done before. `log` is the range
-    /// of entries in the log. `None` if there is none at all. Blocks on the disk.
+    /// Returns the newest snapshot, and verifies it on first use. `log` is the index range of the log. Blocks on the disk.
     ///
-    /// A damaged one is passed over, and removed, only if nothing is lost by it: the log holds every
-    /// entry from the end of the next older one (or from its own beginning) to the end of the damaged
-    /// one. Otherwise the member would forget what it acknowledged.
-    ///
-    /// # Errors
-    /// That of the newest snapshot if it is damaged and the log does not make up for it.
+    /// A damaged snapshot is removed and skipped only if the log holds every entry between the previous snapshot (or index 0) and the end
+    /// of the damaged one. Otherwise the member would lose acknowledged entries, so the damage is an error.
     pub fn newest(&self, log: &Range<u64>) -> Result<Option<StoredSnapshot<C>>, SnapshotError> {
         let mut damaged: Vec<PathBuf> = Vec::new();
         let mut first_error = None;
@@ -124,7 +110,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
                     whole = Some(stored);
                     break;
                 }
-                // Dropped for newer ones since the folder was listed.
+                // A newer snapshot replaced this file after the directory was listed.
                 Err(SnapshotError::File { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 Err(error) if error.needs_rebuild() => {
                     first_error.get_or_insert(error);
@@ -135,7 +121,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         }
         let Some(error) = first_error else { return Ok(whole) };
         let begin = whole.as_ref().map_or(0, |stored| stored.meta.last_log_id.map_or(0, |last| last.index + 1));
-        // A name that says nothing could mean any index.
+        // A file with an unparsable name could cover any index.
         let end = damaged.iter().map(|path| next_index_of(path).unwrap_or(u64::MAX)).max().unwrap_or(u64::MAX);
         if log.start > begin || log.end < end {
             return Err(error);
@@ -144,7 +130,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
             tracing::warn!(
                 path = %path.display(),
                 error = &error as &(dyn std::error::Error + 'static),
-                "removed a damaged snapshot: the log holds everything that is in it"
+                "removed a damaged snapshot: the log holds all its entries"
             );
             std::fs::remove_file(path).map_err(files::failed("remove", path))?;
         }
@@ -152,11 +138,8 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         Ok(whole)
     }
 
-    /// Whether the newest snapshot is this one, whole. Blocks on the disk.
-    ///
-    /// # Errors
-    /// Those of the file system.
-    pub fn holds(&self, meta: &SnapshotMeta<u64, C::Node>) -> Result<bool, SnapshotError>
+    /// Whether the newest snapshot is verified and has this metadata. Blocks on the disk.
+    pub fn is_newest(&self, meta: &SnapshotMeta<u64, C::Node>) -> Result<bool, SnapshotError>
     where
         C::Node: PartialEq,
     {
@@ -171,17 +154,14 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         }
     }
 
-    /// The index after the last entry that a snapshot holds whose file is whole and synced. The log must keep all entries from there
-    /// on. Counts the files that this process has written or read to the end.
+    /// The index after the last entry of the newest snapshot that this process wrote or verified. The log must keep all entries from there
+    /// on.
     pub fn covered_end(&self) -> u64 {
         // The names begin with that index.
         self.state().verified.last().and_then(|path| next_index_of(path)).unwrap_or(0)
     }
 
-    /// Bytes of the newest snapshot's file; zero if there is none. Blocks on the disk.
-    ///
-    /// # Errors
-    /// Those of the file system.
+    /// The file size of the newest snapshot; zero if there is none. Blocks on the disk.
     pub fn newest_bytes(&self) -> Result<u64, SnapshotError> {
         match self.newest_first()?.first() {
             None => Ok(0),
@@ -207,10 +187,10 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         let number = self.take_number();
         let name = format!("{next_index:020}-{number:010}.{SUFFIX}");
         let path = self.shared.dir.join(name);
-        // Opened before it has its name: a newer snapshot that is finished at the same moment removes this one at once.
+        // The file is opened before the rename, because a concurrent newer snapshot may remove it right afterwards.
         let mut stored = self.open_file(temporary)?;
         files::publish(temporary, &path)?;
-        stored.opened.path.clone_from(&path);
+        stored.file.path.clone_from(&path);
         self.state().verified.insert(path);
         self.drop_oldest()?;
         Ok(stored)
@@ -227,12 +207,12 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     }
 
     fn open_file(&self, path: &Path) -> Result<StoredSnapshot<C>, SnapshotError> {
-        let (opened, meta) = Opened::open(path, &self.shared.sealer)?;
-        Ok(StoredSnapshot { meta, opened })
+        let (file, meta) = SnapshotFile::open(path, &self.shared.sealer)?;
+        Ok(StoredSnapshot { meta, file })
     }
 
     fn drop_oldest(&self) -> Result<(), SnapshotError> {
-        let dropped = self.beyond_kept()?;
+        let dropped = self.surplus_files()?;
         for path in &dropped {
             match std::fs::remove_file(path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -247,7 +227,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         Ok(())
     }
 
-    fn beyond_kept(&self) -> Result<Vec<PathBuf>, SnapshotError> {
+    fn surplus_files(&self) -> Result<Vec<PathBuf>, SnapshotError> {
         let paths = self.newest_first()?;
         Ok(paths.into_iter().skip(self.shared.keep.get()).collect())
     }
@@ -265,37 +245,32 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         number
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while holding it.
+    fn state(&self) -> MutexGuard<'_, FileIndex> {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<C: RaftTypeConfig<NodeId = u64>> StoredSnapshot<C> {
-    /// What openraft knows about it.
     pub fn meta(&self) -> &SnapshotMeta<u64, C::Node> {
         &self.meta
     }
 
     /// Size of the file in bytes; its content is a little less.
     pub fn file_bytes(&self) -> u64 {
-        self.opened.size()
+        self.file.size()
     }
 
-    /// The file, for messages.
     pub fn path(&self) -> &Path {
-        &self.opened.path
+        &self.file.path
     }
 
     /// Reads the content from its start, on the caller's thread.
     pub fn reader(&self) -> SnapshotReader {
-        self.opened.reader()
+        self.file.reader()
     }
 
-    /// Reads the content on a background thread, in chunks of up to 1 MiB, ahead by a few of them.
-    /// Ends after the last chunk or with an error. Dropping the receiver stops the thread.
-    ///
-    /// Must be called within a tokio runtime.
+    /// Reads the content on a background thread, in chunks of up to 1 MiB. The stream ends after the last chunk or an error. Dropping the
+    /// receiver stops the thread. Requires a tokio runtime.
     pub fn stream(&self) -> mpsc::Receiver<Result<Bytes, SnapshotError>> {
         let (chunks, received) = mpsc::channel(CHUNKS_QUEUED_MAX);
         let mut reader = self.reader();
@@ -311,7 +286,6 @@ impl<C: RaftTypeConfig<NodeId = u64>> StoredSnapshot<C> {
     }
 }
 
-/// Files of a suffix.
 fn list(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>, SnapshotError> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(files::failed("list", dir))? {

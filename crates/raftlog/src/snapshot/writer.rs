@@ -1,4 +1,4 @@
-//! Writing a snapshot chunk by chunk.
+//! Encrypts and writes a snapshot chunk by chunk.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,18 +11,17 @@ use crate::codec;
 use crate::files;
 use crate::seal::Label;
 
-/// Bytes written between two syncs. The log shares the disk: one sync of all at the end would hold up
-/// its own syncs, and with them heartbeats, for as long as 200 MB take.
+/// Bytes written between two syncs. One large sync at the end would delay the syncs of the log on the same disk, and thus heartbeats.
 const UNSYNCED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A snapshot being written, under a temporary name. Blocks on the disk; holds 2 MiB.
+/// Writes a snapshot under a temporary name. Blocks on the disk; holds 2 MiB.
 ///
-/// It counts only once [`commit`](Self::commit) returned. Dropped before, it is removed.
+/// Dropping the writer before [`commit`](Self::commit) removes the file. Abandon the snapshot after any error.
 #[derive(Debug)]
 pub struct SnapshotWriter<C: RaftTypeConfig<NodeId = u64>> {
     store: SnapshotStore<C>,
     meta: SnapshotMeta<u64, C::Node>,
-    temporary: Temporary,
+    temporary: TemporaryFile,
     file: File,
     file_id: FileId,
     chunk_index: u64,
@@ -32,7 +31,7 @@ pub struct SnapshotWriter<C: RaftTypeConfig<NodeId = u64>> {
 
 /// Removes the file unless it was given its final name.
 #[derive(Debug)]
-struct Temporary {
+struct TemporaryFile {
     path: PathBuf,
     committed: bool,
 }
@@ -45,7 +44,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
         let mut writer = SnapshotWriter {
             store,
             meta,
-            temporary: Temporary { path, committed: false },
+            temporary: TemporaryFile { path, committed: false },
             file,
             file_id,
             chunk_index: 0,
@@ -67,10 +66,6 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
         self.put_sealed(meta_label(&file_id), &meta)
     }
 
-    /// Adds content, of any length.
-    ///
-    /// # Errors
-    /// After an error the snapshot must be given up.
     pub fn append(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
             let count = self.take(bytes)?;
@@ -79,11 +74,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
         Ok(())
     }
 
-    /// Finishes the snapshot: durable, under its final name, and one of those that are kept unless
-    /// there are enough newer ones.
-    ///
-    /// # Errors
-    /// After an error there is no snapshot.
+    /// Syncs the snapshot, gives it its final name, and removes the snapshots that the store no longer retains.
     pub fn commit(mut self) -> Result<StoredSnapshot<C>, SnapshotError> {
         self.put_chunk(true)?;
         let path = &self.temporary.path;
@@ -94,7 +85,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
     }
 
     fn take(&mut self, bytes: &[u8]) -> Result<usize, SnapshotError> {
-        // A full chunk waits until more comes, because the last one is sealed differently.
+        // A full chunk is written only when more data follows, because the last chunk has a different label.
         if self.chunk.len() == CHUNK_BYTES && !bytes.is_empty() {
             self.put_chunk(false)?;
         }
@@ -134,7 +125,6 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotWriter<C> {
 }
 
 impl<C: RaftTypeConfig<NodeId = u64>> Write for SnapshotWriter<C> {
-    /// Takes what fits into the current chunk. After an error the snapshot must be given up.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(self.take(bytes)?)
     }
@@ -145,14 +135,14 @@ impl<C: RaftTypeConfig<NodeId = u64>> Write for SnapshotWriter<C> {
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if self.committed {
             return;
         }
         if let Err(error) = std::fs::remove_file(&self.path) {
             // The next start removes it.
-            tracing::warn!(path = %self.path.display(), %error, "unfinished snapshot stays");
+            tracing::warn!(path = %self.path.display(), %error, "could not remove an unfinished snapshot");
         }
     }
 }

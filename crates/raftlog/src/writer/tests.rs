@@ -1,3 +1,5 @@
+//! Tests the order, grouping and failure handling of the writer.
+
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Mutex;
@@ -6,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use super::*;
 use crate::backend::StoredRecords;
 
-/// A backend that writes down what it is asked to do, and fails at one of the operations.
+/// A backend that records its operations, and fails at a chosen one.
 #[derive(Default)]
 struct Recorder {
     done: Mutex<Vec<String>>,
@@ -19,7 +21,7 @@ impl Recorder {
         let fails = self.fails_at == Some(operation.as_str());
         self.done.lock().unwrap().push(operation);
         if fails {
-            return Err(LogError::Damaged { doing: "test", path: PathBuf::new(), reason: "as told".to_owned() });
+            return Err(LogError::Damaged { action: "test", path: PathBuf::new(), reason: "injected".to_owned() });
         }
         Ok(())
     }
@@ -79,34 +81,33 @@ fn purge(upto: u64) -> Write {
     Write::Purge { upto, sealed }
 }
 
-/// What came of a run: operations on the backend, answers in order, last append stored, failure.
-struct Ran {
+struct RunResult {
     operations: String,
-    answers: Vec<&'static str>,
+    results: Vec<&'static str>,
     written: u64,
     failure: Option<Arc<LogError>>,
 }
 
-/// Runs a writer over requests that all wait when it starts, until it closes.
-fn run(fails_at: Option<&'static str>, requests: Vec<(Write, bool)>) -> Ran {
+/// Queues all requests, then runs a writer until it closes.
+fn run(fails_at: Option<&'static str>, requests: Vec<(Write, bool)>) -> RunResult {
     let recorder = Arc::new(Recorder { fails_at, ..Recorder::default() });
     let backend: Box<dyn LogBackend> = Box::new(Arc::clone(&recorder));
     let (sender, received) = mpsc::channel(WRITES_QUEUED_MAX);
-    let (status_sent, status) = watch::channel(LogStatus::Open);
+    let (status_tx, status) = watch::channel(LogStatus::Open);
     let written = Arc::new(AtomicU64::new(0));
-    let answers = Arc::new(Mutex::new(Vec::new()));
+    let results = Arc::new(Mutex::new(Vec::new()));
     for (write, durable) in requests {
-        let answers = Arc::clone(&answers);
-        let done: Done = Box::new(move |result| {
-            let answer = match result.as_ref().map_err(Arc::as_ref) {
+        let results = Arc::clone(&results);
+        let done: WriteCallback = Box::new(move |result| {
+            let outcome = match result.as_ref().map_err(Arc::as_ref) {
                 Ok(()) => "done",
                 Err(LogError::Stopped { .. }) => "stopped",
                 Err(_) => "failed",
             };
-            answers.lock().unwrap().push(answer);
+            results.lock().unwrap().push(outcome);
         });
         let done = Some(done);
-        let request = Request { write, durable, done };
+        let request = WriteRequest { write, durable, done };
         assert!(sender.try_send(request).is_ok());
     }
     drop(sender);
@@ -115,7 +116,7 @@ fn run(fails_at: Option<&'static str>, requests: Vec<(Write, bool)>) -> Ran {
         sealer: Sealer::new(&[1; 32]),
         requests: received,
         written: Arc::clone(&written),
-        status: status_sent,
+        status: status_tx,
         sync_time: SyncTime::default(),
         latency: Duration::ZERO,
         purge_upto: None,
@@ -127,14 +128,14 @@ fn run(fails_at: Option<&'static str>, requests: Vec<(Write, bool)>) -> Ran {
         panic!("not closed");
     };
     let operations = recorder.done.lock().unwrap().join(", ");
-    let answers = answers.lock().unwrap().clone();
+    let results = results.lock().unwrap().clone();
     let written = written.load(Ordering::Relaxed);
-    Ran { operations, answers, written, failure }
+    RunResult { operations, results, written, failure }
 }
 
 #[test]
-fn what_waits_is_written_in_order_and_synced_once() {
-    let ran = run(
+fn queued_writes_keep_their_order_and_share_a_sync() {
+    let outcome = run(
         None,
         vec![
             (append(1), true),
@@ -145,22 +146,22 @@ fn what_waits_is_written_in_order_and_synced_once() {
             (meta(MetaKey::Vote), true),
         ],
     );
-    assert_eq!(ran.operations, "append [1], put committed, append [2], truncate 2, append [3], put vote, sync, sync");
-    assert_eq!(ran.answers, ["done"; 6]);
-    assert_eq!(ran.written, 3);
+    assert_eq!(outcome.operations, "append [1], put committed, append [2], truncate 2, append [3], put vote, sync, sync");
+    assert_eq!(outcome.results, ["done"; 6]);
+    assert_eq!(outcome.written, 3);
 }
 
 #[test]
-fn what_need_not_be_durable_is_synced_when_the_log_closes() {
-    let ran = run(None, vec![(meta(MetaKey::Committed), false)]);
-    assert_eq!(ran.operations, "put committed, sync");
+fn non_durable_writes_are_synced_on_close() {
+    let outcome = run(None, vec![(meta(MetaKey::Committed), false)]);
+    assert_eq!(outcome.operations, "put committed, sync");
 }
 
 #[test]
 fn purged_entries_are_deleted_after_the_purge_is_durable() {
     // The channel is closed when the deletions would start; the next start does them.
-    let ran = run(None, vec![(purge(7), true), (append(8), true)]);
-    assert_eq!(ran.operations, "put purged, append [8], sync, sync");
+    let outcome = run(None, vec![(purge(7), true), (append(8), true)]);
+    assert_eq!(outcome.operations, "put purged, append [8], sync, sync");
 
     let recorder = Arc::new(Recorder::default());
     let (sender, received) = mpsc::channel(1);
@@ -177,12 +178,12 @@ fn purged_entries_are_deleted_after_the_purge_is_durable() {
         path: PathBuf::new(),
     };
     for _ in 0..2 {
-        // A step, then a look whether something waits.
+        // The writer checks its queue between two purge steps.
         writer.purge_step(7);
         assert_eq!(writer.purge_upto, Some(7));
     }
     let (write, durable, done) = (append(9), true, None);
-    assert!(sender.try_send(Request { write, durable, done }).is_ok());
+    assert!(sender.try_send(WriteRequest { write, durable, done }).is_ok());
     let request = writer.next().unwrap();
     writer.perform(vec![request]);
     writer.purge_step(7);
@@ -191,25 +192,25 @@ fn purged_entries_are_deleted_after_the_purge_is_durable() {
 }
 
 #[test]
-fn after_a_failed_sync_nothing_is_written_and_everybody_is_told() {
+fn a_failed_sync_fails_all_later_writes() {
     let mut requests = vec![(append(1), true), (append(2), true)];
-    // Beyond what is joined in one group.
+    // These requests do not fit into the first group.
     requests.extend((3..WRITES_QUEUED_MAX as u64).map(|number| (append(number), true)));
     let large = StoredRecord { index: 0, bytes: vec![0; GROUP_BYTES_MAX] };
     requests[1].0 = Write::Append { number: 2, records: vec![large] };
     let count = requests.len();
-    let ran = run(Some("sync"), requests);
-    assert_eq!(ran.operations, "append [1], append [0], sync");
-    assert_eq!(ran.answers[..2], ["failed", "failed"]);
-    assert_eq!(ran.answers[2..], vec!["stopped"; count - 2]);
-    assert_eq!(ran.written, 0, "nothing leaves the memory");
-    assert!(ran.failure.is_some_and(|error| error.needs_rebuild()));
+    let outcome = run(Some("sync"), requests);
+    assert_eq!(outcome.operations, "append [1], append [0], sync");
+    assert_eq!(outcome.results[..2], ["failed", "failed"]);
+    assert_eq!(outcome.results[2..], vec!["stopped"; count - 2]);
+    assert_eq!(outcome.written, 0, "nothing leaves the memory");
+    assert!(outcome.failure.is_some_and(|error| error.needs_rebuild()));
 }
 
 #[test]
-fn a_failed_write_fails_all_that_were_joined_with_it() {
+fn a_failed_write_fails_its_whole_group() {
     let requests = vec![(append(1), true), (append(2), true), (meta(MetaKey::Vote), true)];
-    let ran = run(Some("append [2]"), requests);
-    assert_eq!(ran.operations, "append [1], append [2]");
-    assert_eq!(ran.answers, ["failed"; 3]);
+    let outcome = run(Some("append [2]"), requests);
+    assert_eq!(outcome.operations, "append [1], append [2]");
+    assert_eq!(outcome.results, ["failed"; 3]);
 }

@@ -1,4 +1,4 @@
-//! Whatever is damaged on disk is named, and never read as if it were whole.
+//! Tests that damage on disk is reported and never read as valid data.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use openraft::Vote;
 use openraft::storage::RaftLogStorage;
 use swarm_raftlog::{Keys, LogBackend, LogError, MetaKey, PurgeStep, SledBackend, StoredRecord, Wipe, set_aside, wipe};
 
-/// Changes the database behind the log's back.
+/// Modifies the database directly.
 fn tamper(dir: &Path, change: impl FnOnce(&SledBackend)) {
     let backend = SledBackend::open(&dir.join("log")).unwrap();
     change(&backend);
@@ -20,14 +20,14 @@ fn record(backend: &SledBackend, index: u64) -> StoredRecord {
 
 async fn log_of_ten(dir: &Path) {
     let mut log = open(dir).await;
-    append(&mut log, smalls(1, 0..10)).await;
+    append(&mut log, small_entries(1, 0..10)).await;
     log.save_vote(&Vote::new(1, 1)).await.unwrap();
     log.save_committed(Some(log_id(1, 5))).await.unwrap();
     close(log).await;
 }
 
 #[tokio::test]
-async fn an_altered_entry_is_named() {
+async fn an_altered_entry_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;
     tamper(dir.path(), |backend| {
@@ -38,14 +38,14 @@ async fn an_altered_entry_is_named() {
         backend.append(&[altered]).unwrap();
         backend.append(&rest).unwrap();
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     assert!(matches!(error, LogError::Corrupt { index: 6, .. }), "{error}");
     assert!(error.needs_rebuild());
     assert!(error.to_string().contains("log entry 6 in "), "{error}");
 }
 
 #[tokio::test]
-async fn exchanged_entries_are_named() {
+async fn swapped_entries_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;
     tamper(dir.path(), |backend| {
@@ -55,25 +55,25 @@ async fn exchanged_entries_are_named() {
         backend.truncate(8).unwrap();
         backend.append(&[eight, nine]).unwrap();
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     assert!(matches!(error, LogError::Corrupt { index: 8, .. }), "{error}");
 }
 
 #[tokio::test]
-async fn an_exchanged_or_altered_vote_is_named() {
+async fn a_swapped_vote_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;
     tamper(dir.path(), |backend| {
         let committed = backend.get_meta(MetaKey::Committed).unwrap().unwrap();
         backend.put_meta(MetaKey::Vote, &committed).unwrap();
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     let named = matches!(error, LogError::CorruptMeta { record: MetaKey::Vote, .. });
     assert!(named, "{error}");
 }
 
 #[tokio::test]
-async fn holes_are_named() {
+async fn holes_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;
     tamper(dir.path(), |backend| {
@@ -81,7 +81,7 @@ async fn holes_are_named() {
         backend.truncate(4).unwrap();
         backend.append(&rest).unwrap();
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     let named = matches!(error, LogError::Hole { expected: 4, found: Some(5), .. });
     assert!(named, "{error}");
     assert!(error.needs_rebuild());
@@ -91,13 +91,13 @@ async fn holes_are_named() {
     tamper(dir.path(), |backend| {
         backend.purge(2).unwrap();
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     let named = matches!(error, LogError::Hole { expected: 0, found: Some(3), .. });
     assert!(named, "{error}");
 }
 
 #[tokio::test]
-async fn another_key_is_told_from_damage_and_a_wiped_member_starts_anew() {
+async fn a_wrong_key_is_not_damage_and_a_wiped_member_starts_empty() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;
     std::fs::remove_file(dir.path().join("dek.json")).unwrap();
@@ -118,7 +118,7 @@ async fn another_key_is_told_from_damage_and_a_wiped_member_starts_anew() {
 }
 
 #[tokio::test]
-async fn what_is_set_aside_is_kept_and_the_member_starts_anew() {
+async fn set_aside_keeps_the_data_and_the_member_starts_empty() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;
     let key = std::fs::read(dir.path().join("dek.json")).unwrap();
@@ -135,19 +135,19 @@ async fn what_is_set_aside_is_kept_and_the_member_starts_anew() {
     close(log).await;
     assert_eq!(std::fs::read(dir.path().join("dek.json")).unwrap(), key);
 
-    // The data is whole where it is now.
+    // The moved data is intact.
     std::fs::copy(dir.path().join("dek.json"), dir.path().join("old/dek.json")).unwrap();
     let mut log = open(&dir.path().join("old")).await;
     assert_eq!(bounds(&mut log).await, "0..=9");
     close(log).await;
 
-    // A key that cannot be read goes too.
+    // A malformed key file is moved too.
     std::fs::write(dir.path().join("dek.json"), &key[..key.len() / 2]).unwrap();
     assert!(Keys::open(dir.path(), None).unwrap_err().needs_rebuild());
     set_aside(dir.path(), "older").unwrap();
     assert!(dir.path().join("older/dek.json").exists());
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 0..1)).await;
+    append(&mut log, small_entries(1, 0..1)).await;
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_database_of_noise_is_an_error_and_not_a_panic() {
     log_of_ten(dir.path()).await;
     // Until now the journal alone could restore everything.
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 10..11)).await;
+    append(&mut log, small_entries(1, 10..11)).await;
     close(log).await;
     let file = dir.path().join("log/db");
     let mut bytes = std::fs::read(&file).unwrap();
@@ -164,15 +164,15 @@ async fn a_database_of_noise_is_an_error_and_not_a_panic() {
         *byte ^= (position % 251) as u8;
     }
     std::fs::write(&file, bytes).unwrap();
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     assert!(error.needs_rebuild(), "{error}");
 
     wipe(dir.path(), Wipe::State).unwrap();
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 0..1)).await;
+    append(&mut log, small_entries(1, 0..1)).await;
 }
 
-/// sled alone takes many a flipped bit for the torn end of its file and opens as it was earlier.
+/// sled treats many flipped bits as the torn end of its file, and opens an earlier state.
 #[test]
 fn a_flipped_bit_is_noticed_or_does_no_harm() {
     const ENTRIES: u64 = 6000;

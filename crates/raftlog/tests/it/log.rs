@@ -1,4 +1,4 @@
-//! What a log must do on one machine: keep, cut, purge, find again, and refuse what is damaged.
+//! Tests appending, truncating, purging and reopening a log.
 
 use crate::common::*;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
@@ -6,10 +6,10 @@ use openraft::{RaftLogReader, Vote};
 use swarm_raftlog::{LogError, LogStatus};
 
 #[tokio::test]
-async fn everything_is_found_again_after_reopening() {
+async fn all_records_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 0..10)).await;
+    append(&mut log, small_entries(1, 0..10)).await;
     log.save_vote(&Vote::new_committed(7, 2)).await.unwrap();
     log.save_committed(Some(log_id(1, 8))).await.unwrap();
     log.purge(log_id(1, 3)).await.unwrap();
@@ -55,7 +55,7 @@ async fn entries_of_any_size_are_kept_whole() {
         assert_eq!(got, entries[start as usize..][..count], "from {start}");
     }
     log.truncate(log_id(1, 5)).await.unwrap();
-    append(&mut log, smalls(2, 5..7)).await;
+    append(&mut log, small_entries(2, 5..7)).await;
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(texts(&read_all(&mut log).await[5..]), "2.5 2.6");
     let blobs = std::fs::read_dir(dir.path().join("log/blobs")).unwrap();
@@ -63,31 +63,31 @@ async fn entries_of_any_size_are_kept_whole() {
 }
 
 #[tokio::test]
-async fn an_entry_above_the_bound_is_refused_and_the_log_goes_on() {
+async fn an_oversized_entry_is_rejected_and_the_log_stays_usable() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
     let huge = entry(1, 0, vec![0; swarm_types::limits::ENTRY_BYTES_MAX]);
     let error = log.blocking_append([huge]).await.unwrap_err();
     assert!(error.to_string().contains("log entry 0 is"), "{error}");
-    append(&mut log, smalls(1, 0..2)).await;
+    append(&mut log, small_entries(1, 0..2)).await;
     assert_eq!(bounds(&mut log).await, "0..=1");
 }
 
 #[tokio::test]
-async fn a_cut_log_continues_with_other_entries() {
+async fn a_truncated_log_accepts_new_entries() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 0..6)).await;
+    append(&mut log, small_entries(1, 0..6)).await;
     log.truncate(log_id(1, 4)).await.unwrap();
     assert_eq!(last_log_id(&mut log).await, Some(log_id(1, 3)));
-    append(&mut log, smalls(2, 4..7)).await;
+    append(&mut log, small_entries(2, 4..7)).await;
     assert_eq!(texts(&read_all(&mut log).await), "1.0 1.1 1.2 1.3 2.4 2.5 2.6");
 
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(texts(&read_all(&mut log).await), "1.0 1.1 1.2 1.3 2.4 2.5 2.6");
     log.truncate(log_id(1, 0)).await.unwrap();
     assert_eq!(last_log_id(&mut log).await, None);
-    append(&mut log, smalls(3, 0..1)).await;
+    append(&mut log, small_entries(3, 0..1)).await;
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(texts(&read_all(&mut log).await), "3.0");
 }
@@ -96,23 +96,23 @@ async fn a_cut_log_continues_with_other_entries() {
 async fn entries_that_do_not_continue_the_log_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 0..3)).await;
-    for wrong in [smalls(1, 2..3), smalls(1, 4..5), vec![small(1, 3), small(1, 5)]] {
+    append(&mut log, small_entries(1, 0..3)).await;
+    for wrong in [small_entries(1, 2..3), small_entries(1, 4..5), vec![small(1, 3), small(1, 5)]] {
         let error = log.blocking_append(wrong).await.unwrap_err();
         assert!(error.to_string().contains("cannot follow"), "{error}");
     }
-    append(&mut log, smalls(1, 3..4)).await;
+    append(&mut log, small_entries(1, 3..4)).await;
     assert_eq!(bounds(&mut log).await, "0..=3");
 }
 
 #[tokio::test]
-async fn a_purge_beyond_the_end_empties_the_log_and_it_goes_on_after_it() {
+async fn a_purge_beyond_the_end_empties_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
-    append(&mut log, smalls(1, 0..5)).await;
+    append(&mut log, small_entries(1, 0..5)).await;
     log.purge(log_id(3, 90)).await.unwrap();
     assert_eq!(last_log_id(&mut log).await, Some(log_id(3, 90)));
-    append(&mut log, smalls(3, 91..93)).await;
+    append(&mut log, small_entries(3, 91..93)).await;
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(bounds(&mut log).await, "91..=92");
     assert_eq!(log.last_purged(), Some(log_id(3, 90)));
@@ -124,22 +124,22 @@ async fn a_long_log_is_read_from_disk_and_memory_alike() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await;
     for start in (0..10_000).step_by(500) {
-        append(&mut log, smalls(1, start..start + 500)).await;
+        append(&mut log, small_entries(1, start..start + 500)).await;
     }
     let mut reader = log.get_log_reader().await;
     for range in [0..10, 0..10_000, 5_000..7_000, 9_990..20_000, 4_000..4_001] {
         let entries = reader.try_get_log_entries(range.clone()).await.unwrap();
-        assert_eq!(entries, smalls(1, range.start..range.end.min(10_000)));
+        assert_eq!(entries, small_entries(1, range.start..range.end.min(10_000)));
     }
     log.purge(log_id(1, 8_999)).await.unwrap();
     log.truncate(log_id(1, 9_500)).await.unwrap();
     assert_eq!(bounds(&mut log).await, "9000..=9499");
     let mut log = reopen(log, dir.path()).await;
     assert_eq!(bounds(&mut log).await, "9000..=9499");
-    append(&mut log, smalls(2, 9_500..9_501)).await;
+    append(&mut log, small_entries(2, 9_500..9_501)).await;
 }
 
-/// Readers of other threads never see a hole or an old entry while the log is cut and purged.
+/// Concurrent readers never see a hole or a stale entry while the log is truncated and purged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn readers_are_not_disturbed_by_deletions() {
     let dir = tempfile::tempdir().unwrap();
@@ -180,10 +180,10 @@ async fn readers_are_not_disturbed_by_deletions() {
 }
 
 #[tokio::test]
-async fn a_log_is_open_once() {
+async fn a_log_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path()).await;
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     assert!(matches!(error, LogError::InUse { .. }), "{error}");
     close(log).await;
     open(dir.path()).await;

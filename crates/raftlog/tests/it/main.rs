@@ -1,6 +1,6 @@
 //! Tests of the log and the snapshots from outside, on real files.
 
-#![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
 mod damage;
@@ -12,7 +12,7 @@ mod power_cut;
 mod snapshots;
 mod suite;
 
-/// The life of a process that other tests start and stop; nothing in a normal run.
+/// The entry point of the workload process that other tests start. Does nothing in a normal run.
 #[test]
 fn child() {
     common::workload::run_if_child();

@@ -1,4 +1,4 @@
-//! Snapshots: whole or not at all.
+//! Tests that a snapshot is read completely or not at all.
 
 use std::io::{Read, Write};
 use std::num::NonZeroUsize;
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use swarm_raftlog::{Keys, SnapshotError, SnapshotStore, StoredSnapshot};
 
-use crate::common::workload::Dice;
+use crate::common::workload::SplitMix64;
 use crate::common::{Types, meta};
 
 type Store = SnapshotStore<Types>;
 
 const CHUNK: usize = 1024 * 1024;
-/// A member whose log holds nothing that could make up for a snapshot.
+/// An empty log, which cannot replace a damaged snapshot.
 const NO_LOG: std::ops::Range<u64> = u64::MAX..u64::MAX;
 
 fn store(dir: &Path) -> Store {
@@ -23,8 +23,8 @@ fn store(dir: &Path) -> Store {
 }
 
 fn noise(len: usize) -> Vec<u8> {
-    let mut dice = Dice(len as u64);
-    (0..len).map(|_| dice.below(256) as u8).collect()
+    let mut rng = SplitMix64(len as u64);
+    (0..len).map(|_| rng.below(256) as u8).collect()
 }
 
 fn written(store: &Store, index: u64, content: &[u8]) -> StoredSnapshot<Types> {
@@ -47,13 +47,13 @@ fn files(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn content_of_any_length_comes_back_with_its_description() {
+fn content_of_any_length_round_trips_with_its_metadata() {
     let dir = tempfile::tempdir().unwrap();
     for (index, len) in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 3 * CHUNK].into_iter().enumerate() {
         let content_written = noise(len);
         let stored = written(&store(dir.path()), index as u64, &content_written);
         assert_eq!(content(&stored).unwrap(), content_written, "{len} bytes");
-        // As after a restart: nothing is known of the file, so all of it is checked.
+        // A new store verifies the whole file, as after a restart.
         let found = store(dir.path()).newest(&NO_LOG).unwrap().unwrap();
         assert_eq!(found.meta(), &meta(index as u64, "s"));
         assert_eq!(content(&found).unwrap(), content_written, "{len} bytes");
@@ -96,7 +96,7 @@ fn a_snapshot_being_read_stays_readable_when_it_is_dropped_for_newer_ones() {
 }
 
 #[test]
-fn what_is_not_committed_leaves_nothing_behind() {
+fn an_uncommitted_snapshot_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let first = store(dir.path());
     let mut writer = first.create(meta(1, "s")).unwrap();
@@ -112,7 +112,7 @@ fn what_is_not_committed_leaves_nothing_behind() {
     assert!(files(dir.path()).is_empty());
 }
 
-/// Changes the only snapshot file, and returns what a restarted member says to it.
+/// Modifies the only snapshot file, and returns the error of a restarted member.
 fn after(dir: &Path, change: impl FnOnce(&mut Vec<u8>)) -> SnapshotError {
     let path: PathBuf = dir.join("snapshots").join(&files(dir)[0]);
     let original = std::fs::read(&path).unwrap();
@@ -162,7 +162,7 @@ fn every_kind_of_damage_is_noticed() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_passed_over_only_if_the_log_holds_what_was_in_it() {
+fn a_damaged_snapshot_is_skipped_only_if_the_log_covers_it() {
     let dir = tempfile::tempdir().unwrap();
     let first = store(dir.path());
     written(&first, 10, b"old");
@@ -170,7 +170,7 @@ fn a_damaged_snapshot_is_passed_over_only_if_the_log_holds_what_was_in_it() {
     let mut bytes = std::fs::read(newest.path()).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(newest.path(), bytes).unwrap();
-    // Entry 11 is not in the log any more, or entry 20 not yet: going back to entry 10 would forget something.
+    // Each log lacks entry 11 or entry 20, so falling back to the snapshot at 10 would lose entries.
     for log in [12..30, 11..20, 0..0] {
         let error = store(dir.path()).newest(&log).unwrap_err();
         assert!(matches!(error, SnapshotError::Corrupt { chunk_index: 0, .. }), "{error}");
@@ -191,17 +191,17 @@ fn a_damaged_snapshot_is_passed_over_only_if_the_log_holds_what_was_in_it() {
 fn a_store_knows_whether_it_holds_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let first = store(dir.path());
-    assert!(!first.holds(&meta(10, "s")).unwrap());
+    assert!(!first.is_newest(&meta(10, "s")).unwrap());
     written(&first, 10, b"content");
-    assert!(first.holds(&meta(10, "s")).unwrap());
-    assert!(!first.holds(&meta(11, "s")).unwrap());
+    assert!(first.is_newest(&meta(10, "s")).unwrap());
+    assert!(!first.is_newest(&meta(11, "s")).unwrap());
     assert!(first.newest_bytes().unwrap() > 7);
     // Not read since the restart, so perhaps damaged.
-    assert!(!store(dir.path()).holds(&meta(10, "s")).unwrap());
+    assert!(!store(dir.path()).is_newest(&meta(10, "s")).unwrap());
 }
 
 #[test]
-fn no_byte_of_a_damaged_chunk_is_given_out() {
+fn no_byte_of_a_damaged_chunk_is_returned() {
     let dir = tempfile::tempdir().unwrap();
     let stored = written(&store(dir.path()), 1, &noise(2 * CHUNK));
     let mut bytes = std::fs::read(stored.path()).unwrap();
@@ -236,7 +236,7 @@ async fn chunks_are_received_and_streamed_in_the_background() {
 }
 
 #[tokio::test]
-async fn a_failure_in_the_background_is_told_to_the_sender() {
+async fn a_background_failure_is_reported_to_the_sender() {
     let dir = tempfile::tempdir().unwrap();
     let store = store(dir.path());
     std::fs::remove_dir(dir.path().join("snapshots")).unwrap();

@@ -1,4 +1,4 @@
-//! openraft's own tests of a log store, and openraft running on it, with a state machine in memory.
+//! Runs openraft's storage test suite and a single Raft member on the log.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -86,9 +86,9 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-struct Builder;
+struct LogBuilder;
 
-impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
+impl StoreBuilder<Types, Log, StateMachine, TempDir> for LogBuilder {
     async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<u64>> {
         let dir = tempfile::tempdir().unwrap();
         let log = open(dir.path()).await;
@@ -98,31 +98,30 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
 
 #[test]
 fn the_log_passes_the_suite_of_openraft() {
-    Suite::test_all(Builder).unwrap();
+    Suite::test_all(LogBuilder).unwrap();
 }
 
-/// There is nobody else.
-struct Alone;
+struct NoNetwork;
 
-impl RaftNetworkFactory<Types> for Alone {
-    type Network = Alone;
+impl RaftNetworkFactory<Types> for NoNetwork {
+    type Network = NoNetwork;
 
-    async fn new_client(&mut self, _target: u64, _node: &BasicNode) -> Alone {
-        Alone
+    async fn new_client(&mut self, _target: u64, _node: &BasicNode) -> NoNetwork {
+        NoNetwork
     }
 }
 
-fn nobody<E: std::error::Error>() -> RPCError<u64, BasicNode, E> {
-    RPCError::Unreachable(Unreachable::new(&std::io::Error::other("there is nobody else")))
+fn unreachable_error<E: std::error::Error>() -> RPCError<u64, BasicNode, E> {
+    RPCError::Unreachable(Unreachable::new(&std::io::Error::other("there are no other members")))
 }
 
-impl RaftNetwork<Types> for Alone {
+impl RaftNetwork<Types> for NoNetwork {
     async fn append_entries(
         &mut self,
         _request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        Err(nobody())
+        Err(unreachable_error())
     }
 
     async fn vote(
@@ -130,7 +129,7 @@ impl RaftNetwork<Types> for Alone {
         _request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        Err(nobody())
+        Err(unreachable_error())
     }
 
     async fn full_snapshot(
@@ -140,7 +139,7 @@ impl RaftNetwork<Types> for Alone {
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
-        let reason = std::io::Error::other("there is nobody else");
+        let reason = std::io::Error::other("there are no other members");
         Err(StreamingError::Unreachable(Unreachable::new(&reason)))
     }
 }
@@ -150,7 +149,7 @@ async fn run_member(dir: &Path, writes: u64) -> Option<LogId<u64>> {
     let log = open(dir).await;
     let mut status = log.status();
     let config = Arc::new(Config::default().validate().unwrap());
-    let raft = Raft::new(1, config, Alone, log, StateMachine::default()).await.unwrap();
+    let raft = Raft::new(1, config, NoNetwork, log, StateMachine::default()).await.unwrap();
     if !raft.is_initialized().await.unwrap() {
         raft.initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
     }

@@ -1,6 +1,4 @@
-//! A file system in a file, on a loop device, whose power can be cut. Needs root and a loop device.
-//!
-//! Also used by tests of other crates, which include this file by its path.
+//! An ext4 file system on a loop device, with simulated power cuts. Needs root. Tests of other crates include this file by its path.
 
 use std::fs::File;
 use std::io::Write;
@@ -14,71 +12,63 @@ use tempfile::TempDir;
 const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 
-/// A file system of its own in a file. Unmounted and detached when dropped, also after a failure.
+/// Unmounted and detached when dropped, also after a failure.
 pub(crate) struct Disk {
     dir: TempDir,
     device: PathBuf,
     /// Keeps the device attached. The kernel detaches it after the last use, also when the test is killed.
     _attached: File,
-    /// Where the image is.
-    store: Store,
+    store: ImageLocation,
 }
 
-/// Where the image of a disk is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Store {
-    /// Beside its mount point.
-    Beside,
-    /// In a tmpfs that has it to itself, with holes where no file is.
+enum ImageLocation {
+    /// Next to the mount point.
+    TempDir,
+    /// A sparse image on a dedicated tmpfs.
     Tmpfs,
 }
 
 impl Disk {
-    /// Makes one of this size. The calling thread leaves the mount namespace of the others; so do the processes and
-    /// threads that it starts from then on.
-    ///
-    /// # Errors
-    /// Why there can be none on this machine.
+    /// Creates a disk, or returns why this machine cannot. Moves the calling thread into a new mount namespace, which its later threads and
+    /// child processes inherit.
     pub(crate) fn create(bytes: u64) -> Result<Disk, String> {
-        Disk::create_in(Store::Beside, bytes)
+        Disk::create_in(ImageLocation::TempDir, bytes)
     }
 
-    /// Like [`create`](Self::create), one that can [fail to take](Self::fail_new_blocks) what was written.
-    ///
-    /// # Errors
-    /// As for [`create`](Self::create).
+    /// Creates a thin-provisioned disk, which supports [`fail_new_blocks`](Self::fail_new_blocks).
     #[allow(dead_code, reason = "not every crate that includes this file has such a test")]
     pub(crate) fn create_thin(bytes: u64) -> Result<Disk, String> {
-        Disk::create_in(Store::Tmpfs, bytes)
+        Disk::create_in(ImageLocation::Tmpfs, bytes)
     }
 
-    fn create_in(store: Store, bytes: u64) -> Result<Disk, String> {
+    fn create_in(store: ImageLocation, bytes: u64) -> Result<Disk, String> {
         // SAFETY: takes no arguments and cannot fail.
         if unsafe { libc::geteuid() } != 0 {
             return Err("needs root".to_owned());
         }
         leave_mount_namespace()?;
         let dir = tempfile::tempdir().unwrap();
-        let held = dir.path().join("store");
-        std::fs::create_dir(&held).unwrap();
+        let image_dir = dir.path().join("store");
+        std::fs::create_dir(&image_dir).unwrap();
         std::fs::create_dir(dir.path().join("mnt")).unwrap();
-        if store == Store::Tmpfs {
+        if store == ImageLocation::Tmpfs {
             let size = format!("size={}", bytes + bytes / 2);
-            run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&held))?;
+            run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&image_dir))?;
         }
         let disk = Disk::make(dir, store, bytes);
-        if disk.is_err() && store == Store::Tmpfs {
-            run(Command::new("umount").arg("-l").arg(&held))?;
+        if disk.is_err() && store == ImageLocation::Tmpfs {
+            run(Command::new("umount").arg("-l").arg(&image_dir))?;
         }
         disk
     }
 
-    fn make(dir: TempDir, store: Store, bytes: u64) -> Result<Disk, String> {
+    fn make(dir: TempDir, store: ImageLocation, bytes: u64) -> Result<Disk, String> {
         let image = dir.path().join("store/image");
         File::create(&image).unwrap().set_len(bytes).unwrap();
         run(Command::new("mkfs.ext4").args(["-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"]).arg(&image))?;
-        if store == Store::Tmpfs {
-            // What the file system needs for itself must have its place; only free blocks become holes again.
+        if store == ImageLocation::Tmpfs {
+            // The file system's metadata needs allocated blocks. `fstrim` later turns only the free blocks into holes.
             run(Command::new("fallocate").args(["--length", &bytes.to_string()]).arg(&image))?;
         }
         let device = run(Command::new("losetup").args(["--find", "--show"]).arg(&image))?;
@@ -87,7 +77,7 @@ impl Disk {
         run(Command::new("losetup").arg("--detach").arg(&device))?;
         let disk = Disk { dir, device, _attached: attached, store };
         disk.try_mount()?;
-        if store == Store::Tmpfs {
+        if store == ImageLocation::Tmpfs {
             run(Command::new("fstrim").arg(disk.mount_point()))?;
         }
         let probe = disk.try_cut_power();
@@ -116,23 +106,22 @@ impl Disk {
         self.dir.path().join("store/filler")
     }
 
-    /// From now on blocks that held nothing before cannot be written: the system accepts them and fails when it brings them to
-    /// the disk. Only on a [thin](Self::create_thin) one that is mounted.
+    /// Makes write-back fail for blocks that were not allocated before. Requires a mounted [thin](Self::create_thin) disk.
     #[allow(dead_code, reason = "not every crate that includes this file has such a test")]
     pub(crate) fn fail_new_blocks(&self) {
-        assert_eq!(self.store, Store::Tmpfs, "this disk has all its blocks");
-        // Those of files that are gone would be written still, until the file system itself is full.
+        assert_eq!(self.store, ImageLocation::Tmpfs, "this disk has all its blocks");
+        // Without a trim the blocks of deleted files would stay writable.
         run(Command::new("fstrim").arg(self.mount_point())).unwrap();
         let mut filler = File::create(self.filler()).unwrap();
-        let piece = vec![7; 1 << 20];
-        while filler.write_all(&piece).is_ok() {}
-        // What is left is less than a piece.
-        while filler.write_all(&piece[..4096]).is_ok() {}
+        let chunk = vec![7; 1 << 20];
+        while filler.write_all(&chunk).is_ok() {}
+        // Fills the remainder, which is smaller than a chunk.
+        while filler.write_all(&chunk[..4096]).is_ok() {}
     }
 
-    /// Ends that.
+    /// Undoes [`fail_new_blocks`](Self::fail_new_blocks).
     #[allow(dead_code, reason = "not every crate that includes this file has such a test")]
-    pub(crate) fn take_new_blocks(&self) {
+    pub(crate) fn accept_new_blocks(&self) {
         std::fs::remove_file(self.filler()).unwrap();
     }
 
@@ -152,8 +141,8 @@ impl Disk {
     }
 }
 
-/// Gives this thread mounts of its own. In a shared namespace, any container that starts meanwhile
-/// gets a copy of our mount and keeps the file system alive, shut down as it is, beyond its unmounting.
+/// Moves this thread into a new mount namespace. Otherwise a starting container would copy the mount and keep the shut-down file system
+/// alive after the unmount.
 fn leave_mount_namespace() -> Result<(), String> {
     let failed = || format!("needs a mount namespace: {}", std::io::Error::last_os_error());
     // SAFETY: takes no pointers; concerns only this thread.
@@ -178,7 +167,7 @@ impl Drop for Disk {
                 eprintln!("{error}");
             }
         }
-        if self.store == Store::Tmpfs
+        if self.store == ImageLocation::Tmpfs
             && let Err(error) = run(Command::new("umount").arg("-l").arg(self.dir.path().join("store")))
         {
             eprintln!("{error}");
@@ -192,7 +181,7 @@ fn is_mounted(path: &Path) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1) == Some(path))
 }
 
-/// Runs a command to its end; its output, or why it failed.
+/// Runs a command and returns its output.
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     if output.status.success() {

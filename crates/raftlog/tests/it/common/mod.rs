@@ -1,4 +1,4 @@
-//! A type configuration, and shorthands for what the tests do over and over.
+//! The Raft type configuration and helpers that the tests share.
 
 pub(crate) mod disk;
 pub(crate) mod workload;
@@ -36,12 +36,12 @@ pub(crate) fn entry(term: u64, index: u64, bytes: Vec<u8>) -> Entry<Types> {
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Command { bytes }) }
 }
 
-/// A small entry that tells its term and index.
+/// A small entry whose content is its term and index.
 pub(crate) fn small(term: u64, index: u64) -> Entry<Types> {
     entry(term, index, format!("{term}.{index}").into_bytes())
 }
 
-pub(crate) fn smalls(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry<Types>> {
+pub(crate) fn small_entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry<Types>> {
     indexes.map(|index| small(term, index)).collect()
 }
 
@@ -107,8 +107,7 @@ pub(crate) async fn last_log_id(log: &mut Log) -> Option<LogId<u64>> {
     log.get_log_state().await.unwrap().last_log_id
 }
 
-/// Why a log cannot be opened.
-pub(crate) async fn refusal(dir: &Path) -> LogError {
+pub(crate) async fn open_error(dir: &Path) -> LogError {
     match try_open(dir).await {
         Ok(_) => panic!("a damaged log was opened"),
         Err(error) => error,

@@ -1,8 +1,6 @@
-//! A process that writes to a log and tells what was acknowledged, to be stopped at any moment; and
-//! the check of what its log must then hold.
+//! Runs a child process that writes to a log until it is killed, and checks that the log kept all acknowledged writes.
 //!
-//! The child runs in a copy of the test binary. It prints a line before it asks for something that
-//! may or may not survive, and one after each acknowledgement.
+//! The child is a copy of the test binary. It prints a line before each deletion and after each acknowledgement.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -18,19 +16,19 @@ const DIR: &str = "RAFTLOG_WORKLOAD_DIR";
 const SEED: &str = "RAFTLOG_WORKLOAD_SEED";
 const MIX: &str = "RAFTLOG_WORKLOAD_MIX";
 
-/// What a child writes.
+/// The entry sizes that the child writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mix {
+pub(crate) enum SizeMix {
     /// Mostly small entries.
     Usual,
     /// Mostly entries of a megabyte.
     Megabytes,
 }
 
-/// Small, reproducible and good enough to mix operations.
-pub(crate) struct Dice(pub(crate) u64);
+/// A small seeded random number generator.
+pub(crate) struct SplitMix64(pub(crate) u64);
 
-impl Dice {
+impl SplitMix64 {
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -43,10 +41,10 @@ impl Dice {
 /// Content that follows from its length and the term and index of the entry.
 fn content(term: u64, index: u64, len: u64) -> Vec<u8> {
     let head = format!("{term}.{index}.{len}.");
-    let mut dice = Dice(term << 32 ^ index);
+    let mut rng = SplitMix64(term << 32 ^ index);
     let mut bytes = head.into_bytes();
     while (bytes.len() as u64) < len {
-        bytes.extend_from_slice(&dice.below(u64::MAX).to_le_bytes());
+        bytes.extend_from_slice(&rng.below(u64::MAX).to_le_bytes());
     }
     bytes
 }
@@ -61,60 +59,60 @@ fn is_genuine(entry: &Entry<Types>) -> bool {
     (term, index) == (entry.log_id.leader_id.term, entry.log_id.index) && bytes == content(term, index, len)
 }
 
-/// The child's life. Does nothing in a normal run of the test binary.
+/// The main function of the child. Does nothing in a normal run of the test binary.
 pub(crate) fn run_if_child() {
     let Ok(dir) = std::env::var(DIR) else {
         return;
     };
     let seed = std::env::var(SEED).unwrap().parse().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mix = if std::env::var(MIX).is_ok() { Mix::Megabytes } else { Mix::Usual };
+    let mix = if std::env::var(MIX).is_ok() { SizeMix::Megabytes } else { SizeMix::Usual };
     runtime.block_on(write_until_killed(Path::new(&dir), seed, mix));
 }
 
-fn say(line: std::fmt::Arguments<'_>) {
+fn report(line: std::fmt::Arguments<'_>) {
     let mut stdout = std::io::stdout().lock();
     // Starts with a newline: the test harness may have written half a line.
     writeln!(stdout, "\n@ {line}").unwrap();
     stdout.flush().unwrap();
 }
 
-async fn write_until_killed(dir: &Path, seed: u64, mix: Mix) {
+async fn write_until_killed(dir: &Path, seed: u64, mix: SizeMix) {
     let mut log = open(dir).await;
-    let mut dice = Dice(seed);
+    let mut rng = SplitMix64(seed);
     let last = last_log_id(&mut log).await;
     let mut term = last.map_or(1, |last| last.leader_id.term + 1);
     let mut next = last.map_or(0, |last| last.index + 1);
     loop {
-        match dice.below(100) {
+        match rng.below(100) {
             0..4 => {
-                let from = next - dice.below(6).min(next);
+                let from = next - rng.below(6).min(next);
                 let purged = log.last_purged().map_or(0, |purged| purged.index + 1);
                 let from = from.max(purged);
                 term += 1;
-                say(format_args!("truncating {from}"));
+                report(format_args!("truncating {from}"));
                 log.truncate(log_id(term, from)).await.unwrap();
-                say(format_args!("truncated {from}"));
+                report(format_args!("truncated {from}"));
                 next = from;
             }
             4..7 => {
                 let entries = read_all(&mut log).await;
-                let kept = if mix == Mix::Megabytes { 20 } else { 100 };
+                let kept = if mix == SizeMix::Megabytes { 20 } else { 100 };
                 if let Some(entry) = entries.iter().rev().nth(kept) {
-                    say(format_args!("purging {}", entry.log_id.index));
+                    report(format_args!("purging {}", entry.log_id.index));
                     log.purge(entry.log_id).await.unwrap();
                 }
             }
             7..12 => {
                 term += 1;
                 log.save_vote(&Vote::new(term, 1)).await.unwrap();
-                say(format_args!("voted {term}"));
+                report(format_args!("voted {term}"));
             }
             kind => {
-                let count = 1 + dice.below(20);
+                let count = 1 + rng.below(20);
                 let len = match (mix, kind) {
-                    (Mix::Usual, 12..14) | (Mix::Megabytes, 12..70) => 1_000_000,
-                    (Mix::Usual, 14..20) | (Mix::Megabytes, 70..80) => 60_000,
+                    (SizeMix::Usual, 12..14) | (SizeMix::Megabytes, 12..70) => 1_000_000,
+                    (SizeMix::Usual, 14..20) | (SizeMix::Megabytes, 70..80) => 60_000,
                     _ => 300,
                 };
                 let count = if len > 100_000 { 1 } else { count };
@@ -122,22 +120,22 @@ async fn write_until_killed(dir: &Path, seed: u64, mix: Mix) {
                 append(&mut log, entries).await;
                 next += count;
                 log.save_committed(Some(log_id(term, next - 1))).await.unwrap();
-                say(format_args!("acked {count} {term} {}", next - 1));
+                report(format_args!("acked {count} {term} {}", next - 1));
             }
         }
     }
 }
 
-/// A running child, and what it was told so far.
+/// A running child, and the acknowledgements that it reported so far.
 pub(crate) struct Workload {
     child: Child,
     lines: BufReader<ChildStdout>,
-    told: Told,
+    expected: ExpectedLog,
 }
 
-/// What must hold, by what the child said.
+/// The content that the log must have, according to the child's output.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct ExpectedLog {
     /// Term of every acknowledged entry.
     acked: BTreeMap<u64, u64>,
     /// Entries from here on may be gone.
@@ -147,20 +145,19 @@ pub(crate) struct Told {
     vote_term: u64,
 }
 
-impl Told {
-    /// What an existing log holds.
-    pub(crate) async fn from_log(dir: &Path) -> Told {
+impl ExpectedLog {
+    pub(crate) async fn from_log(dir: &Path) -> ExpectedLog {
         let mut log = open(dir).await;
-        let mut told = Told::default();
+        let mut expected = ExpectedLog::default();
         for entry in read_all(&mut log).await {
-            told.acked.insert(entry.log_id.index, entry.log_id.leader_id.term);
+            expected.acked.insert(entry.log_id.index, entry.log_id.leader_id.term);
         }
-        told.vote_term = vote_term(&mut log).await;
+        expected.vote_term = vote_term(&mut log).await;
         close(log).await;
-        told
+        expected
     }
 
-    fn hear(&mut self, line: &str) {
+    fn apply_report(&mut self, line: &str) {
         let Some(line) = line.strip_prefix("@ ") else {
             return;
         };
@@ -183,7 +180,7 @@ impl Told {
         }
     }
 
-    /// Opens the log and compares. Returns how many acknowledged entries were looked for.
+    /// Checks the log in `dir`. Returns the number of acknowledged entries.
     pub(crate) async fn check(&self, dir: &Path) -> usize {
         let mut log = open(dir).await;
         let entries = read_all(&mut log).await;
@@ -217,59 +214,59 @@ async fn vote_term(log: &mut Log) -> u64 {
 
 impl Workload {
     /// Starts a copy of this test binary that runs only the test `child`.
-    pub(crate) async fn start(dir: &Path, seed: u64, mix: Mix) -> Workload {
-        let told = Told::from_log(dir).await;
+    pub(crate) async fn start(dir: &Path, seed: u64, mix: SizeMix) -> Workload {
+        let expected = ExpectedLog::from_log(dir).await;
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["child", "--exact", "--nocapture"]).env(DIR, dir).env(SEED, seed.to_string());
-        if mix == Mix::Megabytes {
+        if mix == SizeMix::Megabytes {
             command.env(MIX, "megabytes");
         }
         let mut child = command
             .stdout(Stdio::piped())
-            // Its last words when the disk goes away under it are of no interest.
+            // Keeps the child's I/O errors out of the test output.
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap());
-        Workload { child, lines, told }
+        Workload { child, lines, expected }
     }
 
-    /// Listens until the child has said `count` things.
-    pub(crate) fn listen(&mut self, count: u64) {
-        let mut heard = 0;
-        while heard < count {
+    /// Reads `count` reports from the child.
+    pub(crate) fn read_reports(&mut self, count: u64) {
+        let mut received = 0;
+        while received < count {
             let mut line = String::new();
             let bytes = self.lines.read_line(&mut line).unwrap();
             if bytes == 0 {
                 let mut stderr = String::new();
                 let mut pipe = self.child.stderr.take().unwrap();
                 pipe.read_to_string(&mut stderr).unwrap();
-                panic!("the child ended by itself:\n{stderr}");
+                panic!("the child exited unexpectedly:\n{stderr}");
             }
             if line.starts_with('@') {
-                heard += 1;
+                received += 1;
             }
-            self.told.hear(line.trim_end());
+            self.expected.apply_report(line.trim_end());
         }
     }
 
-    /// Listens until the child ends by itself; what it was told and its last words.
-    pub(crate) fn listen_to_the_end(mut self) -> (Told, String) {
+    /// Waits until the child exits. Returns the expected log and the child's stderr.
+    pub(crate) fn wait_for_exit(mut self) -> (ExpectedLog, String) {
         let mut stderr = self.child.stderr.take().unwrap();
-        let last_words = std::thread::spawn(move || {
+        let stderr_text = std::thread::spawn(move || {
             let mut text = String::new();
             stderr.read_to_string(&mut text).map(|_| text)
         });
-        let told = self.kill_or_wait(false);
-        (told, last_words.join().unwrap().unwrap())
+        let expected = self.kill_or_wait(false);
+        (expected, stderr_text.join().unwrap().unwrap())
     }
 
-    /// Kills the child and hears what it said until then.
-    pub(crate) fn kill(mut self) -> Told {
+    /// Kills the child and reads its remaining reports.
+    pub(crate) fn kill(mut self) -> ExpectedLog {
         self.kill_or_wait(true)
     }
 
-    fn kill_or_wait(&mut self, kill: bool) -> Told {
+    fn kill_or_wait(&mut self, kill: bool) -> ExpectedLog {
         if kill {
             self.child.kill().unwrap();
             self.child.wait().unwrap();
@@ -278,18 +275,18 @@ impl Workload {
         while self.lines.read_line(&mut line).unwrap() > 0 {
             // The last line may be cut short.
             if line.ends_with('\n') {
-                self.told.hear(line.trim_end());
+                self.expected.apply_report(line.trim_end());
             }
             line.clear();
         }
         self.child.wait().unwrap();
-        std::mem::take(&mut self.told)
+        std::mem::take(&mut self.expected)
     }
 }
 
 impl Drop for Workload {
     fn drop(&mut self) {
-        // After a failed assertion only; an ended child cannot be killed, which is fine.
+        // Needed only after a failed assertion. Killing an exited child fails harmlessly.
         drop(self.child.kill());
         drop(self.child.wait());
     }
