@@ -11,6 +11,7 @@ pub mod membership;
 
 mod backend;
 mod cluster_port;
+mod watch_ext;
 
 pub use backend::{Endpoint, InvalidEndpoint};
 pub use swarm_types::error_chain::{self, chain};

@@ -1,6 +1,6 @@
 //! Keeps the description of this host fresh.
 
-use crate::{chain, executor::Executor};
+use crate::{chain, executor::Executor, watch_ext::send_if_changed};
 use std::{sync::Arc, time::Duration};
 use swarm_types::{GenericResource, Labels, NodeDescription};
 use tokio::{
@@ -89,11 +89,7 @@ impl DescriptionLoop {
         description.hostname.clone_from(&self.hostname);
         description.engine.labels.extend(self.labels.clone());
         description.resources.generic_resources.extend_from_slice(&self.generic_resources);
-        self.description.send_if_modified(|known| {
-            let is_new = known.as_ref() != Some(&description);
-            *known = Some(description);
-            is_new
-        });
+        send_if_changed(&self.description, Some(description));
     }
 }
 

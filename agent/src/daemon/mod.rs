@@ -1,6 +1,7 @@
 //! Wiring: configuration in, rooms connected, loops spawned, signals obeyed.
 
 mod description;
+mod host;
 mod lock;
 mod logging;
 mod member;
@@ -20,8 +21,9 @@ use crate::{
 };
 use description::DescriptionLoop;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use host::HostContext;
 use lock::StateLock;
-use node::{Node, NodeContextOfHost};
+use node::Node;
 use paths::Paths;
 use std::{
     fs, io,
@@ -154,8 +156,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         description,
     };
     lasting.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
-    let host =
-        NodeContextOfHost { config: config.clone(), paths: paths.clone(), executor, networks: networks.clone(), description: described };
+    let host = HostContext { config: config.clone(), paths: paths.clone(), executor, networks: networks.clone(), description: described };
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 

@@ -13,6 +13,7 @@ use crate::{
     backend::{self, Endpoint},
     config::{LogFormat, LogLevel},
     membership::{ManagerPhase, ManagerStatus, UnlockError},
+    watch_ext::send_if_changed,
 };
 use http::Method;
 use log_file::LogFile;
@@ -229,11 +230,7 @@ impl Supervisor {
             },
         };
         let is_settled = matches!(state, ManagerState::Ready(_) | ManagerState::Locked);
-        self.state.send_if_modified(|old| {
-            let is_new = *old != state;
-            *old = state;
-            is_new
-        });
+        send_if_changed(&self.state, state);
         is_settled
     }
 }

@@ -11,6 +11,7 @@ use super::{
 use crate::error_chain::chain;
 use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, NodeContext, OwnContainer};
 use crate::network::{Member, Told};
+use crate::watch_ext::send_if_changed;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     path::PathBuf,
@@ -360,11 +361,7 @@ impl Reconciler {
     fn publish_held_ports(&self) {
         let stopping = self.slots.values().filter(|slot| slot.wanted() >= Wanted::Stopped && !slot.record.status.state.is_terminal());
         let held: BTreeSet<HostPort> = stopping.flat_map(|slot| slot.record.held_ports()).collect();
-        self.held_ports.send_if_modified(|before| {
-            let changes = *before != held;
-            *before = held;
-            changes
-        });
+        send_if_changed(&self.held_ports, held);
     }
 
     fn absorb(&mut self, report: Report) {

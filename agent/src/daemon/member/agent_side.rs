@@ -3,7 +3,7 @@
 use super::container_calls::ContainerCalls;
 use crate::{
     chain,
-    daemon::node::NodeContextOfHost,
+    daemon::host::HostContext,
     logs::LogReader,
     network::{Managers, Networks},
     session::{OverTls, Session, SessionState},
@@ -27,7 +27,7 @@ const LOG_CALLS_WAITING_MAX: usize = 64;
 
 /// Opens the worker, then keeps a session and reads logs for managers.
 pub(crate) struct AgentSide {
-    pub(crate) host: NodeContextOfHost,
+    pub(crate) host: HostContext,
     pub(crate) node_id: NodeId,
     pub(crate) data_path_addr: Option<IpAddr>,
     pub(crate) identity: Arc<LiveIdentity>,
@@ -132,7 +132,7 @@ async fn tell_accepted(state: Arc<watch::Sender<SessionState>>, calls: Arc<Conta
 }
 
 /// Opens the worker of this host for this node.
-pub(crate) async fn open_worker(host: &NodeContextOfHost, node_id: NodeId) -> Result<WorkerHandle, String> {
+pub(crate) async fn open_worker(host: &HostContext, node_id: NodeId) -> Result<WorkerHandle, String> {
     let config = WorkerConfig {
         dir: Some(host.paths.worker.clone()),
         node_id,

@@ -1,7 +1,7 @@
 //! The manager process as the member has it.
 
 use crate::{
-    daemon::node::NodeContextOfHost,
+    daemon::host::HostContext,
     identity::{
         address::{self, Interface},
         record::{NodeRecord, Phase},
@@ -39,7 +39,7 @@ impl RunningManager {
 }
 
 /// How to run this host's manager.
-pub(crate) fn manager_command(host: &NodeContextOfHost, record: &NodeRecord, start: Start) -> ManagerCommand {
+pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: Start) -> ManagerCommand {
     let paths = &host.paths;
     ManagerCommand {
         unit: host.config.manager_unit.as_ref().map(|name| Unit::new(name, &host.config.runtime_dir)),
@@ -58,14 +58,14 @@ pub(crate) fn manager_command(host: &NodeContextOfHost, record: &NodeRecord, sta
 }
 
 /// Runs the manager of a node that is in a cluster. It has state, or joins the others.
-pub(crate) fn start_manager(host: &NodeContextOfHost, record: &NodeRecord, own: NodeId) -> RunningManager {
+pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, own: NodeId) -> RunningManager {
     let others = record.managers.iter().filter(|manager| manager.node_id != own);
     let start = Start::Join(others.map(|manager| manager.addr.clone()).collect());
     RunningManager::start(manager_command(host, record, start))
 }
 
 /// Stops what an earlier agent left running of a membership that is over.
-pub(crate) async fn stop_left_over_manager(host: &NodeContextOfHost) {
+pub(crate) async fn stop_left_over_manager(host: &HostContext) {
     let record = NodeRecord {
         phase: Phase::Leaving,
         node_id: None,

@@ -5,12 +5,13 @@
 
 mod agent_side;
 mod container_calls;
+mod lifecycle;
 mod manager;
 
 pub(crate) use agent_side::open_worker;
 pub(crate) use manager::{RunningManager, manager_command, start_manager, stop_left_over_manager};
 
-use super::node::NodeContextOfHost;
+use super::host::HostContext;
 use crate::{
     chain,
     executor::NodeContext,
@@ -23,9 +24,11 @@ use crate::{
     membership::{InitError, ManagerView, NodeView},
     session::SessionState,
     supervisor::{self, ManagerState, Stop},
+    watch_ext::send_if_changed,
     worker::WorkerHandle,
 };
 use agent_side::AgentSide;
+use lifecycle::ManagerLifecycle;
 use manager::{data_path_addr, own_addresses};
 use std::{
     net::SocketAddr,
@@ -43,7 +46,7 @@ const SESSION_STOP: Duration = Duration::from_secs(3);
 
 /// A node that is in a swarm.
 pub(crate) struct Member {
-    host: NodeContextOfHost,
+    host: HostContext,
     file: RecordFile,
     certificates: CertStore,
     record: NodeRecord,
@@ -60,13 +63,7 @@ pub(crate) struct Member {
     wish: watch::Sender<Wish>,
     worker: Arc<watch::Sender<Option<WorkerHandle>>>,
     news: News,
-    manager: Option<RunningManager>,
-    /// The manager said that it is no member; none is started before a renewal has told what this node is.
-    awaits_role: bool,
-    /// Of a demotion that was interrupted a manager may still run: the certificate is replaced first, then the manager goes.
-    has_left_over: bool,
-    /// The state of a former manager is still to be removed; none is started on it.
-    is_unwiped: bool,
+    manager: ManagerLifecycle,
     /// The certificate that was looked at last.
     chain: String,
     /// The name of what this node's key is sealed with on the disk, or will be when it was renewed.
@@ -95,15 +92,13 @@ struct News {
 
 impl Member {
     /// Starts the loops of a member with this record and these certificates. `manager` runs already after an init.
-    pub(crate) fn start(
-        host: NodeContextOfHost,
-        record: NodeRecord,
-        node_id: NodeId,
-        stored: Stored,
-        manager: Option<RunningManager>,
-    ) -> Self {
+    pub(crate) fn start(host: HostContext, record: NodeRecord, node_id: NodeId, stored: Stored, manager: Option<RunningManager>) -> Self {
         let certificates = CertStore::new(&host.paths.state_dir);
-        let has_left_over = role_of(stored.credentials.identity().role) == Role::Worker;
+        let manager = match manager {
+            Some(manager) => ManagerLifecycle::Running(manager),
+            None if role_of(stored.credentials.identity().role) == Role::Worker => ManagerLifecycle::PossiblyOrphaned,
+            None => ManagerLifecycle::Stopped,
+        };
         let seal = seal_of(&certificates);
         let chain = stored.credentials.chain_pem().to_owned();
         let identity = Arc::new(LiveIdentity::new(stored.credentials));
@@ -149,9 +144,6 @@ impl Member {
                 roots: roots_news,
             },
             manager,
-            awaits_role: false,
-            has_left_over,
-            is_unwiped: false,
             chain,
             seal,
             task_defaults: TaskDefaults::default(),
@@ -172,7 +164,7 @@ impl Member {
     pub(crate) async fn changed(&mut self) -> Result<(), LoopEnded> {
         let news = &mut self.news;
         let manager = async {
-            let Some(manager) = &mut self.manager else { return std::future::pending().await };
+            let ManagerLifecycle::Running(manager) = &mut self.manager else { return std::future::pending().await };
             if manager.state.changed().await.is_ok() {
                 return Ok(());
             }
@@ -219,11 +211,10 @@ impl Member {
         self.ensure_manager().await;
         self.tell_description().await;
         // Last: it takes seconds, and the session needs all of the above.
-        if self.has_left_over {
+        if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
             stop_left_over_manager(&self.host).await;
             self.stop_sealing();
-            self.has_left_over = false;
-            self.is_unwiped = true;
+            self.manager = ManagerLifecycle::PendingWipe { then_await_role: false };
             self.wipe_manager();
         }
         if self.is_ready_now() {
@@ -233,7 +224,7 @@ impl Member {
 
     /// What the host is to its swarm.
     pub(crate) fn view(&self) -> NodeView {
-        let manager_state = self.manager.as_ref().map(|manager| manager.state.borrow().clone());
+        let manager_state = self.manager.state();
         let session = self.session_state.borrow().clone();
         let renewal = self.renewal_state.borrow().clone();
         // The manager of the session knows better than the one that issued the certificate.
@@ -280,8 +271,8 @@ impl Member {
 
     /// Whether the manager of this host answers, or none is due.
     pub(crate) fn is_manager_ready(&self) -> bool {
-        match &self.manager {
-            Some(manager) => matches!(*manager.state.borrow(), ManagerState::Ready(_)),
+        match self.manager.state() {
+            Some(state) => matches!(state, ManagerState::Ready(_)),
             None => self.role() == Role::Worker,
         }
     }
@@ -294,17 +285,17 @@ impl Member {
         if let Some(worker) = worker {
             worker.shutdown().await;
         }
-        if let Some(manager) = self.manager.take() {
+        if let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) {
             manager.stop(how).await;
         }
     }
 
     /// Starts the manager anew, alone, with everything that it knows.
     pub(crate) async fn force_new_cluster(&mut self) -> Result<NodeId, InitError> {
-        if self.manager.as_ref().is_some_and(|manager| *manager.state.borrow() == ManagerState::Locked) {
+        if self.manager.state() == Some(ManagerState::Locked) {
             return Err(InitError::Locked);
         }
-        let Some(manager) = self.manager.take() else { return Err(InitError::NotManager) };
+        let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) else { return Err(InitError::NotManager) };
         manager.stop(Stop::WithManager).await;
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
@@ -338,20 +329,16 @@ impl Member {
     }
 
     /// Tells another manager that this node leaves; a hint that shortens the wait for it to be found missing.
-    pub(crate) async fn tell_leaving(identity: Arc<LiveIdentity>, roots: RootBundle, managers: Vec<RemoteManager>, own: NodeId) {
-        for manager in managers.into_iter().filter(|manager| manager.node_id != own) {
-            match crate::identity::ca_calls::leave(&manager.addr, Arc::clone(&identity), &roots).await {
+    pub(crate) async fn announce_leave(&self) {
+        let roots = self.roots.borrow().clone();
+        for manager in self.record.managers.iter().filter(|manager| manager.node_id != self.node_id) {
+            match crate::identity::ca_calls::leave(&manager.addr, Arc::clone(&self.identity), &roots).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::info!(%error, "a manager could not be told that this node leaves")
                 }
             }
         }
-    }
-
-    /// What [`Member::tell_leaving`] needs.
-    pub(crate) fn farewell(&self) -> (Arc<LiveIdentity>, RootBundle, Vec<RemoteManager>, NodeId) {
-        (Arc::clone(&self.identity), self.roots.borrow().clone(), self.record.managers.clone(), self.node_id)
     }
 
     fn role(&self) -> Role {
@@ -375,13 +362,9 @@ impl Member {
             if let Err(error) = self.file.save(&self.record) {
                 tracing::error!(error = %chain(&error), "the list of managers could not be saved");
             }
-            self.managers.send_if_modified(|known| {
-                let is_other = *known != orders.managers;
-                known.clone_from(&orders.managers);
-                is_other
-            });
+            send_if_changed(&self.managers, orders.managers.clone());
         }
-        if self.take_roots(&orders.root_ca) && self.manager.is_some() {
+        if self.take_roots(&orders.root_ca) && self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
         self.wish.send_if_modified(|wish| {
@@ -430,8 +413,8 @@ impl Member {
         current.chain_pem().clone_into(&mut self.chain);
         // What was in force when it was saved may have been so only for a moment, unseen by us.
         self.seal = seal_of(&self.certificates);
-        self.awaits_role = false;
-        if self.manager.is_some() {
+        self.manager.on_certificate_renewed();
+        if self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
     }
@@ -439,7 +422,7 @@ impl Member {
     /// Where managers are locked, the node's key is sealed on the disk by what the manager says. The key that lay there open is not
     /// used any more.
     fn follow_seal(&mut self) {
-        let Some(manager) = &self.manager else { return };
+        let ManagerLifecycle::Running(manager) = &self.manager else { return };
         if let ManagerState::Ready(status) = &*manager.state.borrow()
             && status.certificate_seal != self.seal
         {
@@ -457,36 +440,35 @@ impl Member {
 
     /// A manager runs exactly if the certificate says that this node is one.
     async fn ensure_manager(&mut self) {
-        let is_refused = self.manager.as_ref().is_some_and(|manager| *manager.state.borrow() == ManagerState::NotMember);
+        let is_refused = self.manager.state() == Some(ManagerState::NotMember);
         let is_wanted = self.role() == Role::Manager;
         if (is_refused || !is_wanted)
-            && let Some(manager) = self.manager.take()
+            && let Some(manager) = self.manager.take_running(ManagerLifecycle::PendingWipe { then_await_role: is_refused })
         {
             manager.stop(Stop::WithManager).await;
             self.stop_sealing();
-            self.is_unwiped = true;
             self.own.send_replace(Vec::new());
             if is_refused {
-                self.awaits_role = true;
                 self.wish.send_modify(|wish| wish.forced += 1);
             }
         }
         self.wipe_manager();
-        if is_wanted && self.manager.is_none() && !self.awaits_role && !self.has_left_over && !self.is_unwiped {
-            self.manager = Some(start_manager(&self.host, &self.record, self.node_id));
+        if is_wanted && matches!(self.manager, ManagerLifecycle::Stopped) {
+            self.manager = ManagerLifecycle::Running(start_manager(&self.host, &self.record, self.node_id));
         }
-        if self.manager.is_some() && self.own.borrow().is_empty() {
+        if self.manager.is_running() && self.own.borrow().is_empty() {
             self.own.send_replace(own_addresses(&self.record, &interfaces().unwrap_or_default()));
         }
     }
 
     /// Removes the state of a former manager that has stopped; tried again when it fails. A later promotion must not find it.
     fn wipe_manager(&mut self) {
+        let ManagerLifecycle::PendingWipe { then_await_role } = self.manager else { return };
         // As long as the node's key is sealed, only what is in that state opens it after a boot.
-        let is_sealed = || !matches!(self.certificates.sealed_with(), Ok(None));
-        if self.is_unwiped && !is_sealed() {
+        if matches!(self.certificates.sealed_with(), Ok(None)) {
             match self.host.paths.wipe_manager() {
-                Ok(()) => self.is_unwiped = false,
+                Ok(()) if then_await_role => self.manager = ManagerLifecycle::AwaitingRole,
+                Ok(()) => self.manager = ManagerLifecycle::Stopped,
                 Err(error) => tracing::error!(%error, "the state of the former manager could not be removed"),
             }
         }
@@ -514,11 +496,7 @@ impl Member {
                 tracing::warn!(%error, "the issuer of this node's certificate is not known")
             }
         }
-        let is_new = self.told.send_if_modified(|told| {
-            let is_new = told.as_ref() != Some(&description);
-            *told = Some(description);
-            is_new
-        });
+        let is_new = send_if_changed(&self.told, Some(description));
         // A worker that was just opened has to be told too.
         if is_new || is_other_worker {
             self.tell_worker().await;

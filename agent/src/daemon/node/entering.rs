@@ -1,12 +1,13 @@
 //! Getting into a swarm: making one, or joining one.
 
 use super::{
-    NodeContextOfHost,
-    node_loop::{Initializing, NodeLoop, State, Waiting},
+    locked::LockedOut,
+    node_loop::{INIT_TIMEOUT, Initializing, NodeLoop, State, Waiting},
 };
 use crate::{
     chain,
     daemon::{
+        host::HostContext,
         member::{Member, RunningManager, manager_command},
         paths::wipe,
     },
@@ -26,8 +27,6 @@ use swarm_protocol::Generation;
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{sync::oneshot, time::Instant};
 
-/// How long a first manager may take to make the cluster.
-pub(crate) const INIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an init waits for the first session once the manager is ready; the cluster exists by then.
 const INIT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a join is waited for. Docker's number.
@@ -168,6 +167,17 @@ impl NodeLoop {
         Ok(State::Joining(task))
     }
 
+    /// Goes on as a member if that is possible now.
+    pub(super) fn try_unlocked(&mut self) {
+        let State::Locked(locked) = &self.state else { return };
+        let Some(stored) = locked.certificates(&self.host) else { return };
+        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
+            let LockedOut { record, node_id, manager } = *locked;
+            tracing::info!(node = %node_id, "this node's key is open again");
+            self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
+        }
+    }
+
     /// A join got its certificate, or failed for good.
     pub(crate) fn joined(&mut self, result: Result<NodeRecord, JoinError>) {
         let result = result.and_then(|record| {
@@ -199,7 +209,7 @@ impl NodeLoop {
     }
 }
 
-fn load_certificates(host: &NodeContextOfHost, node_id: NodeId) -> Result<Stored, String> {
+fn load_certificates(host: &HostContext, node_id: NodeId) -> Result<Stored, String> {
     let stored = CertStore::new(&host.paths.state_dir).load().map_err(|error| chain(&error))?;
     let stored = stored.ok_or("the certificate is missing")?;
     if stored.credentials.identity().node_id == node_id.as_str() {

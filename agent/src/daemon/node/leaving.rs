@@ -1,15 +1,9 @@
 //! Getting out of a swarm.
 
-use super::{
-    LEFT, NodeContextOfHost,
-    node_loop::{NodeLoop, State, Waiting},
-};
+use super::node_loop::{NodeLoop, State, Waiting};
 use crate::{
     chain,
-    daemon::{
-        member::{Member, open_worker},
-        paths::wipe,
-    },
+    daemon::{host::HostContext, member::open_worker, paths::wipe},
     identity::record::{NodeRecord, Phase, RecordFile},
     membership::{InitError, JoinError, LeaveError, ManagerView},
     supervisor::{self, ManagerCounts, Stop},
@@ -21,6 +15,8 @@ use tokio::time::{Instant, timeout};
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two attempts to finish a leave that a crash interrupted.
 const LEAVE_RETRY: Duration = Duration::from_secs(5);
+
+const LEFT: &str = "this node was told to leave";
 
 const BEGIN: &str = "You are attempting to leave the swarm on a node that is participating as a manager. ";
 const LAST: &str = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ";
@@ -80,9 +76,7 @@ impl NodeLoop {
         let saved = RecordFile::new(&self.host.paths.state_dir).save(&record);
         saved.map_err(|error| LeaveError::State(chain(&error)))?;
         // While there is still a leader to hear it: that may be the manager of this very host.
-        let (identity, roots, managers, own) = member.farewell();
-        let told = Member::tell_leaving(identity, roots, managers, own);
-        if timeout(FAREWELL_TIMEOUT, told).await.is_err() {
+        if timeout(FAREWELL_TIMEOUT, member.announce_leave()).await.is_err() {
             tracing::info!("no manager could be told in time that this node leaves");
         }
         if view.manager != ManagerView::None {
@@ -93,6 +87,17 @@ impl NodeLoop {
             member.stop(Stop::WithManager).await;
         }
         self.finish_leaving().await
+    }
+
+    async fn leave_locked(&mut self, force: bool) -> Result<(), LeaveError> {
+        if !force {
+            return Err(LeaveError::Locked);
+        }
+        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
+            let record = locked.stop(Stop::WithManager).await;
+            self.state = State::Stuck { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
+        }
+        self.leave_stuck(force).await
     }
 
     /// Leaves with what is left of a membership.
@@ -141,7 +146,7 @@ impl NodeLoop {
 }
 
 /// Takes away what tasks had in memory, secrets above all: containers may be left behind, what they were told is not.
-pub(super) async fn release_files(host: &NodeContextOfHost) {
+pub(super) async fn release_files(host: &HostContext) {
     if let Err(error) = host.executor.release_all().await {
         tracing::error!(error = chain(&error), "files of this node's tasks, which may be secrets, are left behind");
     }

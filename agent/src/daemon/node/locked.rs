@@ -1,15 +1,14 @@
 //! A member that nobody can be told of: its key is sealed on the disk, and what opens it comes with the unlock key. So it is after
 //! a boot of a manager's host while managers are locked. Only the manager runs, and waits for the key.
 
-use super::{
-    NodeContextOfHost,
-    node_loop::{NodeLoop, State},
-};
 use crate::{
     chain,
-    daemon::member::{Member, RunningManager, host_of, start_manager},
+    daemon::{
+        host::HostContext,
+        member::{RunningManager, host_of, start_manager},
+    },
     identity::record::NodeRecord,
-    membership::{LeaveError, ManagerView, NodeView},
+    membership::{ManagerView, NodeView},
     supervisor::{ManagerState, Stop},
 };
 use std::time::Duration;
@@ -23,14 +22,14 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// What there is of the member.
 pub(crate) struct LockedOut {
-    record: NodeRecord,
-    node_id: NodeId,
-    manager: RunningManager,
+    pub(super) record: NodeRecord,
+    pub(super) node_id: NodeId,
+    pub(super) manager: RunningManager,
 }
 
 impl LockedOut {
     /// Starts the manager.
-    pub(super) fn start(host: &NodeContextOfHost, record: NodeRecord, node_id: NodeId) -> Self {
+    pub(super) fn start(host: &HostContext, record: NodeRecord, node_id: NodeId) -> Self {
         tracing::warn!(node = %node_id, "this node's key is sealed; it takes part in its swarm when its manager is unlocked");
         let manager = start_manager(host, &record, node_id);
         Self { record, node_id, manager }
@@ -70,7 +69,7 @@ impl LockedOut {
     }
 
     /// The certificates, once the manager has said what opens them.
-    fn certificates(&self, host: &NodeContextOfHost) -> Option<Stored> {
+    pub(super) fn certificates(&self, host: &HostContext) -> Option<Stored> {
         let certificates = CertStore::new(&host.paths.state_dir);
         match certificates.settle().and_then(|()| certificates.load()) {
             Ok(stored) => stored,
@@ -86,29 +85,5 @@ impl LockedOut {
     pub(super) async fn stop(self, how: Stop) -> NodeRecord {
         self.manager.stop(how).await;
         self.record
-    }
-}
-
-impl NodeLoop {
-    /// Goes on as a member if that is possible now.
-    pub(super) fn try_unlocked(&mut self) {
-        let State::Locked(locked) = &self.state else { return };
-        let Some(stored) = locked.certificates(&self.host) else { return };
-        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
-            let LockedOut { record, node_id, manager } = *locked;
-            tracing::info!(node = %node_id, "this node's key is open again");
-            self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
-        }
-    }
-
-    pub(super) async fn leave_locked(&mut self, force: bool) -> Result<(), LeaveError> {
-        if !force {
-            return Err(LeaveError::Locked);
-        }
-        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
-            let record = locked.stop(Stop::WithManager).await;
-            self.state = State::Stuck { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
-        }
-        self.leave_stuck(force).await
     }
 }

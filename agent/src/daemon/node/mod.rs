@@ -9,18 +9,16 @@ mod locked;
 mod node_loop;
 mod restore;
 
-use super::paths::Paths;
+pub use restore::NodeStartError;
+
+use super::{host::HostContext, paths::Paths};
 use crate::{
-    config::Config,
-    executor::Executor,
-    identity::record::RecordError,
     membership::{InitError, JoinError, LeaveError, ManagerStatus, ManagerView, Membership, NodeView, Pending, UnlockError},
-    network::Networks,
     supervisor,
 };
-use node_loop::NodeLoop;
-use std::{sync::Arc, time::Duration};
-use swarm_types::{InitRequest, JoinRequest, NodeDescription, NodeId};
+use node_loop::{Command, NodeLoop, STOPPING};
+use std::time::Duration;
+use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
@@ -32,40 +30,6 @@ const COMMANDS: usize = 16;
 /// How long an unlocked manager is waited for. Docker's number.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why what was asked for did not come about.
-const STOPPING: &str = "the agent is stopping";
-const LEFT: &str = "this node was told to leave";
-
-/// What the node loop has of its host.
-#[derive(Clone)]
-pub(crate) struct NodeContextOfHost {
-    pub(crate) config: Config,
-    pub(crate) paths: Paths,
-    pub(crate) executor: Arc<dyn Executor>,
-    /// What the host carries of cluster networks.
-    pub(crate) networks: Networks,
-    /// What the host is, without what depends on the swarm.
-    pub(crate) description: watch::Receiver<Option<NodeDescription>>,
-}
-
-/// The node's state on disk cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeStartError {
-    /// The record.
-    #[error(transparent)]
-    Record(#[from] RecordError),
-    /// What is left of an unfinished attempt cannot be removed.
-    #[error("could not remove what an unfinished init or join left: {0}")]
-    Wipe(String),
-}
-
-enum Command {
-    Init(Box<InitRequest>, oneshot::Sender<Result<NodeId, InitError>>),
-    Join(JoinRequest, oneshot::Sender<Result<(), JoinError>>),
-    Leave { force: bool, reply: oneshot::Sender<Result<(), LeaveError>> },
-    Stop { reply: oneshot::Sender<()> },
-}
-
 /// Asks the node loop.
 #[derive(Clone)]
 pub(crate) struct Node {
@@ -76,7 +40,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// Reads what is on disk and gives the loop, to be spawned.
-    pub(crate) async fn start(host: NodeContextOfHost) -> Result<(Self, impl Future<Output = ()> + Send), NodeStartError> {
+    pub(crate) async fn start(host: HostContext) -> Result<(Self, impl Future<Output = ()> + Send), NodeStartError> {
         let (commands, received) = mpsc::channel(COMMANDS);
         let (view, seen) = watch::channel(NodeView::default());
         let paths = host.paths.clone();

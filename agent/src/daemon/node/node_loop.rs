@@ -1,18 +1,34 @@
 //! The loop that owns this host's membership.
 
-use super::{Command, NodeContextOfHost, STOPPING, entering, locked::LockedOut};
+use super::locked::LockedOut;
 use crate::{
-    daemon::member::{LoopEnded, Member, RunningManager},
+    daemon::{
+        host::HostContext,
+        member::{LoopEnded, Member, RunningManager},
+    },
     identity::record::NodeRecord,
-    membership::{InitError, JoinError, ManagerView, NodeView},
+    membership::{InitError, JoinError, LeaveError, ManagerView, NodeView},
     supervisor::{ManagerState, Stop},
+    watch_ext::send_if_changed,
 };
-use swarm_types::{LocalNodeState, NodeId};
+use std::time::Duration;
+use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinHandle,
     time::{Instant, sleep_until},
 };
+
+/// How long a first manager may take to make the cluster.
+pub(crate) const INIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const STOPPING: &str = "the agent is stopping";
+
+pub(super) enum Command {
+    Init(Box<InitRequest>, oneshot::Sender<Result<NodeId, InitError>>),
+    Join(JoinRequest, oneshot::Sender<Result<(), JoinError>>),
+    Leave { force: bool, reply: oneshot::Sender<Result<(), LeaveError>> },
+    Stop { reply: oneshot::Sender<()> },
+}
 
 /// What the host is to a swarm.
 pub(crate) enum State {
@@ -59,7 +75,7 @@ pub(crate) enum Waiting {
 
 /// Owns the membership.
 pub(crate) struct NodeLoop {
-    pub(crate) host: NodeContextOfHost,
+    pub(crate) host: HostContext,
     commands: mpsc::Receiver<Command>,
     pub(crate) view: watch::Sender<NodeView>,
     pub(crate) state: State,
@@ -84,7 +100,7 @@ enum Wake {
 
 impl NodeLoop {
     /// In this state, with these ends of channels.
-    pub(crate) fn new(host: NodeContextOfHost, commands: mpsc::Receiver<Command>, view: watch::Sender<NodeView>, state: State) -> Self {
+    pub(super) fn new(host: HostContext, commands: mpsc::Receiver<Command>, view: watch::Sender<NodeView>, state: State) -> Self {
         Self { host, commands, view, state, waiting: Waiting::Nobody, replies: Vec::new() }
     }
 
@@ -183,7 +199,7 @@ impl NodeLoop {
                         self.init_failed(InitError::Manager("the manager took itself for no member".to_owned())).await;
                     }
                     ManagerState::Starting if init.give_up_at <= Instant::now() => {
-                        let error = format!("the manager did not become ready within {} s", entering::INIT_TIMEOUT.as_secs());
+                        let error = format!("the manager did not become ready within {} s", INIT_TIMEOUT.as_secs());
                         self.init_failed(InitError::Manager(error)).await;
                     }
                     // A manager that is just being made is not locked.
@@ -226,11 +242,7 @@ impl NodeLoop {
                 ..NodeView::default()
             },
         };
-        self.view.send_if_modified(|known| {
-            let is_new = *known != view;
-            *known = view;
-            is_new
-        });
+        send_if_changed(&self.view, view);
     }
 
     /// Answers whoever waits, if there is something to say.

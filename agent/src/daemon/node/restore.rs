@@ -1,15 +1,16 @@
 //! What a starting agent makes of what an earlier one left.
 
-use super::{NodeContextOfHost, NodeStartError, leaving::release_files, locked::LockedOut, node_loop::State};
+use super::{leaving::release_files, locked::LockedOut, node_loop::State};
 use crate::{
     chain,
     daemon::{
+        host::HostContext,
         member::{Member, stop_left_over_manager},
         paths::wipe,
     },
     identity::{
         ca_calls,
-        record::{Found, NodeRecord, RecordFile, settle},
+        record::{Found, NodeRecord, RecordError, RecordFile, settle},
         role_of,
     },
     supervisor,
@@ -22,8 +23,19 @@ use tokio::time::{Instant, timeout};
 /// How long the other managers may take to let this one out of their group.
 const LEAVE_GROUP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The node's state on disk cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeStartError {
+    /// The record.
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    /// What is left of an unfinished attempt cannot be removed.
+    #[error("could not remove what an unfinished init or join left: {0}")]
+    Wipe(String),
+}
+
 /// Reads the state folder, finishes what was interrupted, and starts the loops of a member.
-pub(crate) async fn restore(host: &NodeContextOfHost) -> Result<State, NodeStartError> {
+pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError> {
     let file = RecordFile::new(&host.paths.state_dir);
     let record = file.load()?;
     let on_disk = record.clone();

@@ -1,0 +1,52 @@
+//! The life cycle of the manager on a host that is in a swarm.
+//!
+//! The manager runs if and only if the node's certificate has the manager role. The agent persists nothing else about a promotion or
+//! a demotion, so a crash may interrupt either at any step. A promoted manager never starts on the Raft state of a demoted one.
+
+use super::manager::RunningManager;
+use crate::supervisor::ManagerState;
+
+pub(super) enum ManagerLifecycle {
+    /// No manager runs. This is the only state in which one may start.
+    Stopped,
+    Running(RunningManager),
+    /// The agent started with a worker certificate. A manager may still run, because a demotion replaces the certificate first.
+    PossiblyOrphaned,
+    /// The manager has stopped, and the agent has yet to remove its state.
+    PendingWipe {
+        then_await_role: bool,
+    },
+    /// The manager was removed from the Raft membership. The next certificate decides the node's role.
+    AwaitingRole,
+}
+
+impl ManagerLifecycle {
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self, Self::Running(_))
+    }
+
+    /// Returns the state that the supervisor last published, if the manager runs.
+    pub(super) fn state(&self) -> Option<ManagerState> {
+        let Self::Running(manager) = self else { return None };
+        Some(manager.state.borrow().clone())
+    }
+
+    /// Moves from `Running` to `next` and returns the manager, which the caller must stop. Leaves any other state unchanged.
+    pub(super) fn take_running(&mut self, next: Self) -> Option<RunningManager> {
+        match std::mem::replace(self, next) {
+            Self::Running(manager) => Some(manager),
+            other => {
+                *self = other;
+                None
+            }
+        }
+    }
+
+    pub(super) fn on_certificate_renewed(&mut self) {
+        match self {
+            Self::AwaitingRole => *self = Self::Stopped,
+            Self::PendingWipe { then_await_role } => *then_await_role = false,
+            Self::Stopped | Self::Running(_) | Self::PossiblyOrphaned => {}
+        }
+    }
+}
