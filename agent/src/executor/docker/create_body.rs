@@ -1,10 +1,9 @@
 //! A container order in the engine's words. Pure, and the whole of what a service's template does to its containers.
 
-use super::super::{ContainerOrder, ExecutorError, order::stop_grace};
+use super::super::{Attachment, ContainerOrder, ExecutorError, order::stop_grace};
 use super::image::familiar;
-use super::networks::{ALL_AT_ONCE, at_once, endpoint};
 use super::view::{self, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID};
-use crate::network::{RESOLV_CONF, Resolver};
+use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bollard::models::{
     ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, Mount, MountBindOptions,
@@ -16,6 +15,9 @@ use std::{
     path::{Path, PathBuf},
 };
 use swarm_types::{ApiVersion, DnsConfig, PortConfig, Privileges};
+
+/// Engines from this version on take all networks of a container when it is made; older ones take one.
+pub(super) const ALL_AT_ONCE: ApiVersion = ApiVersion::new(1, 44);
 
 /// How the order's container is on cluster networks.
 #[derive(Debug, Default)]
@@ -61,6 +63,21 @@ fn networking(order: &ContainerOrder, networks: &[String], api: ApiVersion) -> O
     let beside = order.network_beside().filter(|_| api >= ALL_AT_ONCE).map(|name| (name.to_owned(), EndpointSettings::default()));
     let endpoints: HashMap<_, _> = places.map(|(attachment, name)| (name.clone(), endpoint(attachment))).chain(beside).collect();
     (!endpoints.is_empty()).then_some(NetworkingConfig { endpoints_config: Some(endpoints) })
+}
+
+/// The attachments that the engine takes when it makes the container.
+fn at_once(order: &ContainerOrder, api: ApiVersion) -> &[Attachment] {
+    let count = if api < ALL_AT_ONCE { 1 } else { order.attachments.len() };
+    &order.attachments[..count.min(order.attachments.len())]
+}
+
+/// A container's place on a network, for our driver. Names are not for the engine: it would answer them itself.
+pub(super) fn endpoint(attachment: &Attachment) -> EndpointSettings {
+    let ipv4 = (OPTION_ADDRESS.to_owned(), attachment.address.to_string());
+    let ipv6 = attachment.ipv6.map(|address| (OPTION_ADDRESS_IPV6.to_owned(), address.to_string()));
+    let own = std::iter::once(ipv4).chain(ipv6);
+    let options = attachment.driver_opts.iter().map(|(key, value)| (key.clone(), value.clone())).chain(own);
+    EndpointSettings { driver_opts: Some(options.collect()), ..EndpointSettings::default() }
 }
 
 /// The user's labels, then the system's, which win.

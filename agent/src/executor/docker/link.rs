@@ -5,7 +5,10 @@
 
 use super::super::ExecutorError;
 use crate::{Endpoint, InvalidEndpoint};
-use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error as BollardError};
+use bollard::{
+    API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error as BollardError, models::ContainerInspectResponse,
+    query_parameters::InspectContainerOptions,
+};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -94,6 +97,16 @@ impl EngineLink {
     /// Where the engine answers, for calls that the client library cannot make.
     pub(super) fn endpoint(&self) -> Result<Endpoint, InvalidEndpoint> {
         Endpoint::parse(&self.host, DEFAULT_PORT)
+    }
+
+    /// A container as the engine tells of it; `None` if there is none of this id or name.
+    pub(super) async fn inspect_container(&self, engine: &Engine, name: &str) -> Result<Option<ContainerInspectResponse>, ExecutorError> {
+        let inspected = engine.docker().inspect_container(name, None::<InspectContainerOptions>);
+        match inspected.await {
+            Ok(inspected) => Ok(Some(inspected)),
+            Err(error) if status_of(&error) == Some(404) => Ok(None),
+            Err(error) => Err(self.judge(engine, error)),
+        }
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {

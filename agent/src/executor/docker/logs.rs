@@ -7,7 +7,6 @@
 
 use super::{
     super::{ContainerId, ExecutorError, LogPieces, Phase},
-    inspected,
     link::{ANSWER_MAX, EngineLink},
     view,
 };
@@ -52,7 +51,7 @@ pub(super) async fn until_started(
     let mut touched = touched.subscribe();
     loop {
         let engine = link.engine().await?;
-        if !inspected(link, &engine, id.as_str()).await?.is_some_and(|container| view::is_to_start(&container)) {
+        if !link.inspect_container(&engine, id.as_str()).await?.is_some_and(|container| view::is_to_start(&container)) {
             return Ok(());
         }
         // Who lags behind may have missed it, and looks again.
@@ -221,7 +220,7 @@ impl Log {
             return Err(cut_off("the engine broke off in the middle of a log"));
         }
         let engine = self.link.engine().await?;
-        let container = inspected(&self.link, &engine, self.id.as_str()).await?;
+        let container = self.link.inspect_container(&engine, self.id.as_str()).await?;
         let runs = container.as_ref().and_then(view::container).is_some_and(|container| matches!(container.phase, Phase::Running(_)));
         if self.options.follow && runs { Err(cut_off("the engine ended the log of a container that runs")) } else { Ok(()) }
     }

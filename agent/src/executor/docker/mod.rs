@@ -24,10 +24,10 @@ use crate::network::Applied;
 use bollard::{
     Docker,
     errors::Error as BollardError,
-    models::{ContainerInspectResponse, EventMessage, Mount},
+    models::{EventMessage, Mount},
     query_parameters::{
-        CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder,
-        RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, EventsOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
+        StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
     },
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
@@ -171,8 +171,8 @@ impl DockerExecutor {
                     tracing::warn!(task = %order.task_id, %warning, "the engine warns of a container");
                 }
                 let id = ContainerId::new(created.id);
-                if engine.api < networks::ALL_AT_ONCE && order.network_count() > 1 {
-                    let made = self.inspected(&engine, id.as_str()).await?;
+                if engine.api < create_body::ALL_AT_ONCE && order.network_count() > 1 {
+                    let made = self.link.inspect_container(&engine, id.as_str()).await?;
                     let vanished = || ExecutorError::Unready { what: format!("the container {} vanished", order.name), source: None };
                     self.connect_rest(&engine, order, names, &made.ok_or_else(vanished)?).await?;
                 }
@@ -194,7 +194,7 @@ impl DockerExecutor {
         engine: &Engine,
         conflict: BollardError,
     ) -> Result<Container, ExecutorError> {
-        let Some(present) = self.inspected(engine, &order.name).await? else {
+        let Some(present) = self.link.inspect_container(engine, &order.name).await? else {
             let what = format!("a container called {} is just being removed", order.name);
             return Err(ExecutorError::Unready { what, source: None });
         };
@@ -203,14 +203,10 @@ impl DockerExecutor {
         }
         let gone = || ExecutorError::Unready { what: format!("the old container {} is just being removed", order.name), source: None };
         self.connect_rest(engine, order, names, &present).await?;
-        let present = self.inspected(engine, &order.name).await?.ok_or_else(gone)?;
+        let present = self.link.inspect_container(engine, &order.name).await?.ok_or_else(gone)?;
         let container = view::container(&present).ok_or_else(gone)?;
         tracing::info!(task = %order.task_id, container = ?container.id, "adopted a container");
         Ok(container)
-    }
-
-    async fn inspected(&self, engine: &Engine, name: &str) -> Result<Option<ContainerInspectResponse>, ExecutorError> {
-        inspected(&self.link, engine, name).await
     }
 
     async fn list(&self, label: String) -> Result<Vec<OwnContainer>, ExecutorError> {
@@ -345,7 +341,7 @@ impl Executor for DockerExecutor {
     fn inspect<'a>(&'a self, id: &'a ContainerId) -> Step<'a, Option<Container>> {
         Box::pin(async move {
             let engine = self.link.engine().await?;
-            let inspected = self.inspected(&engine, id.as_str()).await?;
+            let inspected = self.link.inspect_container(&engine, id.as_str()).await?;
             Ok(inspected.as_ref().and_then(view::container))
         })
     }
@@ -405,16 +401,6 @@ async fn until_removed(docker: &Docker, id: &ContainerId) {
     let options = WaitContainerOptionsBuilder::new().condition("removed").build();
     let mut ended = std::pin::pin!(docker.wait_container(id.as_str(), Some(options)));
     let _ = timeout(ANSWER_MAX, ended.next()).await;
-}
-
-/// A container as the engine tells of it; `None` if there is none of this id or name.
-async fn inspected(link: &EngineLink, engine: &Engine, name: &str) -> Result<Option<ContainerInspectResponse>, ExecutorError> {
-    let inspected = engine.docker().inspect_container(name, None::<InspectContainerOptions>);
-    match inspected.await {
-        Ok(inspected) => Ok(Some(inspected)),
-        Err(error) if status_of(&error) == Some(404) => Ok(None),
-        Err(error) => Err(link.judge(engine, error)),
-    }
 }
 
 /// Server-side filters: without them every run of a health check would come as two events.

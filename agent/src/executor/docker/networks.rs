@@ -6,13 +6,13 @@
 
 use super::{
     DockerExecutor,
-    create_body::Places,
+    create_body::{Places, endpoint},
     link::{Engine, status_of},
     view::LABEL_TASK_ID,
 };
 use crate::{
     executor::{Attachment, ContainerOrder, ExecutorError, Step},
-    network::{EngineNetworks, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_NETWORK, Observed, RESOLV_CONF, ShadowNetwork, resolver},
+    network::{EngineNetworks, OPTION_NETWORK, Observed, RESOLV_CONF, ShadowNetwork, resolver},
 };
 use bollard::{
     models::{
@@ -29,10 +29,8 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::NodeNetwork;
-use swarm_types::{ApiVersion, NetworkId};
+use swarm_types::NetworkId;
 
-/// Engines from this version on take all networks of a container when it is made; older ones take one.
-pub(super) const ALL_AT_ONCE: ApiVersion = ApiVersion::new(1, 44);
 /// How long a network that a node was just told of may take until it is there or known to be impossible.
 const CARRIED_WITHIN: Duration = Duration::from_secs(10);
 /// Names the engine's own kind of network in its list.
@@ -277,19 +275,4 @@ fn would_miss(container: &ContainerSummary, network: &Network) -> bool {
     // The engine names the network of a container that never ran, and no more.
     let is_on = settings.is_some_and(|networks| networks.iter().any(|(name, place)| is_it(Some(name)) || is_it(place.network_id.as_ref())));
     is_on || is_it(container.host_config.as_ref().and_then(|config| config.network_mode.as_ref()))
-}
-
-/// The attachments that the engine takes when it makes the container.
-pub(super) fn at_once(order: &ContainerOrder, api: ApiVersion) -> &[Attachment] {
-    let count = if api < ALL_AT_ONCE { 1 } else { order.attachments.len() };
-    &order.attachments[..count.min(order.attachments.len())]
-}
-
-/// A container's place on a network, for our driver. Names are not for the engine: it would answer them itself.
-pub(super) fn endpoint(attachment: &Attachment) -> EndpointSettings {
-    let ipv4 = (OPTION_ADDRESS.to_owned(), attachment.address.to_string());
-    let ipv6 = attachment.ipv6.map(|address| (OPTION_ADDRESS_IPV6.to_owned(), address.to_string()));
-    let own = std::iter::once(ipv4).chain(ipv6);
-    let options = attachment.driver_opts.iter().map(|(key, value)| (key.clone(), value.clone())).chain(own);
-    EndpointSettings { driver_opts: Some(options.collect()), ..EndpointSettings::default() }
 }
