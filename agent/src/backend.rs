@@ -101,7 +101,7 @@ pub(crate) enum BackendError {
     Broken {
         endpoint: Endpoint,
         #[source]
-        source: hyper::Error,
+        source: Box<dyn Error + Send + Sync>,
     },
     /// The answer did not come in time.
     #[error("{endpoint} did not answer within {} ms", .after.as_millis())]
@@ -109,6 +109,12 @@ pub(crate) enum BackendError {
     /// The answer is longer than asked for.
     #[error("the answer of {endpoint} is longer than {bytes_max} bytes")]
     TooLong { endpoint: Endpoint, bytes_max: usize },
+}
+
+impl BackendError {
+    pub(crate) fn broken(endpoint: &Endpoint, source: impl Error + Send + Sync + 'static) -> Self {
+        Self::Broken { endpoint: endpoint.clone(), source: Box::new(source) }
+    }
 }
 
 /// A byte stream to a server.
@@ -135,8 +141,7 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let stream = connect(endpoint).await?;
-    let (sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|source| BackendError::Broken { endpoint: endpoint.clone(), source })?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|source| BackendError::broken(endpoint, source))?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
             // Whoever waits for the answer or its body gets the error too.
@@ -155,7 +160,7 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let mut sender = open(endpoint, || ()).await?;
-    sender.send_request(request).await.map_err(|source| BackendError::Broken { endpoint: endpoint.clone(), source })
+    sender.send_request(request).await.map_err(|source| BackendError::broken(endpoint, source))
 }
 
 /// A whole answer.
@@ -214,7 +219,7 @@ pub(crate) async fn collect(endpoint: &Endpoint, response: Response<Incoming>, b
     match Limited::new(body, bytes_max).collect().await {
         Ok(body) => Ok(Answer { status: head.status, headers: head.headers, body: body.to_bytes() }),
         Err(error) => match error.downcast::<hyper::Error>() {
-            Ok(source) => Err(BackendError::Broken { endpoint: endpoint.clone(), source: *source }),
+            Ok(source) => Err(BackendError::broken(endpoint, *source)),
             Err(other) => {
                 debug_assert!(other.is::<LengthLimitError>(), "a limited body breaks or is too long");
                 Err(BackendError::TooLong { endpoint: endpoint.clone(), bytes_max })

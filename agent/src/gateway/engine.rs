@@ -207,7 +207,7 @@ impl Engine {
     }
 
     async fn ask(&self, sender: &mut http1::SendRequest<Full<Bytes>>, path: &str) -> Result<Answer, BackendError> {
-        let broken = |source| BackendError::Broken { endpoint: self.endpoint.clone(), source };
+        let broken = |source: hyper::Error| BackendError::broken(&self.endpoint, source);
         let request = Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
         let request = request.body(Full::default()).expect("the paths are constants");
         sender.ready().await.map_err(broken)?;

@@ -1,13 +1,13 @@
 //! `/_ping` and `/info`: what is told of the engine and of the swarm together.
 
 use super::{
-    Gateway, Target, proxy,
+    Gateway, Target,
     reply::{self, Body},
     status::{self, Failure},
 };
 use crate::membership::{ManagerPhase, ManagerStatus, ManagerView, NodeView};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use swarm_types::{LocalNodeState, SwarmInfo};
@@ -51,10 +51,7 @@ impl Gateway {
 
     /// The engine's `/info` with our swarm in it.
     pub(super) async fn info(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
-        let uri = self.engine_uri(target).await?;
-        let forwarded = proxy::forward(self.engine.endpoint(), request, uri, &self.joined).await;
-        let response = forwarded.map_err(|error| self.engine_failure(&error))?;
-        self.engine.notice(response.headers());
+        let response = self.to_engine(request, target).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
@@ -72,7 +69,7 @@ impl Gateway {
         let swarm = serde_json::to_value(swarm).map_err(|error| unreadable(&error.to_string()))?;
         info.insert("Swarm".to_owned(), swarm);
         let text = serde_json::to_vec(&info).map_err(|error| unreadable(&error.to_string()))?;
-        forget_length(&mut head.headers);
+        head.headers.remove(header::CONTENT_LENGTH);
         Ok(Response::from_parts(head, reply::full(text)))
     }
 
@@ -88,10 +85,6 @@ impl Gateway {
 
 fn unreadable(what: &str) -> Failure {
     Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon's info cannot be read: {what}"))
-}
-
-fn forget_length(headers: &mut HeaderMap) {
-    headers.remove(header::CONTENT_LENGTH);
 }
 
 /// The `Swarm` header of a ping.

@@ -15,8 +15,8 @@ mod events;
 mod info;
 pub mod listen;
 mod local;
+mod manager_client;
 mod networks;
-mod pool;
 mod proxy;
 mod prune;
 mod reply;
@@ -32,13 +32,13 @@ pub use tls::{ServerTlsError, server_tls};
 
 use crate::error_chain::chain;
 use crate::{
-    backend::{BackendError, Endpoint},
+    backend::BackendError,
     membership::{ManagerView, Membership},
     network::Networks,
 };
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
-use pool::Pool;
+use manager_client::ManagerClient;
 use reply::Body;
 use route::{Route, route};
 use status::Failure;
@@ -58,7 +58,7 @@ const MANAGER_VERSION: HeaderName = HeaderName::from_static("x-swarm-api-version
 pub struct Gateway {
     engine: Arc<Engine>,
     membership: Arc<dyn Membership>,
-    manager: Pool,
+    manager: ManagerClient,
     /// Cluster networks that this host's own containers may be on.
     networks: Option<Networks>,
     /// Whether the last question that was to be joined with the engine's answer found no leader.
@@ -71,7 +71,7 @@ impl Gateway {
     /// The API in front of this engine and this node, with the manager's private socket at `manager_socket`.
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf) -> Self {
-        let manager = Pool::new(Endpoint::Unix(manager_socket));
+        let manager = ManagerClient::new(manager_socket);
         Self { engine, membership, manager, networks: None, is_leaderless: Arc::default(), joined: TaskTracker::new() }
     }
 

@@ -1,7 +1,7 @@
 //! Passing a request on, and what the two sides say after an upgrade.
 
 use super::{
-    pool::Pool,
+    manager_client::ManagerClient,
     reply::{self, Body},
 };
 use crate::backend::{self, BackendError, Endpoint};
@@ -53,18 +53,18 @@ pub(crate) async fn forward(
 ///
 /// Dropping the future closes the connection to the backend.
 pub(super) async fn forward_kept(
-    pool: &Pool,
+    manager_client: &ManagerClient,
     mut request: Request<Incoming>,
     uri: Uri,
     joined: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
-    if wants_upgrade(request.headers()) {
-        return forward(pool.endpoint(), request, uri, joined).await;
+    if wants_upgrade(request.headers()) || request.method() == http::Method::CONNECT {
+        return forward(manager_client.endpoint(), request, uri, joined).await;
     }
     make_ready(&mut request, uri, false);
-    let mut response = pool.send(request).await?;
+    let mut response = manager_client.send(request).await?;
     keep_end_to_end(response.headers_mut(), false);
-    Ok(response)
+    Ok(response.map(|body| body.boxed_unsync()))
 }
 
 fn make_ready(request: &mut Request<Incoming>, uri: Uri, is_upgrade: bool) {
