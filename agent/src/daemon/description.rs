@@ -96,7 +96,7 @@ impl DescriptionLoop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::fake::FakeEngine;
+    use crate::executor::fake::FakeEngine;
 
     /// Returns the seconds until the description is known, or is not known any more.
     async fn seconds_until(known: &mut watch::Receiver<Option<NodeDescription>>, is_there: bool) -> u64 {
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hanging_engine_is_noticed_as_soon_as_a_stopped_one() {
-        let engine = Arc::new(FakeEngine::new());
+        let engine = Arc::new(FakeEngine::<()>::default());
         let (_gone, engine_gone) = watch::channel(0);
         let (description, mut known) = watch::channel(None);
         let run = DescriptionLoop {
@@ -125,10 +125,10 @@ mod tests {
         assert_eq!(seconds_until(&mut known, false).await, AWAY_MAX.as_secs());
         engine.hangs.send_replace(false);
         assert_eq!(seconds_until(&mut known, true).await, 0);
-        engine.go_down();
+        engine.set_down(true);
         // The loop asks once a second after an error.
         assert!((30..=31).contains(&seconds_until(&mut known, false).await));
-        engine.come_back();
+        engine.set_down(false);
         assert!(seconds_until(&mut known, true).await <= 1);
     }
 }

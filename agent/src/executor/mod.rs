@@ -11,6 +11,7 @@
 //! never correctness.
 
 pub mod docker;
+pub mod fake;
 pub mod files;
 pub mod order;
 
@@ -60,14 +61,10 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Whether the files of this task are where its container looks for them. They are in memory, which a reboot empties. If
     /// nothing else is said here, containers are in name only and miss nothing.
-    fn has_files(&self, _task: TaskId) -> Step<'_, bool> {
-        Box::pin(async { Ok(true) })
-    }
+    fn has_files(&self, task: TaskId) -> Step<'_, bool>;
 
     /// Writes the files of a task again to where its container, which was made with them, looks for them.
-    fn write_files<'a>(&'a self, _task: TaskId, _files: &'a [TaskFile]) -> Step<'a, ()> {
-        Box::pin(async { Ok(()) })
-    }
+    fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> Step<'a, ()>;
 
     /// Removes the files in memory that the container of this task had. None is no error.
     fn release(&self, task: TaskId) -> Step<'_, ()>;

@@ -170,6 +170,4 @@ impl WorkerHandle {
 }
 
 #[cfg(test)]
-pub(crate) mod fake;
-#[cfg(test)]
 mod tests;

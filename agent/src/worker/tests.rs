@@ -1,7 +1,10 @@
 //! The worker against an engine in memory. Time is virtual: waits end when nothing else can happen.
 
-use super::{fake::FakeEngine, *};
-use crate::executor::{ContainerEventKind, Ended, Health, Phase, Running};
+use super::*;
+use crate::executor::{
+    ContainerEventKind, Ended, Health, Phase, Running,
+    fake::{self, Hooks, Operation},
+};
 use std::time::Duration;
 use swarm_protocol::{AssignedTask, PayloadOrders, SharedSpec};
 use swarm_types::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
@@ -11,6 +14,40 @@ mod losses;
 
 /// Virtual time in which everything that can happen has happened.
 const SETTLED: Duration = Duration::from_secs(120);
+
+type FakeEngine = fake::FakeEngine<OperationLog>;
+
+/// The engine's operations, each as `<verb> <task id prefix>`.
+#[derive(Default)]
+struct OperationLog(Vec<String>);
+
+impl Hooks for OperationLog {
+    fn before(&mut self, operation: Operation<'_>, _task: TaskId, phase: Option<&Phase>) -> Option<Duration> {
+        let has_run = phase.is_some_and(|phase| *phase != Phase::Created);
+        assert!(!(has_run && matches!(operation, Operation::Start)), "the worker started a container twice");
+        None
+    }
+
+    fn after(&mut self, operation: Operation<'_>, task: TaskId) {
+        let verb = match operation {
+            Operation::Create(_) => "create",
+            Operation::Start => "start",
+            Operation::Stop => "stop",
+            Operation::Remove => "remove",
+        };
+        self.0.push(format!("{verb} {}", &task.as_str()[..4]));
+    }
+}
+
+impl FakeEngine {
+    fn take_operations(&self) -> Vec<String> {
+        std::mem::take(&mut self.state().hooks.0)
+    }
+
+    fn set_health(&self, task: TaskId, health: Health) {
+        self.change(task, Some(Phase::Running(Running { health, pid: 1, ports: vec![] })), ContainerEventKind::Health);
+    }
+}
 
 struct Bed {
     engine: Arc<FakeEngine>,
@@ -25,7 +62,7 @@ impl Bed {
     }
 
     async fn in_folder(dir: TempDir) -> Self {
-        let engine = Arc::new(FakeEngine::new());
+        let engine = Arc::new(FakeEngine::default());
         let worker = open(&engine, &dir).await;
         Self { engine, dir, worker, generation: 0 }
     }
@@ -137,15 +174,15 @@ async fn a_task_runs_stops_and_is_forgotten() {
     bed.assign(&[task(1)]).await;
     let status = bed.reaches(one.id, TaskState::Running).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("started", ""));
-    assert_eq!(status.container_status.map(|c| (c.container_id.len(), c.pid)), Some((64, 1)));
-    assert_eq!(verbs(&bed.engine.done()), ["create", "start"]);
+    assert_eq!(status.container_status.map(|c| (c.container_id, c.pid)), Some((one.id.to_string(), 1)));
+    assert_eq!(verbs(&bed.engine.take_operations()), ["create", "start"]);
     bed.assign(&[desired(TaskState::Shutdown, &one)]).await;
     let status = bed.reaches(one.id, TaskState::Shutdown).await;
     assert_eq!(status.message, "shutdown");
     assert_eq!(status.container_status.map(|c| c.exit_code), Some(143));
     bed.assign(&[]).await;
-    bed.until("the container is removed", |engine| engine.containers() == 0).await;
-    assert_eq!(verbs(&bed.engine.done()), ["stop", "remove"]);
+    bed.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    assert_eq!(verbs(&bed.engine.take_operations()), ["stop", "remove"]);
     assert_eq!(bed.worker.unreported().await, []);
 }
 
@@ -164,12 +201,12 @@ async fn a_prepared_task_waits_for_its_start() {
 #[tokio::test(start_paused = true)]
 async fn refusals_of_the_engine_end_a_task() {
     let mut bed = Bed::new().await;
-    bed.engine.refuse_start("port is already allocated");
+    bed.engine.state().start_error = Some("port is already allocated".into());
     bed.assign(&[task(1)]).await;
     let status = bed.reaches(task(1).id, TaskState::Failed).await;
     assert_eq!(status.message, "starting");
     assert_eq!(status.err, "starting container failed: port is already allocated");
-    bed.engine.refuse_create("No such image: busybox:latest");
+    bed.engine.state().create_error = Some("No such image: busybox:latest".into());
     bed.assign(&[task(1), task(2)]).await;
     let status = bed.reaches(task(2).id, TaskState::Rejected).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("preparing", "No such image: busybox:latest"));
@@ -178,7 +215,7 @@ async fn refusals_of_the_engine_end_a_task() {
 #[tokio::test(start_paused = true)]
 async fn long_errors_of_the_engine_are_cut() {
     let mut bed = Bed::new().await;
-    bed.engine.refuse_start(&"x".repeat(7_000_000));
+    bed.engine.state().start_error = Some("x".repeat(7_000_000));
     bed.assign(&[task(1)]).await;
     let status = bed.reaches(task(1).id, TaskState::Failed).await;
     assert!(status.err.starts_with("starting container failed: x"), "{}", status.err);
@@ -214,9 +251,9 @@ async fn ends_and_vanishings_are_failures() {
     for n in 1..=3 {
         bed.reaches(task(n).id, TaskState::Running).await;
     }
-    bed.engine.die(task(1).id, 3);
+    bed.engine.exit(task(1).id, 3, String::new());
     assert_eq!(bed.reaches(task(1).id, TaskState::Failed).await.err, "task: non-zero exit (3)");
-    bed.engine.die(task(2).id, 0);
+    bed.engine.exit(task(2).id, 0, String::new());
     assert_eq!(bed.reaches(task(2).id, TaskState::Complete).await.message, "finished");
     bed.engine.change(task(3).id, None, ContainerEventKind::Removed);
     let status = bed.reaches(task(3).id, TaskState::Failed).await;
@@ -227,7 +264,7 @@ async fn ends_and_vanishings_are_failures() {
 #[tokio::test(start_paused = true)]
 async fn health_decides_when_a_task_runs_and_whether_it_goes_on() {
     let mut bed = Bed::new().await;
-    bed.engine.start_with_health(Health::Starting);
+    bed.engine.state().initial_health = Health::Starting;
     let one = task(1);
     bed.assign(&[task(1)]).await;
     bed.reaches(one.id, TaskState::Starting).await;
@@ -245,7 +282,7 @@ async fn an_engine_that_is_away_fails_no_task() {
     bed.assign(&[task(1), task(2)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
     bed.reaches(task(2).id, TaskState::Running).await;
-    bed.engine.go_down();
+    bed.engine.set_down(true);
     bed.assign(&[task(1), task(2), task(3)]).await;
     bed.settle().await;
     let states: Vec<_> = bed.worker.unreported().await.iter().map(|r| r.status.state).collect();
@@ -255,7 +292,7 @@ async fn an_engine_that_is_away_fails_no_task() {
     // While it is away one of the containers ends.
     let ended = Ended { exit_code: 137, error: String::new() };
     bed.engine.change(task(2).id, Some(Phase::Ended(ended)), ContainerEventKind::Health);
-    bed.engine.come_back();
+    bed.engine.set_down(false);
     assert_eq!(bed.reaches(task(3).id, TaskState::Running).await.err, "");
     assert_eq!(bed.reaches(task(2).id, TaskState::Failed).await.err, "task: non-zero exit (137)");
     assert_eq!(bed.engine.phase(task(1).id), Some(running()));
@@ -286,7 +323,7 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         bed.reaches(task(2).id, TaskState::Running).await;
         bed.reaches(task(3).id, TaskState::Ready).await;
         bed.restart(keep_records).await;
-        bed.engine.done();
+        bed.engine.take_operations();
         if keep_records {
             // Without a word from any manager: what runs goes on, and its end is noticed.
             bed.settle().await;
@@ -302,9 +339,9 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         for n in 1..=3 {
             bed.reaches(task(n).id, TaskState::Running).await;
         }
-        assert_eq!(verbs(&bed.engine.done()), ["start"], "only the prepared task is started");
-        assert_eq!(bed.engine.containers(), 3);
-        bed.engine.die(task(1).id, 1);
+        assert_eq!(verbs(&bed.engine.take_operations()), ["start"], "only the prepared task is started");
+        assert_eq!(bed.engine.state().containers.len(), 3);
+        bed.engine.exit(task(1).id, 1, String::new());
         bed.reaches(task(1).id, TaskState::Failed).await;
     }
 }
@@ -315,7 +352,7 @@ async fn an_agent_without_records_does_not_run_a_task_twice() {
     // The managers know it as running, and no container is left of it.
     bed.assign(&[AssignedTask { recorded_state: TaskState::Running, ..task(1) }]).await;
     bed.reaches(task(1).id, TaskState::Failed).await;
-    assert_eq!(bed.engine.done(), Vec::<String>::new());
+    assert_eq!(bed.engine.take_operations(), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
@@ -324,7 +361,7 @@ async fn what_the_managers_gave_up_is_stopped() {
     bed.assign(&[task(1)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
     bed.assign(&[AssignedTask { recorded_state: TaskState::Rejected, ..task(1) }]).await;
-    bed.until("the container is stopped", |engine| engine.done().contains(&format!("stop {}", &task(1).id.as_str()[..4]))).await;
+    bed.until("the container is stopped", |engine| engine.take_operations().contains(&format!("stop {}", &task(1).id.as_str()[..4]))).await;
     assert_eq!(bed.worker.unreported().await, [], "they know better than this node");
 }
 
@@ -333,7 +370,7 @@ async fn a_container_of_an_ended_task_that_somebody_starts_is_stopped() {
     let mut bed = Bed::new().await;
     bed.assign(&[task(1)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
-    bed.engine.die(task(1).id, 1);
+    bed.engine.exit(task(1).id, 1, String::new());
     bed.reaches(task(1).id, TaskState::Failed).await;
     bed.engine.change(task(1).id, Some(running()), ContainerEventKind::Started);
     bed.until("it is stopped", |engine| matches!(engine.phase(task(1).id), Some(Phase::Ended(_)))).await;
@@ -342,11 +379,11 @@ async fn a_container_of_an_ended_task_that_somebody_starts_is_stopped() {
 #[tokio::test(start_paused = true)]
 async fn containers_of_unknown_tasks_go_only_after_a_complete_set() {
     let mut bed = Bed::new().await;
-    bed.engine.put(task(9).id, running());
+    bed.engine.state().containers.insert(task(9).id, running());
     bed.settle().await;
-    assert_eq!(bed.engine.containers(), 1);
+    assert_eq!(bed.engine.state().containers.len(), 1);
     bed.assign(&[]).await;
-    bed.until("the container is removed", |engine| engine.containers() == 0).await;
+    bed.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -354,12 +391,12 @@ async fn a_removal_goes_on_after_a_restart() {
     let mut bed = Bed::new().await;
     bed.assign(&[task(1)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
-    bed.engine.go_down();
+    bed.engine.set_down(true);
     bed.assign(&[]).await;
     bed.settle().await;
     bed.restart(true).await;
-    bed.engine.come_back();
-    bed.until("the container is removed", |engine| engine.containers() == 0).await;
+    bed.engine.set_down(false);
+    bed.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -368,16 +405,16 @@ async fn a_new_task_waits_for_the_port_of_one_that_stops() {
     let on_port = |n| AssignedTask { spec: SpecId::from_random([2; 16]), ..task(n) };
     bed.assign(&[on_port(1)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
-    bed.engine.set_stuck(true);
+    bed.engine.state().stop_hangs = true;
     bed.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
     bed.reaches(task(2).id, TaskState::Ready).await;
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }
     assert_eq!(bed.engine.phase(task(2).id), Some(Phase::Created));
-    bed.engine.set_stuck(false);
+    bed.engine.state().stop_hangs = false;
     bed.reaches(task(2).id, TaskState::Running).await;
-    let done = bed.engine.done();
+    let done = bed.engine.take_operations();
     assert_eq!(verbs(&done), ["create", "start", "create", "stop", "start"]);
 }
 
@@ -388,11 +425,11 @@ async fn a_task_that_is_to_stop_is_found_without_its_record() {
     bed.assign(&[on_port(1)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
     bed.restart(false).await;
-    bed.engine.done();
+    bed.engine.take_operations();
     // The managers never heard that it runs.
     bed.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
     bed.reaches(task(2).id, TaskState::Running).await;
-    let done = bed.engine.done();
+    let done = bed.engine.take_operations();
     let first = |verb: &str| verbs(&done).iter().position(|done| *done == verb);
     assert!(first("stop").is_some() && first("stop") < first("start"), "{done:?}");
 }
@@ -404,7 +441,7 @@ async fn only_the_newest_status_is_reported_until_it_is_taken() {
     bed.reaches(task(1).id, TaskState::Running).await;
     let reports = bed.worker.unreported().await;
     assert_eq!(reports.len(), 1);
-    bed.engine.die(task(1).id, 1);
+    bed.engine.exit(task(1).id, 1, String::new());
     bed.reaches(task(1).id, TaskState::Failed).await;
     bed.worker.taken(&reports).await;
     let newer = bed.worker.unreported().await;
@@ -440,13 +477,13 @@ async fn clearing_removes_all_containers_or_goes_on() {
     bed.assign(&[task(1), task(2)]).await;
     bed.reaches(task(1).id, TaskState::Running).await;
     bed.reaches(task(2).id, TaskState::Running).await;
-    bed.engine.go_down();
+    bed.engine.set_down(true);
     assert!(matches!(bed.worker.clear().await, Err(WorkerError::Engine(_))));
-    bed.engine.come_back();
-    bed.engine.die(task(1).id, 1);
+    bed.engine.set_down(false);
+    bed.engine.exit(task(1).id, 1, String::new());
     bed.reaches(task(1).id, TaskState::Failed).await;
     bed.worker.clear().await.expect("the engine is there");
-    assert_eq!(bed.engine.containers(), 0);
+    assert_eq!(bed.engine.state().containers.len(), 0);
     assert_eq!(bed.worker.generation(), Generation::of(0));
     assert_eq!(bed.worker.unreported().await, []);
     bed.worker.shutdown().await;

@@ -3,16 +3,15 @@
 //! Each node has its own certificate and TLS connection, so the managers cannot distinguish it from a real node. The nodes persist nothing,
 //! because they would all share one disk.
 
-mod executor;
 mod run;
 
-pub use executor::HollowExecutor;
 pub use run::{Outcome, run};
 
 use crate::managers::{Admitted, Managers, admit_with};
 use anyhow::{Context, Result, ensure};
 use std::{sync::Arc, time::Duration};
 use swarm_agent::{
+    executor::fake::FakeEngine,
     network::Told,
     session::{OverTls, Session, SessionState},
     worker::{WorkerConfig, WorkerHandle},
@@ -109,7 +108,7 @@ impl Node {
         let networks: Arc<watch::Sender<Told>> = Arc::default();
         let told = networks.subscribe();
         let config = WorkerConfig { dir: None, node_id, hostname: hostname.clone(), prefer_offline_images: true, networks };
-        let tasks = WorkerHandle::open(config, Arc::new(HollowExecutor::default())).await?;
+        let tasks = WorkerHandle::open(config, Arc::new(FakeEngine::<()>::default())).await?;
         let description = NodeDescription {
             hostname,
             platform: Platform { architecture: "x86_64".into(), os: "linux".into() },

@@ -78,7 +78,7 @@ pub(crate) async fn run(start: Start) {
         prefer_offline_images: true,
         networks: Arc::new(told),
     };
-    let worker = WorkerHandle::open(config, Arc::new(start.engine.clone())).await.expect("a worker without records opens");
+    let worker = WorkerHandle::open(config, start.engine.executor()).await.expect("a worker without records opens");
     let description = NodeDescription {
         hostname,
         platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
@@ -138,7 +138,7 @@ async fn keep_record(mut orders: watch::Receiver<Option<NodeOrders>>, managers: 
 async fn be_nervous(mut session: watch::Receiver<SessionState>, engine: Engine) {
     while session.wait_for(|s| s.manager.is_some()).await.is_ok() && session.wait_for(|s| s.manager.is_none()).await.is_ok() {
         if let Some(task) = engine.running().first() {
-            engine.stop(&ContainerId::new(task.as_str()), Duration::ZERO).await.expect("it stops");
+            engine.executor().stop(&ContainerId::new(task.as_str()), Duration::ZERO).await.expect("it stops");
         }
     }
 }

@@ -23,12 +23,12 @@ pub(super) fn spec_with_secret() -> SharedSpec {
 #[tokio::test(start_paused = true)]
 async fn a_private_image_waits_for_the_credentials_that_a_restart_took() {
     let mut bed = Bed::new().await;
-    bed.engine.make_images_private();
-    bed.engine.go_down();
+    bed.engine.state().images_need_credentials = true;
+    bed.engine.set_down(true);
     bed.assign(&[task(1)]).await;
     bed.reaches(task(1).id, TaskState::Preparing).await;
     bed.restart(true).await;
-    bed.engine.come_back();
+    bed.engine.set_down(false);
     bed.settle().await;
     let waiting = bed.reaches(task(1).id, TaskState::Preparing).await;
     assert!(waiting.err.starts_with("No such image: busybox (waiting for a manager"), "{}", waiting.err);
@@ -41,7 +41,7 @@ async fn a_private_image_waits_for_the_credentials_that_a_restart_took() {
 #[tokio::test(start_paused = true)]
 async fn a_missing_image_without_credentials_is_final_once_the_managers_have_spoken() {
     let mut bed = Bed::new().await;
-    bed.engine.make_images_private();
+    bed.engine.state().images_need_credentials = true;
     bed.assign(&[task(1)]).await;
     assert_eq!(bed.reaches(task(1).id, TaskState::Rejected).await.err, "No such image: busybox");
 }
@@ -56,7 +56,7 @@ async fn a_prepared_container_gets_the_files_back_that_a_reboot_took() {
         bed.reaches(task(1).id, TaskState::Ready).await;
         bed.restart(true).await;
         if reboots {
-            bed.engine.reboot();
+            bed.engine.state().lost_files.insert(task(1).id);
         }
         // What a restarted agent hears first may leave the secret for the next message.
         bed.assign(std::slice::from_ref(&with_secret)).await;

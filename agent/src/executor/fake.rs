@@ -1,0 +1,268 @@
+//! An in-memory [`Executor`] for unit tests, the simulation and the benchmarks.
+//!
+//! A container is an entry in a map and has the id of its task. Every operation succeeds at once, unless [`Hooks`] add latency or a
+//! test injects a fault through [`FakeState`].
+
+use super::{
+    Container, ContainerEvent, ContainerEventKind, ContainerId, ContainerOrder, Ended, Executor, ExecutorError, Health, OwnContainer,
+    Phase, Running, Step, TaskFile,
+};
+use futures_util::{StreamExt as _, stream::BoxStream};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+use swarm_types::{NodeDescription, NodeId, TaskId};
+use tokio::sync::{broadcast, watch};
+use tokio_stream::wrappers::BroadcastStream;
+
+const SIGTERM_EXIT_CODE: i64 = 143;
+
+#[derive(Debug, Clone, Copy)]
+pub enum Operation<'a> {
+    Create(&'a ContainerOrder),
+    Start,
+    Stop,
+    Remove,
+}
+
+/// Observes and delays the operations of a [`FakeEngine`].
+pub trait Hooks: Default + Send + 'static {
+    /// Whether operations emit events. Changes that a test injects always do.
+    const EMITS_EVENTS: bool = false;
+    /// A subscriber that lags by more events loses the oldest. The buffer is allocated up front.
+    const EVENTS_MAX: usize = 256;
+
+    /// Runs when an operation is requested. Returns its latency.
+    fn before(&mut self, _operation: Operation<'_>, _task: TaskId, _phase: Option<&Phase>) -> Option<Duration> {
+        None
+    }
+
+    /// Runs after an operation has changed a container.
+    fn after(&mut self, _operation: Operation<'_>, _task: TaskId) {}
+}
+
+/// The cheapest engine, for thousands of nodes in one process.
+impl Hooks for () {
+    const EVENTS_MAX: usize = 1;
+}
+
+#[derive(Default)]
+pub struct FakeEngine<H = ()> {
+    state: Mutex<FakeState<H>>,
+    /// [`Executor::describe`] hangs while this is true.
+    pub hangs: watch::Sender<bool>,
+}
+
+/// The containers and the injected faults of a [`FakeEngine`].
+#[derive(Default)]
+pub struct FakeState<H> {
+    pub hooks: H,
+    pub containers: BTreeMap<TaskId, Phase>,
+    pub initial_health: Health,
+    pub create_error: Option<String>,
+    pub start_error: Option<String>,
+    pub stop_hangs: bool,
+    /// Images are missing until a pull presents credentials.
+    pub images_need_credentials: bool,
+    /// The tasks whose secret and config files are missing, as after a reboot.
+    pub lost_files: BTreeSet<TaskId>,
+    is_down: bool,
+    events_tx: Option<broadcast::Sender<ContainerEvent>>,
+}
+
+impl<H: Hooks> FakeState<H> {
+    fn emit(&self, task: TaskId, kind: ContainerEventKind) {
+        if let Some(events_tx) = &self.events_tx {
+            // An agent that is not subscribed lists the containers when it returns.
+            let _ = events_tx.send(ContainerEvent { task, kind });
+        }
+    }
+
+    fn finish(&mut self, operation: Operation<'_>, task: TaskId, kind: ContainerEventKind) {
+        self.hooks.after(operation, task);
+        if H::EMITS_EVENTS {
+            self.emit(task, kind);
+        }
+    }
+}
+
+impl<H: Hooks> FakeEngine<H> {
+    pub fn state(&self) -> MutexGuard<'_, FakeState<H>> {
+        self.state.lock().expect("the lock is not poisoned")
+    }
+
+    #[must_use]
+    pub fn phase(&self, task: TaskId) -> Option<Phase> {
+        self.state().containers.get(&task).cloned()
+    }
+
+    /// Changes or removes a container without a request from the agent, and emits an event.
+    pub fn change(&self, task: TaskId, phase: Option<Phase>, kind: ContainerEventKind) {
+        let mut state = self.state();
+        state.containers.remove(&task).expect("the task has a container");
+        state.containers.extend(phase.map(|phase| (task, phase)));
+        state.emit(task, kind);
+    }
+
+    /// Lets the process of a container exit on its own.
+    pub fn exit(&self, task: TaskId, exit_code: i64, error: String) {
+        self.change(task, Some(Phase::Ended(Ended { exit_code, error })), ContainerEventKind::Died { exit_code });
+    }
+
+    /// Makes the engine unreachable, which closes its event streams, or reachable again.
+    pub fn set_down(&self, is_down: bool) {
+        let mut state = self.state();
+        state.is_down = is_down;
+        state.events_tx.take_if(|_| is_down);
+    }
+
+    fn connect(&self) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
+        let unreachable = || ExecutorError::Unreachable { host: "fake".into(), source: "connection refused".into() };
+        Some(self.state()).filter(|state| !state.is_down).ok_or_else(unreachable)
+    }
+
+    async fn begin(&self, operation: Operation<'_>, task: TaskId) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
+        let latency = {
+            let state = &mut *self.connect()?;
+            state.hooks.before(operation, task, state.containers.get(&task))
+        };
+        if let Some(latency) = latency {
+            tokio::time::sleep(latency).await;
+        }
+        self.connect()
+    }
+}
+
+impl<H: Hooks> Executor for FakeEngine<H> {
+    fn describe(&self) -> Step<'_, NodeDescription> {
+        Box::pin(async move {
+            self.hangs.subscribe().wait_for(|hangs| !hangs).await.expect("the engine owns the sender");
+            self.connect().map(|_| NodeDescription::default())
+        })
+    }
+
+    fn ensure_image<'a>(&'a self, order: &'a ContainerOrder) -> Step<'a, ()> {
+        Box::pin(async move { self.connect().map(|mut state| state.images_need_credentials &= order.registry_auth.is_none()) })
+    }
+
+    fn create<'a>(&'a self, order: &'a ContainerOrder) -> Step<'a, Container> {
+        Box::pin(async move {
+            let task = order.task_id;
+            let mut state = self.begin(Operation::Create(order), task).await?;
+            if let Some(text) = &state.create_error {
+                return Err(ExecutorError::Refused(text.clone()));
+            }
+            if state.images_need_credentials {
+                return Err(ExecutorError::NoImage(format!("No such image: {}", order.spec.image)));
+            }
+            if let Some(phase) = state.containers.get(&task) {
+                return Ok(container(task, phase));
+            }
+            state.containers.insert(task, Phase::Created);
+            state.hooks.after(Operation::Create(order), task);
+            Ok(container(task, &Phase::Created))
+        })
+    }
+
+    fn start<'a>(&'a self, id: &'a ContainerId) -> Step<'a, ()> {
+        Box::pin(async move {
+            let task = task_of(id)?;
+            let mut state = self.begin(Operation::Start, task).await?;
+            if let Some(text) = &state.start_error {
+                return Err(ExecutorError::Refused(text.clone()));
+            }
+            if state.lost_files.contains(&task) {
+                return Err(ExecutorError::Refused("bind source path does not exist".into()));
+            }
+            let health = state.initial_health;
+            if let phase @ Phase::Created = state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))? {
+                *phase = Phase::Running(Running { health, pid: 1, ports: vec![] });
+                state.finish(Operation::Start, task, ContainerEventKind::Started);
+            }
+            Ok(())
+        })
+    }
+
+    fn stop<'a>(&'a self, id: &'a ContainerId, _grace: Duration) -> Step<'a, ()> {
+        Box::pin(async move {
+            while self.connect()?.stop_hangs {
+                tokio::task::yield_now().await;
+            }
+            let task = task_of(id)?;
+            let mut state = self.begin(Operation::Stop, task).await?;
+            if let Some(phase @ Phase::Running(_)) = state.containers.get_mut(&task) {
+                *phase = Phase::Ended(Ended { exit_code: SIGTERM_EXIT_CODE, error: String::new() });
+                state.finish(Operation::Stop, task, ContainerEventKind::Died { exit_code: SIGTERM_EXIT_CODE });
+            }
+            Ok(())
+        })
+    }
+
+    fn remove<'a>(&'a self, id: &'a ContainerId) -> Step<'a, ()> {
+        Box::pin(async move {
+            let task = task_of(id)?;
+            let mut state = self.begin(Operation::Remove, task).await?;
+            if state.containers.remove(&task).is_some() {
+                state.finish(Operation::Remove, task, ContainerEventKind::Removed);
+            }
+            Ok(())
+        })
+    }
+
+    fn has_files(&self, task: TaskId) -> Step<'_, bool> {
+        Box::pin(async move { Ok(!self.connect()?.lost_files.contains(&task)) })
+    }
+
+    fn write_files<'a>(&'a self, task: TaskId, _files: &'a [TaskFile]) -> Step<'a, ()> {
+        Box::pin(async move { self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task)) })
+    }
+
+    fn release(&self, _task: TaskId) -> Step<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn release_others<'a>(&'a self, _tasks: &'a BTreeSet<TaskId>) -> Step<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn release_all(&self) -> Step<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn inspect<'a>(&'a self, id: &'a ContainerId) -> Step<'a, Option<Container>> {
+        Box::pin(async { self.find(task_of(id)?).await })
+    }
+
+    fn find(&self, task: TaskId) -> Step<'_, Option<Container>> {
+        Box::pin(async move { Ok(self.connect()?.containers.get(&task).map(|phase| container(task, phase))) })
+    }
+
+    fn list_own(&self, _node: NodeId) -> Step<'_, Vec<OwnContainer>> {
+        let summary = |(task, phase): (&TaskId, &Phase)| OwnContainer {
+            id: ContainerId::new(task.as_str()),
+            task: *task,
+            running: matches!(phase, Phase::Running(_)),
+            unhealthy: matches!(phase, Phase::Running(running) if running.health == Health::Unhealthy),
+        };
+        Box::pin(async move { Ok(self.connect()?.containers.iter().map(summary).collect()) })
+    }
+
+    fn events(&self, _node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {
+        let events_rx = self.state().events_tx.get_or_insert_with(|| broadcast::Sender::new(H::EVENTS_MAX)).subscribe();
+        BroadcastStream::new(events_rx).filter_map(|event| std::future::ready(event.ok().map(Ok))).boxed()
+    }
+}
+
+fn container(task: TaskId, phase: &Phase) -> Container {
+    Container { id: ContainerId::new(task.as_str()), phase: phase.clone() }
+}
+
+fn task_of(id: &ContainerId) -> Result<TaskId, ExecutorError> {
+    TaskId::parse(id.as_str()).map_err(|_| no_such_container(id))
+}
+
+fn no_such_container(id: &ContainerId) -> ExecutorError {
+    ExecutorError::Refused(format!("No such container: {id}"))
+}
