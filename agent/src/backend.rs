@@ -118,11 +118,11 @@ impl BackendError {
 }
 
 /// A byte stream to a server.
-pub(crate) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// A fresh connection, on which nothing was said.
-pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Wire>, BackendError> {
+pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, BackendError> {
     let failed = |source| BackendError::Connect { endpoint: endpoint.clone(), source };
     Ok(match endpoint {
         Endpoint::Unix(path) => Box::new(UnixStream::connect(path).await.map_err(failed)?),
@@ -133,8 +133,8 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Wire>, Backen
     })
 }
 
-/// A fresh connection. Its driver is spawned on the current runtime and ends with the connection; `on_end` runs then.
-pub(crate) async fn open<B>(endpoint: &Endpoint, on_end: impl FnOnce() + Send + 'static) -> Result<http1::SendRequest<B>, BackendError>
+/// A fresh connection. Its driver is spawned on the current runtime and ends with the connection; `on_close` runs then.
+pub(crate) async fn open<B>(endpoint: &Endpoint, on_close: impl FnOnce() + Send + 'static) -> Result<http1::SendRequest<B>, BackendError>
 where
     B: Body + Send + 'static,
     B::Data: Send,
@@ -147,7 +147,7 @@ where
             // Whoever waits for the answer or its body gets the error too.
             tracing::trace!(%error, "connection to a local server broke");
         }
-        on_end();
+        on_close();
     });
     Ok(sender)
 }
@@ -165,59 +165,64 @@ where
 
 /// A whole answer.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct BufferedResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
 /// Asks without a body and takes the whole answer.
-pub(crate) async fn ask(
+pub(crate) async fn fetch(
     endpoint: &Endpoint,
     method: Method,
     path: &str,
-    within: Duration,
+    time_limit: Duration,
     bytes_max: usize,
-) -> Result<Answer, BackendError> {
+) -> Result<BufferedResponse, BackendError> {
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header(header::HOST, "localhost")
         .body(Full::<Bytes>::default())
         .expect("callers give paths that are URIs");
-    exchange(endpoint, request, within, bytes_max).await
+    exchange(endpoint, request, time_limit, bytes_max).await
 }
 
 /// Posts a JSON text and takes the whole answer.
-pub(crate) async fn tell(
+pub(crate) async fn post_json(
     endpoint: &Endpoint,
     path: &str,
     body: &serde_json::Value,
-    within: Duration,
+    time_limit: Duration,
     bytes_max: usize,
-) -> Result<Answer, BackendError> {
+) -> Result<BufferedResponse, BackendError> {
     let request = Request::post(path)
         .header(header::HOST, "localhost")
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::from(body.to_string()))
         .expect("callers give paths that are URIs");
-    exchange(endpoint, request, within, bytes_max).await
+    exchange(endpoint, request, time_limit, bytes_max).await
 }
 
-async fn exchange(endpoint: &Endpoint, request: Request<Full<Bytes>>, within: Duration, bytes_max: usize) -> Result<Answer, BackendError> {
-    let asked = async {
+async fn exchange(
+    endpoint: &Endpoint,
+    request: Request<Full<Bytes>>,
+    time_limit: Duration,
+    bytes_max: usize,
+) -> Result<BufferedResponse, BackendError> {
+    let round_trip = async {
         let response = send(endpoint, request).await?;
         collect(endpoint, response, bytes_max).await
     };
-    let late = |_| BackendError::Timeout { endpoint: endpoint.clone(), after: within };
-    timeout(within, asked).await.map_err(late)?
+    let timed_out = |_| BackendError::Timeout { endpoint: endpoint.clone(), after: time_limit };
+    timeout(time_limit, round_trip).await.map_err(timed_out)?
 }
 
 /// The whole of an answer that is coming in.
-pub(crate) async fn collect(endpoint: &Endpoint, response: Response<Incoming>, bytes_max: usize) -> Result<Answer, BackendError> {
+pub(crate) async fn collect(endpoint: &Endpoint, response: Response<Incoming>, bytes_max: usize) -> Result<BufferedResponse, BackendError> {
     let (head, body) = response.into_parts();
     match Limited::new(body, bytes_max).collect().await {
-        Ok(body) => Ok(Answer { status: head.status, headers: head.headers, body: body.to_bytes() }),
+        Ok(body) => Ok(BufferedResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
         Err(error) => match error.downcast::<hyper::Error>() {
             Ok(source) => Err(BackendError::broken(endpoint, *source)),
             Err(other) => {

@@ -10,24 +10,24 @@ use std::{
 use swarm_types::{GenericResource, Labels};
 
 /// Where the state of this host lives.
-const STATE_DIR: &str = "/var/lib/swarm";
+const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
 /// Folder of files that the next boot removes.
-const RUNTIME_DIR: &str = "/run/swarm";
+const DEFAULT_RUNTIME_DIR: &str = "/run/swarm";
 /// Where the Docker-compatible API is served.
-const HOST: &str = "unix:///run/swarm/swarm.sock";
+const DEFAULT_HOST: &str = "unix:///run/swarm/swarm.sock";
 /// Where dockerd answers.
-const DOCKER_HOST: &str = "unix:///var/run/docker.sock";
+const DEFAULT_DOCKER_HOST: &str = "unix:///var/run/docker.sock";
 /// Where dockerd looks for drivers.
-const PLUGIN_DIR: &str = "/run/docker/plugins";
+const DEFAULT_PLUGIN_DIR: &str = "/run/docker/plugins";
 /// Name of the manager's program.
-const MANAGER: &str = "swarm-manager";
+const MANAGER_BINARY: &str = "swarm-manager";
 /// Ports of the API as dockerd has them, without and with TLS.
 const PORT_PLAIN: u16 = 2375;
 const PORT_TLS: u16 = 2376;
 /// UDP port of packets of encrypted networks: the one that WireGuard is known for.
 const TUNNEL_PORT: u16 = 51_820;
 /// When it is `1`, an image that is on the host is used without asking a registry.
-const PREFER_OFFLINE: &str = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE";
+const PREFER_OFFLINE_VARIABLE: &str = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE";
 
 /// The command line.
 #[derive(Debug, clap::Parser)]
@@ -189,7 +189,7 @@ pub enum ConfigError {
     },
     /// A host is given twice.
     #[error("host {0:?} is given twice")]
-    HostTwice(String),
+    DuplicateHost(String),
     /// A label is not `KEY=VALUE`.
     #[error("invalid label {0:?}: expected KEY=VALUE")]
     Label(String),
@@ -262,7 +262,7 @@ pub struct Config {
 
 /// What the configuration takes from the process's surroundings.
 #[derive(Debug, Default)]
-struct Surroundings {
+struct Environment {
     /// `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE`.
     prefer_offline: Option<String>,
     /// Folder of Docker's certificates: `DOCKER_CERT_PATH` or `~/.docker`.
@@ -273,12 +273,12 @@ struct Surroundings {
     runtime_dir: Option<PathBuf>,
 }
 
-impl Surroundings {
+impl Environment {
     fn of_this_process() -> Self {
         let var = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let home = || PathBuf::from(var("HOME").unwrap_or_else(|| "/root".into())).join(".docker");
         Self {
-            prefer_offline: std::env::var(PREFER_OFFLINE).ok(),
+            prefer_offline: std::env::var(PREFER_OFFLINE_VARIABLE).ok(),
             cert_dir: var("DOCKER_CERT_PATH").map_or_else(home, PathBuf::from),
             exe: std::env::current_exe().ok(),
             runtime_dir: var("RUNTIME_DIRECTORY").map(PathBuf::from),
@@ -296,7 +296,7 @@ impl Flags {
             Some(path) => read_file(path)?,
             None => Settings::default(),
         };
-        self.settings.over(file).complete(&Surroundings::of_this_process())
+        self.settings.merge_over(file).complete(&Environment::of_this_process())
     }
 }
 
@@ -306,72 +306,72 @@ fn read_file(path: &Path) -> Result<Settings, ConfigError> {
 }
 
 impl Settings {
-    /// These settings, and `below` where these say nothing. A list is taken whole from one of the two.
-    fn over(self, below: Self) -> Self {
-        let list = |above: Vec<String>, below: Vec<String>| if above.is_empty() { below } else { above };
+    /// These settings, and `fallback` where these say nothing. A list is taken whole from one of the two.
+    fn merge_over(self, fallback: Self) -> Self {
+        let list = |preferred: Vec<String>, fallback: Vec<String>| if preferred.is_empty() { fallback } else { preferred };
         Self {
-            state_dir: self.state_dir.or(below.state_dir),
-            host: list(self.host, below.host),
-            tls: self.tls.or(below.tls),
-            tlsverify: self.tlsverify.or(below.tlsverify),
-            tlscacert: self.tlscacert.or(below.tlscacert),
-            tlscert: self.tlscert.or(below.tlscert),
-            tlskey: self.tlskey.or(below.tlskey),
-            docker_host: self.docker_host.or(below.docker_host),
-            plugin_dir: self.plugin_dir.or(below.plugin_dir),
-            hostname: self.hostname.or(below.hostname),
-            label: list(self.label, below.label),
-            node_generic_resource: list(self.node_generic_resource, below.node_generic_resource),
-            manager_bin: self.manager_bin.or(below.manager_bin),
-            manager_unit: self.manager_unit.or(below.manager_unit),
-            default_advertise_addr: self.default_advertise_addr.or(below.default_advertise_addr),
-            encrypted_port: self.encrypted_port.or(below.encrypted_port),
-            log_level: self.log_level.or(below.log_level),
-            log_format: self.log_format.or(below.log_format),
+            state_dir: self.state_dir.or(fallback.state_dir),
+            host: list(self.host, fallback.host),
+            tls: self.tls.or(fallback.tls),
+            tlsverify: self.tlsverify.or(fallback.tlsverify),
+            tlscacert: self.tlscacert.or(fallback.tlscacert),
+            tlscert: self.tlscert.or(fallback.tlscert),
+            tlskey: self.tlskey.or(fallback.tlskey),
+            docker_host: self.docker_host.or(fallback.docker_host),
+            plugin_dir: self.plugin_dir.or(fallback.plugin_dir),
+            hostname: self.hostname.or(fallback.hostname),
+            label: list(self.label, fallback.label),
+            node_generic_resource: list(self.node_generic_resource, fallback.node_generic_resource),
+            manager_bin: self.manager_bin.or(fallback.manager_bin),
+            manager_unit: self.manager_unit.or(fallback.manager_unit),
+            default_advertise_addr: self.default_advertise_addr.or(fallback.default_advertise_addr),
+            encrypted_port: self.encrypted_port.or(fallback.encrypted_port),
+            log_level: self.log_level.or(fallback.log_level),
+            log_format: self.log_format.or(fallback.log_format),
         }
     }
 
-    fn complete(self, around: &Surroundings) -> Result<Config, ConfigError> {
-        let tls = self.tls_files(&around.cert_dir);
+    fn complete(self, environment: &Environment) -> Result<Config, ConfigError> {
+        let tls = self.tls_files(&environment.cert_dir);
         let port = if tls.is_some() { PORT_TLS } else { PORT_PLAIN };
         let mut hosts = Vec::new();
-        for value in if self.host.is_empty() { vec![HOST.to_owned()] } else { self.host } {
+        for value in if self.host.is_empty() { vec![DEFAULT_HOST.to_owned()] } else { self.host } {
             let host = endpoint("host", &value, port)?;
             if hosts.contains(&host) {
-                return Err(ConfigError::HostTwice(value));
+                return Err(ConfigError::DuplicateHost(value));
             }
             hosts.push(host);
         }
-        let docker_host = self.docker_host.as_deref().unwrap_or(DOCKER_HOST);
+        let docker_host = self.docker_host.as_deref().unwrap_or(DEFAULT_DOCKER_HOST);
         let hostname = match self.hostname {
             Some(name) if name.trim().is_empty() => return Err(ConfigError::EmptyHostname),
             Some(name) => name,
             None => system_hostname()?,
         };
-        let shown =
+        let described =
             [("hostname", std::slice::from_ref(&hostname)), ("label", &self.label), ("node-generic-resource", &self.node_generic_resource)];
-        for (key, values) in shown {
+        for (key, values) in described {
             if let Some(value) = values.iter().find(|value| value.contains(char::is_control)) {
                 return Err(ConfigError::ControlCharacters { key, value: value.clone() });
             }
         }
         Ok(Config {
-            state_dir: self.state_dir.unwrap_or_else(|| STATE_DIR.into()),
+            state_dir: self.state_dir.unwrap_or_else(|| DEFAULT_STATE_DIR.into()),
             hosts,
             tls,
             docker_host: endpoint("docker-host", docker_host, PORT_PLAIN)?,
-            plugin_dir: self.plugin_dir.unwrap_or_else(|| PLUGIN_DIR.into()),
+            plugin_dir: self.plugin_dir.unwrap_or_else(|| DEFAULT_PLUGIN_DIR.into()),
             hostname,
             labels: self.label.iter().map(|label| parse_label(label)).collect::<Result<_, _>>()?,
             generic_resources: self.node_generic_resource.iter().map(|text| parse_resource(text)).collect::<Result<_, _>>()?,
-            manager_bin: self.manager_bin.unwrap_or_else(|| find_manager(around.exe.as_deref())),
+            manager_bin: self.manager_bin.unwrap_or_else(|| find_manager(environment.exe.as_deref())),
             manager_unit: self.manager_unit,
-            runtime_dir: around.runtime_dir.clone().unwrap_or_else(|| RUNTIME_DIR.into()),
+            runtime_dir: environment.runtime_dir.clone().unwrap_or_else(|| DEFAULT_RUNTIME_DIR.into()),
             default_advertise_addr: self.default_advertise_addr.unwrap_or_default(),
             encrypted_port: self.encrypted_port.unwrap_or(TUNNEL_PORT),
             log_level: self.log_level.unwrap_or_default(),
             log_format: self.log_format.unwrap_or_default(),
-            prefer_offline_images: around.prefer_offline.as_deref() == Some("1"),
+            prefer_offline_images: environment.prefer_offline.as_deref() == Some("1"),
         })
     }
 
@@ -412,8 +412,8 @@ fn parse_resource(text: &str) -> Result<GenericResource, ConfigError> {
 }
 
 fn find_manager(exe: Option<&Path>) -> PathBuf {
-    let beside = exe.and_then(Path::parent).map(|dir| dir.join(MANAGER));
-    beside.filter(|path| path.is_file()).unwrap_or_else(|| MANAGER.into())
+    let beside = exe.and_then(Path::parent).map(|dir| dir.join(MANAGER_BINARY));
+    beside.filter(|path| path.is_file()).unwrap_or_else(|| MANAGER_BINARY.into())
 }
 
 fn system_hostname() -> Result<String, ConfigError> {
@@ -453,8 +453,8 @@ mod tests {
     }
 
     fn complete(settings: Settings) -> Result<Config, ConfigError> {
-        let around = Surroundings { prefer_offline: None, cert_dir: "/certs".into(), ..Surroundings::default() };
-        settings.complete(&around)
+        let environment = Environment { prefer_offline: None, cert_dir: "/certs".into(), ..Environment::default() };
+        settings.complete(&environment)
     }
 
     #[test]
@@ -474,7 +474,7 @@ mod tests {
             "state-dir = \"/a\"\nhost = [\"unix:///f.sock\"]\nlabel = [\"a=1\", \"b=2\"]\nlog-level = \"debug\"\ntlsverify = true\n",
         )
         .expect("file parses");
-        let config = complete(settings(&["--label", "c=x=y", "--state-dir=/b", "--tlsverify=false"]).over(file)).expect("completes");
+        let config = complete(settings(&["--label", "c=x=y", "--state-dir=/b", "--tlsverify=false"]).merge_over(file)).expect("completes");
         assert_eq!(config.state_dir, Path::new("/b"));
         assert_eq!(config.hosts, [Endpoint::Unix("/f.sock".into())]);
         assert_eq!(config.labels, Labels::from([("c".into(), "x=y".into())]));

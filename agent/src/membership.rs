@@ -8,23 +8,23 @@ use swarm_pki::ClockFault;
 use swarm_types::{ClusterId, InitRequest, JoinRequest, LocalNodeState, NodeId, RemoteManager, Swarm};
 
 /// An operation under way. Dropping it does not undo what was asked.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type MembershipFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// What can be asked of this host's node.
 pub trait Membership: Send + Sync + 'static {
     /// What the host is to a swarm now.
     fn view(&self) -> NodeView;
     /// Asks the local manager how it is; `None` if it does not answer.
-    fn manager_status(&self) -> Pending<'_, Option<ManagerStatus>>;
+    fn manager_status(&self) -> MembershipFuture<'_, Option<ManagerStatus>>;
     /// Makes a swarm with this host as its first manager. Ends when it answers.
-    fn init(&self, request: InitRequest) -> Pending<'_, Result<NodeId, InitError>>;
+    fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>>;
     /// Takes part in an existing swarm. Ends when the host is a working member, or after
     /// [`JoinError::Timeout`] while joining goes on.
-    fn join(&self, request: JoinRequest) -> Pending<'_, Result<(), JoinError>>;
+    fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>>;
     /// Gives this host's locked manager the unlock key. Ends when it answers calls, or when that takes too long.
-    fn unlock(&self, key: String) -> Pending<'_, Result<(), UnlockError>>;
+    fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>>;
     /// Gives up the membership: containers of tasks, identity and state of this host go.
-    fn leave(&self, force: bool) -> Pending<'_, Result<(), LeaveError>>;
+    fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>>;
 }
 
 /// What the host is to a swarm.
@@ -124,7 +124,7 @@ pub struct ManagerStatus {
 /// Something this product does not do yet, named as the caller did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is not supported yet")]
-pub struct Unsupported(pub &'static str);
+pub struct UnsupportedFeature(pub &'static str);
 
 /// An address given by the caller, or the lack of one, makes the operation impossible. The texts are Docker's; its
 /// command line adds ` - specify one with --advertise-addr` to some of them.
@@ -187,8 +187,8 @@ pub enum AddressError {
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     /// The host is in a swarm already, or getting into one.
-    #[error("{ALREADY}")]
-    Already,
+    #[error("{ALREADY_IN_SWARM}")]
+    AlreadyInSwarm,
     /// A new cluster is to be forced out of a manager's state, and the host is in no swarm.
     #[error("This node is not part of a swarm")]
     NoSwarm,
@@ -212,7 +212,7 @@ pub enum InitError {
     Settings(String),
     /// Asks for something that is not there yet.
     #[error(transparent)]
-    Unsupported(#[from] Unsupported),
+    Unsupported(#[from] UnsupportedFeature),
     /// The manager process did not become ready; everything it left is gone.
     #[error("swarm component could not be started: {0}")]
     Manager(String),
@@ -221,15 +221,15 @@ pub enum InitError {
     State(String),
     /// The agent is stopping, or `leave` came in between.
     #[error("the operation was broken off because {0}")]
-    BrokenOff(&'static str),
+    Interrupted(&'static str),
 }
 
 /// A swarm cannot be joined. Except for [`JoinError::Timeout`] nothing is left of the attempt.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The host is in a swarm already, or getting into one.
-    #[error("{ALREADY}")]
-    Already,
+    #[error("{ALREADY_IN_SWARM}")]
+    AlreadyInSwarm,
     /// An address is at fault.
     #[error(transparent)]
     Address(#[from] AddressError),
@@ -264,7 +264,7 @@ pub enum JoinError {
     State(String),
     /// The agent is stopping, or `leave` came in between.
     #[error("the operation was broken off because {0}")]
-    BrokenOff(&'static str),
+    Interrupted(&'static str),
 }
 
 /// This host's manager cannot be unlocked.
@@ -309,6 +309,6 @@ pub enum LeaveError {
 /// Docker's words for calls that a locked manager would have to answer.
 pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to \
      unlock it.";
-const ALREADY: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
 const JOIN_TIMEOUT: &str = "Timeout was reached before node joined. The attempt to join the swarm will continue in the \
      background. Use the \"docker info\" command to see the current swarm status of your node.";

@@ -12,7 +12,7 @@ use std::{
 };
 use swarm_agent::{
     identity::ca_calls::{self, IssueRequest, Issued},
-    supervisor::ALLOCATOR,
+    supervisor::MALLOC_TUNABLES,
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_types::{Availability, NodeId};
@@ -180,7 +180,7 @@ fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
         .arg(dir.join("manager.sock"))
         .args(["--log-level", "warn"])
         .args(arguments)
-        .env(ALLOCATOR.0, ALLOCATOR.1)
+        .env(MALLOC_TUNABLES.0, MALLOC_TUNABLES.1)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(File::create(dir.join("log"))?);

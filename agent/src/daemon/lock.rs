@@ -32,8 +32,8 @@ pub enum LockError {
 }
 
 /// How long to wait for the lock. A program that a killed agent was just starting holds it until it runs.
-const WAIT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(20);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Keeps other agents out until dropped, or until the process ends in whatever way.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct StateLock {
 }
 
 impl StateLock {
-    pub(super) fn take(path: &Path) -> Result<Self, LockError> {
+    pub(super) fn acquire(path: &Path) -> Result<Self, LockError> {
         let failed = |source| LockError::Io { path: path.to_owned(), source };
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path).map_err(failed)?;
         let mut file = match lock(file) {
@@ -67,13 +67,13 @@ impl StateLock {
 }
 
 fn lock(mut file: File) -> Result<Flock<File>, (File, nix::errno::Errno)> {
-    let deadline = Instant::now() + WAIT;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            Err((given_back, nix::errno::Errno::EWOULDBLOCK)) if Instant::now() < deadline => {
-                file = given_back;
+            Err((unlocked, nix::errno::Errno::EWOULDBLOCK)) if Instant::now() < deadline => {
+                file = unlocked;
                 // There is nothing to be woken by but by asking again: a lock that blocks cannot be given up.
-                std::thread::sleep(RETRY);
+                std::thread::sleep(RETRY_INTERVAL);
             }
             locked => return locked,
         }
@@ -88,15 +88,15 @@ mod tests {
     fn a_second_agent_is_told_who_is_there() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("agent.lock");
-        let first = StateLock::take(&path).expect("is free");
-        let refused = StateLock::take(&path).expect_err("is held").to_string();
+        let first = StateLock::acquire(&path).expect("is free");
+        let refused = StateLock::acquire(&path).expect_err("is held").to_string();
         assert!(refused.starts_with(&format!("another agent (process {}) uses", std::process::id())), "{refused}");
         drop(first);
-        StateLock::take(&path).expect("is free again");
+        StateLock::acquire(&path).expect("is free again");
     }
 
     #[test]
     fn a_file_that_takes_no_text_is_locked_all_the_same() {
-        StateLock::take(Path::new("/dev/full")).expect("is free");
+        StateLock::acquire(Path::new("/dev/full")).expect("is free");
     }
 }

@@ -5,12 +5,12 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
 /// Libraries that talk much at levels that matter for us.
-const QUIET: &str = "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
+const NOISY_CRATES: &str = "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
 
 /// Sends log lines of at least this severity to standard error. A second call changes nothing.
 pub(super) fn init(level: LogLevel, format: LogFormat) {
     let filter = match level {
-        LogLevel::Trace | LogLevel::Debug => format!("{},{QUIET}", level.as_str()),
+        LogLevel::Trace | LogLevel::Debug => format!("{},{NOISY_CRATES}", level.as_str()),
         // A session of a tunnel that nobody needs any more is an error to its library.
         _ => format!("{},boringtun=off", level.as_str()),
     };

@@ -7,7 +7,7 @@ mod logging;
 mod member;
 mod node;
 mod paths;
-mod service_manager;
+mod systemd;
 
 pub use lock::LockError;
 pub use node::NodeStartError;
@@ -83,16 +83,16 @@ pub enum DaemonError {
     Node(#[from] NodeStartError),
     /// A loop that serves the API or watches the engine ended without having been told to.
     #[error("a loop of the agent ended unexpectedly")]
-    LoopEnded,
+    LoopExit,
     /// Cluster networks cannot be kept.
     #[error(transparent)]
     Network(#[from] NetworkError),
     /// The node loop ended without having been asked.
     #[error("the node loop ended unexpectedly")]
-    NodeEnded,
+    NodeLoopExit,
     /// The loops of cluster networks ended without having been asked.
     #[error("the loops of cluster networks ended unexpectedly")]
-    NetworksEnded,
+    NetworkLoopExit,
 }
 
 /// Runs the agent until SIGTERM or SIGINT. Containers and the manager are left running.
@@ -121,8 +121,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let mut signals = Signals::new().map_err(DaemonError::Start)?;
     let paths = Paths::new(&config.state_dir);
     let state_dir = |source| DaemonError::StateDir { path: config.state_dir.clone(), source };
-    make_state_dir(&config.state_dir).map_err(state_dir)?;
-    let _lock = StateLock::take(&paths.lock)?;
+    create_state_dir(&config.state_dir).map_err(state_dir)?;
+    let _lock = StateLock::acquire(&paths.lock)?;
     for host in config.exposed_hosts() {
         tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
     }
@@ -142,45 +142,45 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let loops = TaskTracker::new();
     let stop = CancellationToken::new();
     // These loops end only when `stop` is cancelled.
-    let mut lasting = FuturesUnordered::new();
-    lasting.push(loops.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&engine).keep_known()).map(drop)));
-    let driver_socket = service_manager::socket(network_loops.driver_socket());
+    let mut critical_loops = FuturesUnordered::new();
+    critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop)));
+    let driver_socket = systemd::socket(network_loops.driver_socket());
     let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops.run(driver_socket)));
     let (description, described) = watch::channel(None);
     let description = DescriptionLoop {
         executor: Arc::clone(&executor),
-        engine_gone: engine.gone(),
+        engine_disconnects_rx: engine.disconnects(),
         hostname: config.hostname.clone(),
         labels: config.labels.clone(),
         generic_resources: config.generic_resources.clone(),
         description,
     };
-    lasting.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
+    critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
     let host = HostContext { config: config.clone(), paths: paths.clone(), executor, networks: networks.clone(), description: described };
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone()).with_networks(networks);
     for listener in listeners {
-        lasting.push(loops.spawn(listener.serve(gateway.clone(), stop.clone())));
+        critical_loops.push(loops.spawn(listener.serve(gateway.clone(), stop.clone())));
     }
-    loops.spawn(stop.clone().run_until_cancelled_owned(service_manager::keep_watchdog_quiet()));
-    service_manager::ready();
+    loops.spawn(stop.clone().run_until_cancelled_owned(systemd::feed_watchdog()));
+    systemd::ready();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), state_dir = %config.state_dir.display(), "the agent runs");
 
     let result = tokio::select! {
         name = signals.next() => {
             tracing::info!(signal = name, "the agent stops");
-            service_manager::stopping();
+            systemd::stopping();
             if timeout(STOP_TIMEOUT, node.stop()).await.is_err() {
                 tracing::warn!("the node did not stop in time");
             }
             Ok(())
         }
-        _ = &mut node_loop => Err(DaemonError::NodeEnded),
-        _ = lasting.next() => Err(DaemonError::LoopEnded),
+        _ = &mut node_loop => Err(DaemonError::NodeLoopExit),
+        _ = critical_loops.next() => Err(DaemonError::LoopExit),
         // Without them tasks would fail one after the other. The next agent finds all networks as they are.
-        _ = &mut network_loops => Err(DaemonError::NetworksEnded),
+        _ = &mut network_loops => Err(DaemonError::NetworkLoopExit),
     };
     stop.cancel();
     loops.close();
@@ -192,7 +192,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
 /// Creates the state folder, and closes it to all users but its owner. Refuses a folder that all users share: closing `/tmp` would break
 /// the host.
-fn make_state_dir(dir: &Path) -> io::Result<()> {
+fn create_state_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(STATE_DIR_MODE).create(dir)?;
     if fs::metadata(dir)?.mode() & STICKY != 0 {
         return Err(io::Error::other("it is a folder that all users share; choose one for the agent alone"));
@@ -243,7 +243,7 @@ mod tests {
                 fs::create_dir(&path).expect("a folder");
                 fs::set_permissions(&path, fs::Permissions::from_mode(before)).expect("sets the mode");
             }
-            assert_eq!(make_state_dir(&path).is_ok(), name != "shared", "{name}");
+            assert_eq!(create_state_dir(&path).is_ok(), name != "shared", "{name}");
             assert_eq!(mode(&path), after, "{name}");
         }
     }

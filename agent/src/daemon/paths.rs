@@ -8,7 +8,7 @@ use std::{
 use swarm_pki::CertStore;
 
 /// What the manager looks for in its folder when it starts: `force_new::MARKER` there.
-const NEW_CLUSTER: &str = "force-new-cluster";
+const FORCE_NEW_CLUSTER_MARKER: &str = "force-new-cluster";
 
 /// Paths of the state folder.
 #[derive(Debug, Clone)]
@@ -54,7 +54,7 @@ impl Paths {
 
     /// Tells the manager of this host, which must not run, to make a cluster of itself alone when it starts next.
     pub(crate) fn mark_new_cluster(&self) -> io::Result<()> {
-        fs::File::create(self.manager.join(NEW_CLUSTER))?.sync_all()?;
+        fs::File::create(self.manager.join(FORCE_NEW_CLUSTER_MARKER))?.sync_all()?;
         fs::File::open(&self.manager)?.sync_all()
     }
 
@@ -77,14 +77,14 @@ impl Paths {
 }
 
 fn remove_dir(path: &Path) -> io::Result<()> {
-    tolerate_absence(path, fs::remove_dir_all(path))
+    ignore_not_found(path, fs::remove_dir_all(path))
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {
-    tolerate_absence(path, fs::remove_file(path))
+    ignore_not_found(path, fs::remove_file(path))
 }
 
-fn tolerate_absence(path: &Path, removed: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(path: &Path, removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
         _ => Ok(()),

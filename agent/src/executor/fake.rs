@@ -4,8 +4,8 @@
 //! test injects a fault through [`FakeState`].
 
 use super::{
-    Container, ContainerEvent, ContainerEventKind, ContainerId, ContainerOrder, Ended, Executor, ExecutorError, Health, OwnContainer,
-    Phase, Running, Step, TaskFile,
+    Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ExitStatus,
+    Health, ListedContainer, Phase, RunningStatus, TaskFile,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
@@ -21,7 +21,7 @@ const SIGTERM_EXIT_CODE: i64 = 143;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Operation<'a> {
-    Create(&'a ContainerOrder),
+    Create(&'a ContainerConfig),
     Start,
     Stop,
     Remove,
@@ -108,7 +108,7 @@ impl<H: Hooks> FakeEngine<H> {
 
     /// Lets the process of a container exit on its own.
     pub fn exit(&self, task: TaskId, exit_code: i64, error: String) {
-        self.change(task, Some(Phase::Ended(Ended { exit_code, error })), ContainerEventKind::Died { exit_code });
+        self.change(task, Some(Phase::Exited(ExitStatus { exit_code, error })), ContainerEventKind::Died { exit_code });
     }
 
     /// Makes the engine unreachable, which closes its event streams, or reachable again.
@@ -136,56 +136,56 @@ impl<H: Hooks> FakeEngine<H> {
 }
 
 impl<H: Hooks> Executor for FakeEngine<H> {
-    fn describe(&self) -> Step<'_, NodeDescription> {
+    fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async move {
             self.hangs.subscribe().wait_for(|hangs| !hangs).await.expect("the engine owns the sender");
             self.connect().map(|_| NodeDescription::default())
         })
     }
 
-    fn ensure_image<'a>(&'a self, order: &'a ContainerOrder) -> Step<'a, ()> {
-        Box::pin(async move { self.connect().map(|mut state| state.images_need_credentials &= order.registry_auth.is_none()) })
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
+        Box::pin(async move { self.connect().map(|mut state| state.images_need_credentials &= config.registry_auth.is_none()) })
     }
 
-    fn create<'a>(&'a self, order: &'a ContainerOrder) -> Step<'a, Container> {
+    fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
         Box::pin(async move {
-            let task = order.task_id;
-            let mut state = self.begin(Operation::Create(order), task).await?;
+            let task = config.task_id;
+            let mut state = self.begin(Operation::Create(config), task).await?;
             if let Some(text) = &state.create_error {
-                return Err(ExecutorError::Refused(text.clone()));
+                return Err(ExecutorError::Rejected(text.clone()));
             }
             if state.images_need_credentials {
-                return Err(ExecutorError::NoImage(format!("No such image: {}", order.spec.image)));
+                return Err(ExecutorError::NoImage(format!("No such image: {}", config.spec.image)));
             }
             if let Some(phase) = state.containers.get(&task) {
                 return Ok(container(task, phase));
             }
             state.containers.insert(task, Phase::Created);
-            state.hooks.after(Operation::Create(order), task);
+            state.hooks.after(Operation::Create(config), task);
             Ok(container(task, &Phase::Created))
         })
     }
 
-    fn start<'a>(&'a self, id: &'a ContainerId) -> Step<'a, ()> {
+    fn start<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Start, task).await?;
             if let Some(text) = &state.start_error {
-                return Err(ExecutorError::Refused(text.clone()));
+                return Err(ExecutorError::Rejected(text.clone()));
             }
             if state.lost_files.contains(&task) {
-                return Err(ExecutorError::Refused("bind source path does not exist".into()));
+                return Err(ExecutorError::Rejected("bind source path does not exist".into()));
             }
             let health = state.initial_health;
             if let phase @ Phase::Created = state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))? {
-                *phase = Phase::Running(Running { health, pid: 1, ports: vec![] });
+                *phase = Phase::Running(RunningStatus { health, pid: 1, ports: vec![] });
                 state.finish(Operation::Start, task, ContainerEventKind::Started);
             }
             Ok(())
         })
     }
 
-    fn stop<'a>(&'a self, id: &'a ContainerId, _grace: Duration) -> Step<'a, ()> {
+    fn stop<'a>(&'a self, id: &'a ContainerId, _grace: Duration) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             while self.connect()?.stop_hangs {
                 tokio::task::yield_now().await;
@@ -193,14 +193,14 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Stop, task).await?;
             if let Some(phase @ Phase::Running(_)) = state.containers.get_mut(&task) {
-                *phase = Phase::Ended(Ended { exit_code: SIGTERM_EXIT_CODE, error: String::new() });
+                *phase = Phase::Exited(ExitStatus { exit_code: SIGTERM_EXIT_CODE, error: String::new() });
                 state.finish(Operation::Stop, task, ContainerEventKind::Died { exit_code: SIGTERM_EXIT_CODE });
             }
             Ok(())
         })
     }
 
-    fn remove<'a>(&'a self, id: &'a ContainerId) -> Step<'a, ()> {
+    fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Remove, task).await?;
@@ -211,36 +211,36 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
-    fn has_files(&self, task: TaskId) -> Step<'_, bool> {
+    fn has_files(&self, task: TaskId) -> ExecutorFuture<'_, bool> {
         Box::pin(async move { Ok(!self.connect()?.lost_files.contains(&task)) })
     }
 
-    fn write_files<'a>(&'a self, task: TaskId, _files: &'a [TaskFile]) -> Step<'a, ()> {
+    fn write_files<'a>(&'a self, task: TaskId, _files: &'a [TaskFile]) -> ExecutorFuture<'a, ()> {
         Box::pin(async move { self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task)) })
     }
 
-    fn release(&self, _task: TaskId) -> Step<'_, ()> {
+    fn remove_files(&self, _task: TaskId) -> ExecutorFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    fn release_others<'a>(&'a self, _tasks: &'a BTreeSet<TaskId>) -> Step<'a, ()> {
+    fn remove_stale_files<'a>(&'a self, _tasks: &'a BTreeSet<TaskId>) -> ExecutorFuture<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    fn release_all(&self) -> Step<'_, ()> {
+    fn remove_all_files(&self) -> ExecutorFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    fn inspect<'a>(&'a self, id: &'a ContainerId) -> Step<'a, Option<Container>> {
+    fn inspect<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Option<Container>> {
         Box::pin(async { self.find(task_of(id)?).await })
     }
 
-    fn find(&self, task: TaskId) -> Step<'_, Option<Container>> {
+    fn find(&self, task: TaskId) -> ExecutorFuture<'_, Option<Container>> {
         Box::pin(async move { Ok(self.connect()?.containers.get(&task).map(|phase| container(task, phase))) })
     }
 
-    fn list_own(&self, _node: NodeId) -> Step<'_, Vec<OwnContainer>> {
-        let summary = |(task, phase): (&TaskId, &Phase)| OwnContainer {
+    fn list_containers(&self, _node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>> {
+        let summary = |(task, phase): (&TaskId, &Phase)| ListedContainer {
             id: ContainerId::new(task.as_str()),
             task: *task,
             running: matches!(phase, Phase::Running(_)),
@@ -264,5 +264,5 @@ fn task_of(id: &ContainerId) -> Result<TaskId, ExecutorError> {
 }
 
 fn no_such_container(id: &ContainerId) -> ExecutorError {
-    ExecutorError::Refused(format!("No such container: {id}"))
+    ExecutorError::Rejected(format!("No such container: {id}"))
 }

@@ -1,6 +1,6 @@
 //! The files that a task gets from secrets and configs: contents expanded, places and owners worked out. Pure.
 
-use super::order::{Expansion, NodeContext};
+use super::container_config::{NodeContext, TemplateContext};
 use std::sync::Arc;
 use swarm_protocol::{AssignedTask, HeldPayloads, SharedSpec};
 use swarm_template::{Function, FunctionError, Functions, Value};
@@ -29,7 +29,7 @@ pub struct TaskFile {
 pub enum FilesError {
     /// The managers have not sent it yet; they will.
     #[error("{kind} {name} has not arrived yet")]
-    Awaited {
+    NotReceived {
         /// `secret` or `config`.
         kind: &'static str,
         /// Its name.
@@ -68,39 +68,44 @@ struct Reference<'a> {
 /// The files of a task; `spec` is its container with templates expanded.
 ///
 /// # Errors
-/// [`FilesError`]; only [`FilesError::Awaited`] passes.
+/// [`FilesError`]; only [`FilesError::NotReceived`] passes.
 pub fn task_files(
     task: &AssignedTask,
     shared: &SharedSpec,
     spec: &ContainerSpec,
     (node_id, node): (NodeId, &NodeContext),
-    held: &HeldPayloads,
+    received: &HeldPayloads,
 ) -> Result<Vec<TaskFile>, FilesError> {
-    let references = references(spec, held)?;
-    let expansion = Expansion::new(task, shared, node_id, node);
+    let references = references(spec, received)?;
+    let context = TemplateContext::new(task, shared, node_id, node);
     let functions = functions(spec, &references);
     let mounted = references.iter().filter_map(|reference| Some((reference, reference.file?)));
-    mounted.map(|(reference, file)| task_file(reference, file, &expansion, &functions)).collect()
+    mounted.map(|(reference, file)| task_file(reference, file, &context, &functions)).collect()
 }
 
-fn references<'a>(spec: &'a ContainerSpec, held: &'a HeldPayloads) -> Result<Vec<Reference<'a>>, FilesError> {
+fn references<'a>(spec: &'a ContainerSpec, received: &'a HeldPayloads) -> Result<Vec<Reference<'a>>, FilesError> {
     let mut found = Vec::with_capacity(spec.secrets.len() + spec.configs.len());
     for secret in &spec.secrets {
         let (kind, name) = ("secret", secret.secret_name.as_str());
-        let stored = SecretId::parse(&secret.secret_id).ok().and_then(|id| held.secrets.get(&id));
-        let stored = stored.ok_or_else(|| FilesError::Awaited { kind, name: name.to_owned() })?;
+        let stored = SecretId::parse(&secret.secret_id).ok().and_then(|id| received.secrets.get(&id));
+        let stored = stored.ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })?;
         found.push(Reference { kind, name, file: secret.file.as_ref(), spec: &stored.spec });
     }
     for config in &spec.configs {
         let (kind, name) = ("config", config.config_name.as_str());
-        let stored = ConfigId::parse(&config.config_id).ok().and_then(|id| held.configs.get(&id));
-        let stored = stored.ok_or_else(|| FilesError::Awaited { kind, name: name.to_owned() })?;
+        let stored = ConfigId::parse(&config.config_id).ok().and_then(|id| received.configs.get(&id));
+        let stored = stored.ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })?;
         found.push(Reference { kind, name, file: config.file.as_ref(), spec: &stored.spec });
     }
     Ok(found)
 }
 
-fn task_file(reference: &Reference<'_>, file: &FileTarget, expansion: &Expansion, functions: &Functions) -> Result<TaskFile, FilesError> {
+fn task_file(
+    reference: &Reference<'_>,
+    file: &FileTarget,
+    context: &TemplateContext,
+    functions: &Functions,
+) -> Result<TaskFile, FilesError> {
     let refuse = |reason: String| FilesError::Reference { kind: reference.kind, name: reference.name.to_owned(), reason };
     let id = |what: &str, text: &str| match text {
         "" => Ok(0),
@@ -111,7 +116,7 @@ fn task_file(reference: &Reference<'_>, file: &FileTarget, expansion: &Expansion
         uid: id("UID", &file.uid)?,
         gid: id("GID", &file.gid)?,
         mode: file.mode & 0o7777,
-        contents: contents(reference, expansion, functions)?,
+        contents: contents(reference, context, functions)?,
     })
 }
 
@@ -123,14 +128,14 @@ fn target(kind: &str, name: &str) -> String {
     }
 }
 
-fn contents(reference: &Reference<'_>, expansion: &Expansion, functions: &Functions) -> Result<Payload, FilesError> {
+fn contents(reference: &Reference<'_>, context: &TemplateContext, functions: &Functions) -> Result<Payload, FilesError> {
     let fail = |reason: String| FilesError::Template { kind: reference.kind, name: reference.name.to_owned(), reason };
     let data = &reference.spec.data;
     match reference.spec.templating.as_ref().map(|driver| driver.name.as_str()) {
         None => Ok(data.clone()),
         Some("golang") => {
             let text = std::str::from_utf8(data.bytes()).map_err(|_| fail("the template is not UTF-8".into()))?;
-            Ok(expansion.with(text, functions).map_err(fail)?.into_bytes().into())
+            Ok(context.with(text, functions).map_err(fail)?.into_bytes().into())
         }
         Some(_) => Err(fail("unrecognized template type".into())),
     }
@@ -143,8 +148,8 @@ fn functions(spec: &ContainerSpec, references: &[Reference<'_>]) -> Functions {
         let payloads: Arc<Vec<(String, Payload)>> = Arc::new(found.collect());
         Function::new(&[swarm_template::Param::String], move |args| {
             let Value::String(target) = &args[0] else { return Err(FunctionError::new("a target is text")) };
-            let wanted = payloads.iter().find(|(name, _)| name.as_str() == &**target);
-            let (_, payload) = wanted.ok_or_else(|| FunctionError::new(format!("{kind} target {target} not found")))?;
+            let entry = payloads.iter().find(|(name, _)| name.as_str() == &**target);
+            let (_, payload) = entry.ok_or_else(|| FunctionError::new(format!("{kind} target {target} not found")))?;
             let text = std::str::from_utf8(payload.bytes()).map_err(|_| FunctionError::new(format!("{kind} {target} is not UTF-8")))?;
             Ok(Value::from(text))
         })

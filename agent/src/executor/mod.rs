@@ -10,14 +10,14 @@
 //! have changed, the inspection says what is. One stream serves all containers of the node, and a lost event costs time,
 //! never correctness.
 
+pub mod container_config;
 pub mod docker;
 pub mod fake;
 pub mod files;
-pub mod order;
 
+pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
 pub use docker::DockerExecutor;
 pub use files::{FilesError, TaskFile, task_files};
-pub use order::{Attachment, ContainerOrder, NodeContext, OrderError};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
@@ -27,69 +27,69 @@ use swarm_protocol::LogOptions;
 use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
 
 /// A step that has been begun. Dropping it ends the waiting; what the engine was told already may still happen.
-pub type Step<'a, T> = BoxFuture<'a, Result<T, ExecutorError>>;
+pub type ExecutorFuture<'a, T> = BoxFuture<'a, Result<T, ExecutorError>>;
 
 /// Pieces of a container's log. An error is the last thing that comes.
-pub type LogPieces = BoxStream<'static, Result<Bytes, ExecutorError>>;
+pub type LogChunks = BoxStream<'static, Result<Bytes, ExecutorError>>;
 
 /// Makes and watches the containers of tasks.
 pub trait Executor: Send + Sync + 'static {
     /// The host as its engine describes it. `tls_info` is left empty.
-    fn describe(&self) -> Step<'_, NodeDescription>;
+    fn describe(&self) -> ExecutorFuture<'_, NodeDescription>;
 
     /// Whether containers run on while the engine is away, as it described itself last.
-    fn containers_run_on(&self) -> bool {
+    fn has_live_restore(&self) -> bool {
         false
     }
 
     /// Makes sure that the order's image is on the host, as far as that is possible: a failed look-up is no error, the
     /// creation of the container then tells whether the image is there. Dropping it cancels a download.
-    fn ensure_image<'a>(&'a self, order: &'a ContainerOrder) -> Step<'a, ()>;
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()>;
 
     /// Makes the order's container, or adopts the one that carries its task's id.
-    fn create<'a>(&'a self, order: &'a ContainerOrder) -> Step<'a, Container>;
+    fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;
 
     /// Starts a container that never ran. One that runs already is no error.
-    fn start<'a>(&'a self, id: &'a ContainerId) -> Step<'a, ()>;
+    fn start<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
     /// Asks a container to stop, kills it after `grace` (whole seconds count), and waits for its end. One that does not
     /// run or exist is no error.
-    fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> Step<'a, ()>;
+    fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()>;
 
     /// Removes a container and its anonymous volumes, killing it if it runs. One that does not exist is no error.
-    fn remove<'a>(&'a self, id: &'a ContainerId) -> Step<'a, ()>;
+    fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
     /// Whether the files of this task are where its container looks for them. They are in memory, which a reboot empties. If
     /// nothing else is said here, containers are in name only and miss nothing.
-    fn has_files(&self, task: TaskId) -> Step<'_, bool>;
+    fn has_files(&self, task: TaskId) -> ExecutorFuture<'_, bool>;
 
     /// Writes the files of a task again to where its container, which was made with them, looks for them.
-    fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> Step<'a, ()>;
+    fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> ExecutorFuture<'a, ()>;
 
     /// Removes the files in memory that the container of this task had. None is no error.
-    fn release(&self, task: TaskId) -> Step<'_, ()>;
+    fn remove_files(&self, task: TaskId) -> ExecutorFuture<'_, ()>;
 
     /// Removes the files in memory that an earlier life of this program left of all tasks but these.
-    fn release_others<'a>(&'a self, tasks: &'a BTreeSet<TaskId>) -> Step<'a, ()>;
+    fn remove_stale_files<'a>(&'a self, tasks: &'a BTreeSet<TaskId>) -> ExecutorFuture<'a, ()>;
 
     /// Removes the files in memory of all tasks, and what was made for having such files.
-    fn release_all(&self) -> Step<'_, ()>;
+    fn remove_all_files(&self) -> ExecutorFuture<'_, ()>;
 
     /// What a container is doing now; `None` if there is none.
-    fn inspect<'a>(&'a self, id: &'a ContainerId) -> Step<'a, Option<Container>>;
+    fn inspect<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Option<Container>>;
 
     /// What a container wrote, and writes as long as it runs if that is wanted: pieces of whole entries, see
     /// [`swarm_protocol::logs`]. Dropping the stream ends the reading; one that is not polled holds up the engine's reading, not
     /// the container. One that does not exist wrote nothing, and so, if nothing else is said here, did containers in name only.
-    fn logs<'a>(&'a self, _id: &'a ContainerId, _options: &'a LogOptions) -> Step<'a, LogPieces> {
+    fn logs<'a>(&'a self, _id: &'a ContainerId, _options: &'a LogOptions) -> ExecutorFuture<'a, LogChunks> {
         Box::pin(async { Ok(futures_util::stream::empty().boxed()) })
     }
 
     /// The container that carries the id of this task, for an agent that lost its own records.
-    fn find(&self, task: TaskId) -> Step<'_, Option<Container>>;
+    fn find(&self, task: TaskId) -> ExecutorFuture<'_, Option<Container>>;
 
     /// Every container that carries this node's id, running or not.
-    fn list_own(&self, node: NodeId) -> Step<'_, Vec<OwnContainer>>;
+    fn list_containers(&self, node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>>;
 
     /// Tells when a container of this node starts, ends, is removed or changes its health, from a moment before the call.
     /// The stream ends or fails when the engine is lost; events of that time are lost with it.
@@ -110,7 +110,7 @@ pub enum ExecutorError {
     },
     /// The engine answers, but cannot do this now: its answer is not readable, or the container is just being removed.
     #[error("{what}")]
-    Unready {
+    Transient {
         /// What stands in the way.
         what: String,
         /// The cause, where there is one.
@@ -119,7 +119,7 @@ pub enum ExecutorError {
     },
     /// The engine or a check refused; trying the same again gives the same. The text is Docker's.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// A container was refused because its image is not on the host; pulling that again, with credentials, may help. The text is
     /// Docker's.
     #[error("{0}")]
@@ -131,8 +131,8 @@ impl ExecutorError {
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Unready { .. } => true,
-            Self::Refused(_) | Self::NoImage(_) => false,
+            Self::Unreachable { .. } | Self::Transient { .. } => true,
+            Self::Rejected(_) | Self::NoImage(_) => false,
         }
     }
 }
@@ -182,14 +182,14 @@ pub enum Phase {
     /// It has never run.
     Created,
     /// Its first process runs.
-    Running(Running),
+    Running(RunningStatus),
     /// It ran and does not run now.
-    Ended(Ended),
+    Exited(ExitStatus),
 }
 
 /// A running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Running {
+pub struct RunningStatus {
     /// What its health check says.
     pub health: Health,
     /// Its first process.
@@ -200,7 +200,7 @@ pub struct Running {
 
 /// A container that ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ended {
+pub struct ExitStatus {
     /// Exit code of its first process.
     pub exit_code: i64,
     /// What the engine says went wrong; usually empty.
@@ -223,7 +223,7 @@ pub enum Health {
 
 /// A container of this node, as a list tells it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnContainer {
+pub struct ListedContainer {
     /// Its id.
     pub id: ContainerId,
     /// The task in its labels.

@@ -26,7 +26,7 @@ pub(crate) enum BodyError {
     #[error("invalid request body: {0}")]
     Json(String),
     #[error("{0}")]
-    Word(String),
+    InvalidValue(String),
 }
 
 /// Reads a JSON value. The content type is not looked at, as Docker does it on these paths.
@@ -55,7 +55,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> {
         let what = error.into_inner().to_string();
         // An unknown word names its field itself, in Docker's form.
         let names_itself = path.rsplit('.').next().is_some_and(|field| what.starts_with(&format!("invalid {field}: ")));
-        if names_itself { BodyError::Word(what) } else { BodyError::Json(format!("{path}: {what}")) }
+        if names_itself { BodyError::InvalidValue(what) } else { BodyError::Json(format!("{path}: {what}")) }
     })
 }
 

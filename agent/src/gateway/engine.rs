@@ -2,7 +2,7 @@
 
 use super::version::{NEWEST, OLDEST};
 use crate::{
-    backend::{self, Answer, BackendError, Endpoint},
+    backend::{self, BackendError, BufferedResponse, Endpoint},
     chain,
 };
 use bytes::Bytes;
@@ -20,9 +20,9 @@ use tokio::{
 };
 
 /// How long the engine may take to say what it is.
-const LEARN_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two attempts to learn what an engine is that does not answer.
-const LEARN_PAUSE: Duration = Duration::from_secs(1);
+const PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of `/version` at most.
 const VERSION_BYTES_MAX: usize = 1 << 20;
 
@@ -33,7 +33,7 @@ const OS_TYPE: HeaderName = HeaderName::from_static("ostype");
 
 /// What an engine says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EngineFacts {
+pub struct EngineInfo {
     /// The newest API version it speaks that the gateway speaks too.
     pub newest: ApiVersion,
     /// The oldest one.
@@ -44,7 +44,7 @@ pub struct EngineFacts {
     ping: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl Default for EngineFacts {
+impl Default for EngineInfo {
     /// What is answered while no engine has ever answered us.
     fn default() -> Self {
         Self {
@@ -56,8 +56,8 @@ impl Default for EngineFacts {
     }
 }
 
-impl EngineFacts {
-    fn from_answers(ping: &HeaderMap, version: &Bytes) -> Self {
+impl EngineInfo {
+    fn from_responses(ping: &HeaderMap, version: &Bytes) -> Self {
         let version: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
         let field = |name: &str| version.get(name).and_then(serde_json::Value::as_str).and_then(ApiVersion::parse_lenient);
         let from_ping = || ping.get(API_VERSION).and_then(|value| value.to_str().ok()).and_then(ApiVersion::parse_lenient);
@@ -72,7 +72,7 @@ impl EngineFacts {
     }
 
     /// Adds the headers that every answer has, where the answer has none of its own.
-    pub(crate) fn complete(&self, headers: &mut HeaderMap) {
+    pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
         let version = HeaderValue::try_from(self.newest.to_string()).expect("digits and a dot are a header value");
         headers.entry(API_VERSION).or_insert(version);
         headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
@@ -92,25 +92,25 @@ impl EngineFacts {
 #[derive(Debug)]
 pub struct Engine {
     endpoint: Endpoint,
-    known: RwLock<Known>,
-    learning: Mutex<()>,
+    cache: RwLock<InfoCache>,
+    probe_lock: Mutex<()>,
     /// Counts the times that the engine went away.
-    gone: watch::Sender<u64>,
+    disconnects: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct InfoCache {
     /// What holds for the engine that runs.
-    current: Option<Current>,
+    current: Option<LiveEngine>,
     /// What held for the last one.
-    last: Arc<EngineFacts>,
+    last: Arc<EngineInfo>,
     /// Tells one acquaintance from the next.
     epoch: u64,
 }
 
 #[derive(Debug)]
-struct Current {
-    facts: Arc<EngineFacts>,
+struct LiveEngine {
+    info: Arc<EngineInfo>,
     /// Idles until the engine goes away; its end is how we hear of that.
     _idle: http1::SendRequest<Full<Bytes>>,
 }
@@ -119,7 +119,7 @@ impl Engine {
     /// The engine at this address. Nothing is asked yet.
     #[must_use]
     pub fn new(endpoint: Endpoint) -> Arc<Self> {
-        Arc::new(Self { endpoint, known: RwLock::default(), learning: Mutex::default(), gone: watch::Sender::new(0) })
+        Arc::new(Self { endpoint, cache: RwLock::default(), probe_lock: Mutex::default(), disconnects: watch::Sender::new(0) })
     }
 
     /// Where it answers.
@@ -129,84 +129,84 @@ impl Engine {
 
     /// Changes each time the engine went away.
     #[must_use]
-    pub fn gone(&self) -> watch::Receiver<u64> {
-        self.gone.subscribe()
+    pub fn disconnects(&self) -> watch::Receiver<u64> {
+        self.disconnects.subscribe()
     }
 
     /// What it says of itself, or said last.
-    pub(crate) fn last_facts(&self) -> Arc<EngineFacts> {
-        let known = self.read();
-        Arc::clone(known.current.as_ref().map_or(&known.last, |current| &current.facts))
+    pub(crate) fn last_info(&self) -> Arc<EngineInfo> {
+        let cache = self.read();
+        Arc::clone(cache.current.as_ref().map_or(&cache.last, |current| &current.info))
     }
 
     /// What it says of itself, asked if need be.
-    pub(crate) async fn facts(self: &Arc<Self>) -> Result<Arc<EngineFacts>, BackendError> {
-        if let Some(facts) = self.current() {
-            return Ok(facts);
+    pub(crate) async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
+        if let Some(info) = self.current() {
+            return Ok(info);
         }
-        let _one_at_a_time = self.learning.lock().await;
-        if let Some(facts) = self.current() {
-            return Ok(facts);
+        let _one_at_a_time = self.probe_lock.lock().await;
+        if let Some(info) = self.current() {
+            return Ok(info);
         }
-        let late = |_| BackendError::Timeout { endpoint: self.endpoint.clone(), after: LEARN_TIMEOUT };
-        let facts = timeout(LEARN_TIMEOUT, self.learn()).await.map_err(late)??;
-        tracing::info!(endpoint = %self.endpoint, api = %facts.newest, "the engine answers");
-        Ok(facts)
+        let timed_out = |_| BackendError::Timeout { endpoint: self.endpoint.clone(), after: PROBE_TIMEOUT };
+        let info = timeout(PROBE_TIMEOUT, self.probe()).await.map_err(timed_out)??;
+        tracing::info!(endpoint = %self.endpoint, api = %info.newest, "the engine answers");
+        Ok(info)
     }
 
     /// Keeps the facts known, so that also answers which do not need the engine carry its version. Runs until dropped.
-    pub async fn keep_known(self: Arc<Self>) {
-        let mut gone = self.gone();
+    pub async fn watch_version(self: Arc<Self>) {
+        let mut disconnects = self.disconnects();
         loop {
-            gone.borrow_and_update();
-            match self.facts().await {
+            disconnects.borrow_and_update();
+            match self.info().await {
                 Ok(_) => {
-                    if gone.changed().await.is_err() {
+                    if disconnects.changed().await.is_err() {
                         return;
                     }
                 }
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "the engine does not answer yet");
-                    sleep(LEARN_PAUSE).await;
+                    sleep(PROBE_RETRY_INTERVAL).await;
                 }
             }
         }
     }
 
-    fn current(&self) -> Option<Arc<EngineFacts>> {
-        self.read().current.as_ref().map(|current| Arc::clone(&current.facts))
+    fn current(&self) -> Option<Arc<EngineInfo>> {
+        self.read().current.as_ref().map(|current| Arc::clone(&current.info))
     }
 
-    async fn learn(self: &Arc<Self>) -> Result<Arc<EngineFacts>, BackendError> {
+    async fn probe(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
         let epoch = {
-            let mut known = self.write();
-            known.epoch += 1;
-            known.epoch
+            let mut cache = self.write();
+            cache.epoch += 1;
+            cache.epoch
         };
         let engine = Arc::downgrade(self);
-        let forget = move || {
+        let invalidate = move || {
             if let Some(engine) = engine.upgrade() {
-                engine.forget(epoch);
+                engine.invalidate(epoch);
             }
         };
-        let mut sender = backend::open::<Full<Bytes>>(&self.endpoint, forget).await?;
-        let ping = self.ask(&mut sender, "/_ping").await?;
-        let version = self.ask(&mut sender, "/version").await?;
-        let facts = Arc::new(EngineFacts::from_answers(&ping.headers, &version.body));
+        let mut sender = backend::open::<Full<Bytes>>(&self.endpoint, invalidate).await?;
+        let ping = self.fetch(&mut sender, "/_ping").await?;
+        let version = self.fetch(&mut sender, "/version").await?;
+        let info = Arc::new(EngineInfo::from_responses(&ping.headers, &version.body));
         let is_closed = sender.is_closed();
         {
-            let mut known = self.write();
-            known.last = Arc::clone(&facts);
-            known.current = Some(Current { facts: Arc::clone(&facts), _idle: sender });
+            let mut cache = self.write();
+            cache.last = Arc::clone(&info);
+            cache.current = Some(LiveEngine { info: Arc::clone(&info), _idle: sender });
         }
         if is_closed {
             // Its end was noticed before there was anything to forget.
-            self.forget(epoch);
+            self.invalidate(epoch);
         }
-        Ok(facts)
+        Ok(info)
     }
 
-    async fn ask(&self, sender: &mut http1::SendRequest<Full<Bytes>>, path: &str) -> Result<Answer, BackendError> {
+    async fn fetch(&self, sender: &mut http1::SendRequest<Full<Bytes>>, path: &str) -> Result<BufferedResponse, BackendError> {
         let broken = |source: hyper::Error| BackendError::broken(&self.endpoint, source);
         let request = Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
         let request = request.body(Full::default()).expect("the paths are constants");
@@ -216,34 +216,34 @@ impl Engine {
     }
 
     /// Forgets what holds for an engine that went away, unless another one was met since.
-    fn forget(&self, epoch: u64) {
-        let had = {
-            let mut known = self.write();
-            if known.epoch == epoch { known.current.take() } else { None }
+    fn invalidate(&self, epoch: u64) {
+        let previous = {
+            let mut cache = self.write();
+            if cache.epoch == epoch { cache.current.take() } else { None }
         };
-        if had.is_some() {
+        if previous.is_some() {
             tracing::info!(endpoint = %self.endpoint, "the engine went away");
-            self.gone.send_modify(|count| *count += 1);
+            self.disconnects.send_modify(|count| *count += 1);
         }
     }
 
     /// Looks at an answer's headers: another engine may be speaking.
-    pub(crate) fn notice(&self, headers: &HeaderMap) {
+    pub(crate) fn detect_replacement(&self, headers: &HeaderMap) {
         let Some(server) = headers.get(header::SERVER) else {
             return;
         };
-        if self.current().is_some_and(|facts| facts.server != *server) {
+        if self.current().is_some_and(|info| info.server != *server) {
             let epoch = self.read().epoch;
-            self.forget(epoch);
+            self.invalidate(epoch);
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Known> {
+    fn read(&self) -> RwLockReadGuard<'_, InfoCache> {
         // A poisoned lock still holds whole facts: they are replaced in single assignments.
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
+        self.cache.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Known> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> RwLockWriteGuard<'_, InfoCache> {
+        self.cache.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,7 +3,7 @@
 use super::{
     Gateway, MANAGER_VERSION, NEWEST, Target, proxy,
     reply::{self, Body},
-    status::Failure,
+    status::ApiError,
 };
 use crate::{backend, error_chain::chain, membership::ManagerView};
 use bytes::{Bytes, BytesMut};
@@ -23,17 +23,17 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Between two looks for a manager that answers: what this host is can be asked, but not waited for.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
 /// So far before the last event that was told, or before now, a new subscription begins: events are not in the order of their times,
 /// which are of the clocks of several managers.
 const OVERLAP_NANOS: i64 = 120_000_000_000;
 /// Events that are known again when they come twice. What a manager tells anew after a restart is little.
-const TOLD_MAX: usize = 1024;
+const SENT_EVENTS_MAX: usize = 1024;
 
 impl Gateway {
     /// The engine's events, and those of the cluster between them whenever this host is a manager. The stream ends with the
     /// engine's, so that no client waits for what does not come any more; a manager that goes away is waited for.
-    pub(super) async fn events(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
+    pub(super) async fn events(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let now = Timestamp::from_system(SystemTime::now()).as_nanos();
         let cluster = match self.membership.view().manager {
             ManagerView::Ready => self.cluster_events(target).await?,
@@ -41,27 +41,27 @@ impl Gateway {
         };
         let cluster = match cluster {
             // The engine has not been asked yet, and would say the same of the same parameters.
-            Some(answer) if !answer.status().is_success() => return Ok(answer.map(|body| body.boxed_unsync())),
-            answer => answer.map(|answer| lines(answer.into_body().boxed_unsync()).boxed()),
+            Some(response) if !response.status().is_success() => return Ok(response.map(|body| body.boxed_unsync())),
+            response => response.map(|response| lines(response.into_body().boxed_unsync()).boxed()),
         };
-        let response = self.to_engine(request, target).await?;
+        let response = self.forward_to_engine(request, target).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
         let (mut head, engine) = response.into_parts();
         head.headers.remove(header::CONTENT_LENGTH);
-        let engine_over = CancellationToken::new();
+        let engine_closed = CancellationToken::new();
         let cluster = ClusterEvents {
             gateway: self.clone(),
             target: target.clone(),
             pairs: pairs_of(&target.query),
             lines: cluster,
-            is_renewed: false,
-            told: Told::from(since_of(&target.query).unwrap_or(now)),
-            engine_over: engine_over.clone(),
+            is_resubscribed: false,
+            sent: SentEvents::new(since_of(&target.query).unwrap_or(now)),
+            engine_closed: engine_closed.clone(),
         };
         let engine = lines(engine).chain(stream::poll_fn(move |_| {
-            engine_over.cancel();
+            engine_closed.cancel();
             Poll::Ready(None)
         }));
         let cluster = stream::unfold(cluster, |mut cluster| async move { Some((Ok(cluster.next().await?), cluster)) });
@@ -70,7 +70,7 @@ impl Gateway {
     }
 
     /// The manager's answer; `None` if it does not answer at all.
-    async fn cluster_events(&self, target: &Target) -> Result<Option<Response<Incoming>>, Failure> {
+    async fn cluster_events(&self, target: &Target) -> Result<Option<Response<Incoming>>, ApiError> {
         let version = target.version.unwrap_or(NEWEST).to_string();
         let request = Request::get(target.uri("")?)
             .header(header::HOST, "localhost")
@@ -78,9 +78,9 @@ impl Gateway {
             .body(Empty::<Bytes>::new())
             .expect("the parts are valid");
         match backend::send(self.manager.endpoint(), request).await {
-            Ok(mut answer) => {
-                proxy::keep_end_to_end(answer.headers_mut(), false);
-                Ok(Some(answer))
+            Ok(mut response) => {
+                proxy::strip_hop_by_hop(response.headers_mut(), false);
+                Ok(Some(response))
             }
             Err(error) => {
                 tracing::debug!(error = %chain(&error), "the manager's events cannot be had now");
@@ -99,9 +99,9 @@ struct ClusterEvents {
     /// The present subscription.
     lines: Option<BoxStream<'static, Result<Bytes, hyper::Error>>>,
     /// Whether there was one before, so that events may come again.
-    is_renewed: bool,
-    told: Told,
-    engine_over: CancellationToken,
+    is_resubscribed: bool,
+    sent: SentEvents,
+    engine_closed: CancellationToken,
 }
 
 impl ClusterEvents {
@@ -112,22 +112,22 @@ impl ClusterEvents {
         loop {
             let Some(lines) = &mut self.lines else {
                 tokio::select! {
-                    () = self.engine_over.cancelled() => return None,
-                    () = sleep(LOOK_EVERY) => {}
+                    () = self.engine_closed.cancelled() => return None,
+                    () = sleep(RESUBSCRIBE_INTERVAL) => {}
                 }
                 self.subscribe().await;
                 continue;
             };
-            let told = tokio::select! {
-                told = lines.next() => told,
-                () = self.engine_over.cancelled(), if !has_end => return None,
+            let received = tokio::select! {
+                received = lines.next() => received,
+                () = self.engine_closed.cancelled(), if !has_end => return None,
             };
-            let Some(Ok(told)) = told else {
+            let Some(Ok(received)) = received else {
                 tracing::debug!("the manager's events ended; they go on when it answers");
-                (self.lines, self.is_renewed) = (None, true);
+                (self.lines, self.is_resubscribed) = (None, true);
                 continue;
             };
-            let fresh = self.told.note(&told, self.is_renewed);
+            let fresh = self.sent.record(&received, self.is_resubscribed);
             if !fresh.is_empty() {
                 return Some(fresh);
             }
@@ -138,29 +138,29 @@ impl ClusterEvents {
         if self.gateway.membership.view().manager != ManagerView::Ready {
             return;
         }
-        let since = self.told.since(Timestamp::from_system(SystemTime::now()).as_nanos());
+        let since = self.sent.since(Timestamp::from_system(SystemTime::now()).as_nanos());
         let since = format!("since={}.{:09}", since.div_euclid(1_000_000_000), since.rem_euclid(1_000_000_000));
         let query = self.pairs.iter().cloned().chain([since]).collect::<Vec<_>>().join("&");
-        let answer = self.gateway.cluster_events(&self.target.with_query(format!("?{query}"))).await;
-        let answer = answer.ok().flatten().filter(|answer| answer.status().is_success());
-        self.lines = answer.map(|answer| lines(answer.into_body().boxed_unsync()).boxed());
+        let response = self.gateway.cluster_events(&self.target.with_query(format!("?{query}"))).await;
+        let response = response.ok().flatten().filter(|response| response.status().is_success());
+        self.lines = response.map(|response| lines(response.into_body().boxed_unsync()).boxed());
     }
 }
 
 /// What a client was told of the cluster.
 #[derive(Debug)]
-struct Told {
+struct SentEvents {
     /// From when on it wants events, in nanoseconds since the Unix epoch.
     from: i64,
     /// The latest time of an event.
     last: Option<i64>,
     /// Marks of the latest events, oldest first.
-    marks: VecDeque<u64>,
+    hashes: VecDeque<u64>,
 }
 
-impl Told {
-    fn from(from: i64) -> Self {
-        Self { from, last: None, marks: VecDeque::new() }
+impl SentEvents {
+    fn new(from: i64) -> Self {
+        Self { from, last: None, hashes: VecDeque::new() }
     }
 
     /// Where a new subscription is to begin.
@@ -169,7 +169,7 @@ impl Told {
     }
 
     /// Notes events. Gives them back, without those that were told before if they may come `again`.
-    fn note(&mut self, lines: &Bytes, again: bool) -> Bytes {
+    fn record(&mut self, lines: &Bytes, deduplicate: bool) -> Bytes {
         #[derive(Deserialize)]
         struct Event {
             #[serde(rename = "Type")]
@@ -195,15 +195,15 @@ impl Told {
                 Some(event) if event.action == "remove" => (&event.kind, &event.actor.id).hash(&mut hasher),
                 _ => line.hash(&mut hasher),
             }
-            let mark = hasher.finish();
-            if again && self.marks.contains(&mark) {
+            let hash = hasher.finish();
+            if deduplicate && self.hashes.contains(&hash) {
                 continue;
             }
             self.last = self.last.max(event.map(|event| event.time_nano));
-            if self.marks.len() >= TOLD_MAX {
-                self.marks.pop_front();
+            if self.hashes.len() >= SENT_EVENTS_MAX {
+                self.hashes.pop_front();
             }
-            self.marks.push_back(mark);
+            self.hashes.push_back(hash);
             fresh.extend_from_slice(line);
         }
         fresh.freeze()
@@ -226,19 +226,19 @@ fn since_of(query: &str) -> Option<i64> {
 
 /// A body in whole lines, so that those of two bodies can follow each other.
 fn lines(body: Body) -> impl Stream<Item = Result<Bytes, hyper::Error>> + Send {
-    stream::unfold((body, BytesMut::new()), |(mut body, mut held)| async move {
+    stream::unfold((body, BytesMut::new()), |(mut body, mut buffer)| async move {
         loop {
             match body.frame().await {
                 Some(Ok(frame)) => {
                     let Some(data) = frame.data_ref() else { continue };
-                    held.extend_from_slice(data);
-                    if let Some(end) = held.iter().rposition(|byte| *byte == b'\n') {
-                        return Some((Ok(held.split_to(end + 1).freeze()), (body, held)));
+                    buffer.extend_from_slice(data);
+                    if let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') {
+                        return Some((Ok(buffer.split_to(end + 1).freeze()), (body, buffer)));
                     }
                 }
                 Some(Err(error)) => return Some((Err(error), (reply::empty(), BytesMut::new()))),
-                None if held.is_empty() => return None,
-                None => return Some((Ok(held.split().freeze()), (body, held))),
+                None if buffer.is_empty() => return None,
+                None => return Some((Ok(buffer.split().freeze()), (body, buffer))),
             }
         }
     })
@@ -250,11 +250,11 @@ mod tests {
 
     #[tokio::test]
     async fn lines_come_whole_whatever_the_pieces() {
-        let pieces = ["{\"a\":", "1}\n{\"b\":2}\n{", "\"c\":3}\n", "rest"];
-        let pieces = pieces.map(|piece| Ok(Frame::data(Bytes::from_static(piece.as_bytes()))));
-        let body = StreamBody::new(stream::iter(pieces)).boxed_unsync();
-        let told: Vec<Bytes> = lines(body).map(|line| line.expect("no error")).collect().await;
-        assert_eq!(told, ["{\"a\":1}\n{\"b\":2}\n", "{\"c\":3}\n", "rest"]);
+        let chunks = ["{\"a\":", "1}\n{\"b\":2}\n{", "\"c\":3}\n", "rest"];
+        let chunks = chunks.map(|chunk| Ok(Frame::data(Bytes::from_static(chunk.as_bytes()))));
+        let body = StreamBody::new(stream::iter(chunks)).boxed_unsync();
+        let received: Vec<Bytes> = lines(body).map(|line| line.expect("no error")).collect().await;
+        assert_eq!(received, ["{\"a\":1}\n{\"b\":2}\n", "{\"c\":3}\n", "rest"]);
     }
     #[test]
     fn a_new_subscription_begins_before_the_last_event_and_repeats_none() {
@@ -262,17 +262,17 @@ mod tests {
             let nanos = seconds * 1_000_000_000;
             format!("{{\"Type\":\"node\",\"Action\":\"{action}\",\"Actor\":{{\"ID\":\"{id}\"}},\"timeNano\":{nanos}}}\n")
         };
-        let mut told = Told::from(since_of("?until=9&since=95.5").expect("a time"));
+        let mut sent = SentEvents::new(since_of("?until=9&since=95.5").expect("a time"));
         let now = 1_000_000_000_000;
-        assert_eq!(told.since(now), 95_500_000_000);
+        assert_eq!(sent.since(now), 95_500_000_000);
         let first = [event("create", "a", 100), event("remove", "a", 101)].concat();
-        assert_eq!(told.note(&first.clone().into(), false), first);
-        assert_eq!(told.since(now), 95_500_000_000, "nothing from before the client's time");
+        assert_eq!(sent.record(&first.clone().into(), false), first);
+        assert_eq!(sent.since(now), 95_500_000_000, "nothing from before the client's time");
         let later = event("update", "b", 400);
         let again = [event("create", "a", 100), event("remove", "a", 119), later.clone()].concat();
-        assert_eq!(told.note(&again.into(), true), later);
-        assert_eq!(told.since(now), 280_000_000_000);
-        assert_eq!(told.since(300_000_000_000), 180_000_000_000, "the other clock may be ahead");
+        assert_eq!(sent.record(&again.into(), true), later);
+        assert_eq!(sent.since(now), 280_000_000_000);
+        assert_eq!(sent.since(300_000_000_000), 180_000_000_000, "the other clock may be ahead");
         assert_eq!(pairs_of("?until=9&since=95.5&filters=x"), ["until=9", "filters=x"]);
     }
 }

@@ -3,7 +3,7 @@
 use super::{
     Gateway, Target,
     reply::{self, Body},
-    status::{self, Failure},
+    status::{self, ApiError},
 };
 use crate::membership::{ManagerPhase, ManagerStatus, ManagerView, NodeView};
 use bytes::Bytes;
@@ -29,29 +29,29 @@ const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuratio
 impl Gateway {
     pub(super) async fn ping(&self, is_head: bool) -> Response<Body> {
         // An engine that is away does not make this host's API unreachable: what was known last is answered.
-        let facts = match self.engine.facts().await {
-            Ok(facts) => facts,
+        let info = match self.engine.info().await {
+            Ok(info) => info,
             Err(error) => {
                 tracing::debug!(%error, "the engine does not answer a ping");
-                self.engine.last_facts()
+                self.engine.last_info()
             }
         };
-        let mut response = if is_head { reply::done() } else { Response::new(reply::full(Bytes::from_static(b"OK"))) };
+        let mut response = if is_head { reply::ok() } else { Response::new(reply::full(Bytes::from_static(b"OK"))) };
         let headers = response.headers_mut();
         let constants = [
             (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
             (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
             (header::PRAGMA, "no-cache"),
-            (SWARM, swarm_word(&self.membership.view())),
+            (SWARM, swarm_header(&self.membership.view())),
         ];
         headers.extend(constants.map(|(name, value)| (name, HeaderValue::from_static(value))));
-        headers.extend(facts.builder());
+        headers.extend(info.builder());
         response
     }
 
     /// The engine's `/info` with our swarm in it.
-    pub(super) async fn info(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
-        let response = self.to_engine(request, target).await?;
+    pub(super) async fn info(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+        let response = self.forward_to_engine(request, target).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
@@ -83,12 +83,12 @@ impl Gateway {
     }
 }
 
-fn unreadable(what: &str) -> Failure {
-    Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon's info cannot be read: {what}"))
+fn unreadable(what: &str) -> ApiError {
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon's info cannot be read: {what}"))
 }
 
 /// The `Swarm` header of a ping.
-fn swarm_word(view: &NodeView) -> &'static str {
+fn swarm_header(view: &NodeView) -> &'static str {
     match (view.state, view.manager) {
         (LocalNodeState::Active, ManagerView::Ready) => "active/manager",
         (LocalNodeState::Active, ManagerView::None | ManagerView::NotReady | ManagerView::Locked) => "active/worker",
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_ping_header_has_dockers_words() {
-        let word = |state, manager| swarm_word(&NodeView { state, manager, ..NodeView::default() });
+        let word = |state, manager| swarm_header(&NodeView { state, manager, ..NodeView::default() });
         assert_eq!(word(LocalNodeState::Inactive, ManagerView::None), "inactive");
         assert_eq!(word(LocalNodeState::Pending, ManagerView::NotReady), "pending");
         assert_eq!(word(LocalNodeState::Error, ManagerView::None), "error");

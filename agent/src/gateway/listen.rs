@@ -26,7 +26,7 @@ const GROUP: &str = "docker";
 /// The owner and the group.
 const SOCKET_MODE: u32 = 0o660;
 /// The socket's folder, when it is made here.
-const FOLDER_MODE: u32 = 0o755;
+const DIRECTORY_MODE: u32 = 0o755;
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may be silent between two calls, or take for the head of one. dockerd's number.
@@ -94,7 +94,7 @@ impl Listener {
         let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
         let kind = match endpoint {
             Endpoint::Unix(path) => {
-                clear_way(endpoint, path).await?;
+                remove_stale_socket(endpoint, path).await?;
                 let (listener, file) = bind_unix(path).map_err(failed)?;
                 Kind::Unix { listener, file }
             }
@@ -168,7 +168,7 @@ async fn serve_tcp(stream: tokio::net::TcpStream, tls: Option<Arc<ServerConfig>>
 }
 
 async fn serve_stream(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, gateway: Gateway, stop: CancellationToken) {
-    let service = service_fn(|request| async { Ok::<_, std::convert::Infallible>(gateway.answer(request).await) });
+    let service = service_fn(|request| async { Ok::<_, std::convert::Infallible>(gateway.handle(request).await) });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
@@ -188,7 +188,7 @@ async fn serve_stream(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'stat
 }
 
 /// Makes sure that nothing living is at the path, and removes what a killed agent left there.
-async fn clear_way(endpoint: &Endpoint, path: &Path) -> Result<(), BindError> {
+async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), BindError> {
     let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -209,27 +209,27 @@ async fn clear_way(endpoint: &Endpoint, path: &Path) -> Result<(), BindError> {
 
 /// Binds beside the path and renames, so that the socket has its mode and group from its first moment on.
 fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
-    let folder = path.parent().ok_or_else(|| io::Error::other("a socket lies in a folder"))?;
-    fs::DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)?;
+    let directory = path.parent().ok_or_else(|| io::Error::other("a socket lies in a folder"))?;
+    fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
     let mut name = path.file_name().ok_or_else(|| io::Error::other("a socket has a name"))?.to_owned();
     name.push(".new");
-    let beside = folder.join(name);
-    match fs::remove_file(&beside) {
+    let temp_path = directory.join(name);
+    match fs::remove_file(&temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let listener = UnixListener::bind(&beside)?;
-    let placed = own(&beside).and_then(|()| fs::rename(&beside, path)).and_then(|()| fs::symlink_metadata(path));
+    let listener = UnixListener::bind(&temp_path)?;
+    let placed = set_access(&temp_path).and_then(|()| fs::rename(&temp_path, path)).and_then(|()| fs::symlink_metadata(path));
     match placed {
         Ok(meta) => Ok((listener, SocketFile { path: path.to_owned(), id: (meta.dev(), meta.ino()) })),
         Err(error) => {
-            drop(fs::remove_file(&beside));
+            drop(fs::remove_file(&temp_path));
             Err(error)
         }
     }
 }
 
-fn own(path: &Path) -> io::Result<()> {
+fn set_access(path: &Path) -> io::Result<()> {
     if let Some(group) = Group::from_name(GROUP)?
         && Uid::effective().is_root()
     {

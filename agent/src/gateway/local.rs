@@ -3,7 +3,7 @@
 use super::{
     Gateway, body,
     reply::{self, Body},
-    status::{self, Failure},
+    status::{self, ApiError},
     target::query_pairs,
 };
 use crate::membership::ManagerView;
@@ -12,31 +12,31 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 
 impl Gateway {
-    pub(super) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, Failure> {
-        let wanted = body::read_json(request.into_body()).await?;
-        let node_id = self.membership.init(wanted).await?;
+    pub(super) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let params = body::read_json(request.into_body()).await?;
+        let node_id = self.membership.init(params).await?;
         Ok(reply::json(StatusCode::OK, &node_id))
     }
 
-    pub(super) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, Failure> {
-        let wanted = body::read_json(request.into_body()).await?;
-        self.membership.join(wanted).await?;
-        Ok(reply::done())
+    pub(super) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let params = body::read_json(request.into_body()).await?;
+        self.membership.join(params).await?;
+        Ok(reply::ok())
     }
 
-    pub(super) async fn leave(&self, query: &str) -> Result<Response<Body>, Failure> {
+    pub(super) async fn leave(&self, query: &str) -> Result<Response<Body>, ApiError> {
         self.membership.leave(is_set(query, "force")).await?;
-        Ok(reply::done())
+        Ok(reply::ok())
     }
 
-    pub(super) async fn unlock(&self, request: Request<Incoming>) -> Result<Response<Body>, Failure> {
+    pub(super) async fn unlock(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let view = self.membership.view();
         match view.manager {
-            ManagerView::Ready => Err(Failure::new(StatusCode::CONFLICT, "swarm is not locked")),
+            ManagerView::Ready => Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked")),
             ManagerView::Locked => {
-                let wanted: UnlockRequest = body::read_json(request.into_body()).await?;
-                self.membership.unlock(wanted.unlock_key).await?;
-                Ok(reply::done())
+                let params: UnlockRequest = body::read_json(request.into_body()).await?;
+                self.membership.unlock(params.unlock_key).await?;
+                Ok(reply::ok())
             }
             ManagerView::NotReady | ManagerView::None => Err(status::no_manager(&view)),
         }

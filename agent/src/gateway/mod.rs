@@ -26,7 +26,7 @@ mod target;
 mod tls;
 pub mod version;
 
-pub use engine::{Engine, EngineFacts};
+pub use engine::{Engine, EngineInfo};
 pub use listen::{BindError, Listener};
 pub use tls::{ServerTlsError, server_tls};
 
@@ -41,7 +41,7 @@ use hyper::body::Incoming;
 use manager_client::ManagerClient;
 use reply::Body;
 use route::{Route, route};
-use status::Failure;
+use status::ApiError;
 use std::{
     path::PathBuf,
     sync::{Arc, atomic::AtomicBool},
@@ -64,7 +64,7 @@ pub struct Gateway {
     /// Whether the last question that was to be joined with the engine's answer found no leader.
     is_leaderless: Arc<AtomicBool>,
     /// Upgraded connections, which outlive their requests.
-    joined: TaskTracker,
+    upgrades: TaskTracker,
 }
 
 impl Gateway {
@@ -72,7 +72,7 @@ impl Gateway {
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf) -> Self {
         let manager = ManagerClient::new(manager_socket);
-        Self { engine, membership, manager, networks: None, is_leaderless: Arc::default(), joined: TaskTracker::new() }
+        Self { engine, membership, manager, networks: None, is_leaderless: Arc::default(), upgrades: TaskTracker::new() }
     }
 
     /// The same, with containers of this host on cluster networks.
@@ -82,7 +82,7 @@ impl Gateway {
     }
 
     /// Answers one request.
-    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let mut response = match self.dispatch(request).await {
             Ok(response) => response,
@@ -92,12 +92,12 @@ impl Gateway {
             }
         };
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            self.engine.last_facts().complete(response.headers_mut());
+            self.engine.last_info().add_default_headers(response.headers_mut());
         }
         response
     }
 
-    async fn dispatch(&self, request: Request<Incoming>) -> Result<Response<Body>, Failure> {
+    async fn dispatch(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let target = Target::of(request.uri())?;
         match route(request.method(), &target.path) {
             Route::Ping => Ok(self.ping(request.method() == Method::HEAD).await),
@@ -114,13 +114,13 @@ impl Gateway {
             Route::Join => self.join(request).await,
             Route::Leave => self.leave(&target.query).await,
             Route::Unlock => self.unlock(request).await,
-            Route::Manager => self.to_manager(request, &target).await,
-            Route::Nowhere => Err(Failure::new(StatusCode::NOT_FOUND, "page not found")),
-            Route::Engine => self.to_engine(request, &target).await,
+            Route::Manager => self.forward_to_manager(request, &target).await,
+            Route::NotFound => Err(ApiError::new(StatusCode::NOT_FOUND, "page not found")),
+            Route::Engine => self.forward_to_engine(request, &target).await,
         }
     }
 
-    async fn to_manager(&self, mut request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
+    async fn forward_to_manager(&self, mut request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let view = self.membership.view();
         if matches!(view.manager, ManagerView::None | ManagerView::Locked) {
             return Err(status::no_manager(&view));
@@ -132,12 +132,12 @@ impl Gateway {
         let version = HeaderValue::try_from(version).expect("digits and a dot are a header value");
         request.headers_mut().insert(MANAGER_VERSION, version);
         let uri = target.uri("")?;
-        let forwarded = proxy::forward_kept(&self.manager, request, uri, &self.joined).await;
+        let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
         let mut response = forwarded.map_err(|error| {
             tracing::warn!(error = %chain(&error), "the local manager does not answer");
             match error {
                 BackendError::Connect { .. } => status::no_manager(&self.membership.view()),
-                _ => Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the manager of this node broke off: {error}")),
+                _ => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the manager of this node broke off: {error}")),
             }
         })?;
         // The engine's are told instead, as on every other answer: clients take the API as one.
@@ -153,35 +153,35 @@ impl Gateway {
         status.is_some_and(|status| status.state == crate::membership::ManagerPhase::Ready)
     }
 
-    async fn to_engine(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
+    async fn forward_to_engine(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let uri = self.engine_uri(target).await?;
-        let response = proxy::forward(self.engine.endpoint(), request, uri, &self.joined).await;
+        let response = proxy::forward(self.engine.endpoint(), request, uri, &self.upgrades).await;
         let response = response.map_err(|error| self.engine_failure(&error))?;
-        self.engine.notice(response.headers());
+        self.engine.detect_replacement(response.headers());
         Ok(response)
     }
 
     /// The target in a version that the engine speaks.
-    async fn engine_uri(&self, target: &Target) -> Result<Uri, Failure> {
+    async fn engine_uri(&self, target: &Target) -> Result<Uri, ApiError> {
         let prefix = match target.version {
             None => String::new(),
-            Some(asked) => {
-                let facts = self.engine.facts().await.map_err(|error| self.engine_failure(&error))?;
-                format!("/v{}", version::clamp(asked, facts.oldest, facts.newest))
+            Some(requested) => {
+                let info = self.engine.info().await.map_err(|error| self.engine_failure(&error))?;
+                format!("/v{}", version::clamp(requested, info.oldest, info.newest))
             }
         };
         target.uri(&prefix)
     }
 
-    fn engine_failure(&self, error: &BackendError) -> Failure {
+    fn engine_failure(&self, error: &BackendError) -> ApiError {
         tracing::warn!(error = %chain(error), "the engine does not answer");
         let endpoint = self.engine.endpoint();
         match error {
-            BackendError::Connect { .. } => Failure::new(
+            BackendError::Connect { .. } => ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?"),
             ),
-            _ => Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon at {endpoint} broke off: {error}")),
+            _ => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon at {endpoint} broke off: {error}")),
         }
     }
 }

@@ -6,11 +6,11 @@
 use super::{
     Gateway, MANAGER_VERSION, NEWEST, Target, body,
     reply::{self, Body},
-    status::{self, Failure},
+    status::{self, ApiError},
     target::query_pairs,
 };
 use crate::{
-    backend::{self, Answer},
+    backend::{self, BufferedResponse},
     error_chain::chain,
     membership::ManagerView,
     network::OPTION_NETWORK,
@@ -25,21 +25,21 @@ use swarm_types::ENGINE_NETWORKS;
 use tokio::time::timeout;
 
 /// Bytes of a list of networks at most.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The label of the engine's networks that stand for cluster networks.
-pub(super) const STAND_IN: &str = "com.docker.swarm.network";
+pub(super) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
 /// How long a manager may take, where the engine has an answer of its own, until it is asked whether there is a leader at all:
 /// without one it waits for ten seconds each time. An election is over before.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// A network that was found by a name or id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Found<'a> {
+struct NetworkRef<'a> {
     id: &'a str,
     name: &'a str,
 }
 
-impl<'a> Found<'a> {
+impl<'a> NetworkRef<'a> {
     fn of(network: &'a Value) -> Option<Self> {
         Some(Self { id: network["Id"].as_str()?, name: network["Name"].as_str()? })
     }
@@ -51,28 +51,28 @@ enum Owner {
     Engine,
     Cluster,
     /// Both have one, and this is what is said about it.
-    Nobody(String),
+    Ambiguous(String),
 }
 
 impl Gateway {
     /// `GET /networks`
-    pub(super) async fn networks(&self, target: &Target) -> Result<Response<Body>, Failure> {
-        let engine = self.ask_engine(Method::GET, target, Bytes::new()).await?;
+    pub(super) async fn networks(&self, target: &Target) -> Result<Response<Body>, ApiError> {
+        let engine = self.fetch_from_engine(Method::GET, target, Bytes::new()).await?;
         if !engine.status.is_success() {
-            return Ok(passed(engine));
+            return Ok(relay(engine));
         }
-        let cluster = self.cluster_beside(Method::GET, target).await;
+        let cluster = self.query_cluster_if_leader(Method::GET, target).await;
         let mut list = match &cluster {
             // A cluster that cannot be asked hides nothing of the engine's.
-            Some(answer) if answer.status.is_success() => read_list(&answer.body)?,
-            Some(answer) if answer.status == StatusCode::BAD_REQUEST => return Ok(passed(cluster.expect("it is there"))),
+            Some(response) if response.status.is_success() => read_list(&response.body)?,
+            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(cluster.expect("it is there"))),
             _ => Vec::new(),
         };
-        let told = cluster.is_some_and(|answer| answer.status.is_success());
+        let has_cluster_list = cluster.is_some_and(|response| response.status.is_success());
         for network in read_list(&engine.body)? {
-            match is_stand_in(&network) {
+            match is_backing_network(&network) {
                 false => list.push(network),
-                true if !told => list.push(as_cluster_network(network)),
+                true if !has_cluster_list => list.push(as_cluster_network(network)),
                 true => {}
             }
         }
@@ -80,97 +80,103 @@ impl Gateway {
     }
 
     /// `GET /networks/{id}` and `DELETE /networks/{id}`.
-    pub(super) async fn network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
+    pub(super) async fn network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let name = target.path.trim_start_matches("/networks/").to_owned();
-        let look = target.with_query(scope_of(&target.query));
+        let lookup = target.with_query(without_scope(&target.query));
         let scope = query_pairs(&target.query).into_iter().find(|(key, _)| key == "scope").map(|(_, scope)| scope);
         let (is_local_only, is_cluster_only) = (scope.as_deref() == Some("local"), scope.as_deref() == Some("swarm"));
         let is_delete = *request.method() == Method::DELETE;
-        let engine = self.ask_engine(Method::GET, &look, Bytes::new()).await?;
-        let (own, stand_in) = self.known_here(&engine, &name, &look).await?;
+        let engine = self.fetch_from_engine(Method::GET, &lookup, Bytes::new()).await?;
+        let (native, backing) = self.resolve_locally(&engine, &name, &lookup).await?;
         // What the engine found leads to the cluster network that it stands for, however it was called.
-        let meant = stand_in.as_ref().filter(|_| engine.status.is_success()).and_then(stands_for).unwrap_or(&name);
-        let at_cluster = look.at(format!("/networks/{meant}")).with_query(&look.query);
-        let cluster = match (&own, &stand_in) {
+        let cluster_name = backing.as_ref().filter(|_| engine.status.is_success()).and_then(cluster_network_id).unwrap_or(&name);
+        let at_cluster = lookup.at(format!("/networks/{cluster_name}")).with_query(&lookup.query);
+        let cluster = match (&native, &backing) {
             _ if is_local_only => None,
-            (_, Some(_)) if !is_delete => self.cluster_beside(Method::GET, &at_cluster).await,
-            (Some(_), _) if !is_cluster_only => self.cluster_beside(Method::GET, &at_cluster).await,
-            _ => self.cluster_networks(Method::GET, &at_cluster).await,
+            (_, Some(_)) if !is_delete => self.query_cluster_if_leader(Method::GET, &at_cluster).await,
+            (Some(_), _) if !is_cluster_only => self.query_cluster_if_leader(Method::GET, &at_cluster).await,
+            _ => self.query_cluster(Method::GET, &at_cluster).await,
         };
-        let of_cluster = cluster.as_ref().filter(|answer| answer.status.is_success());
-        let of_cluster: Value = of_cluster.and_then(|answer| serde_json::from_slice(&answer.body).ok()).unwrap_or_default();
-        let local = own.as_ref().filter(|_| !is_cluster_only).and_then(Found::of);
-        let global = Found::of(&of_cluster);
+        let of_cluster = cluster.as_ref().filter(|response| response.status.is_success());
+        let of_cluster: Value = of_cluster.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_default();
+        let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
+        let global = NetworkRef::of(&of_cluster);
         match (owner(&name, local, global), global, cluster) {
-            (Owner::Nobody(why), ..) => Err(Failure::new(StatusCode::BAD_REQUEST, why)),
+            (Owner::Ambiguous(reason), ..) => Err(ApiError::new(StatusCode::BAD_REQUEST, reason)),
             (Owner::Cluster, Some(network), _) if is_delete => {
-                self.to_manager(request, &target.at(format!("/networks/{}", network.id))).await
+                self.forward_to_manager(request, &target.at(format!("/networks/{}", network.id))).await
             }
-            (Owner::Cluster, Some(network), Some(answer)) => {
-                let stand_in = match stand_in {
-                    Some(found) if stands_for(&found) == Some(network.id) => Some(found),
+            (Owner::Cluster, Some(network), Some(response)) => {
+                let backing = match backing {
+                    Some(found) if cluster_network_id(&found) == Some(network.id) => Some(found),
                     None if network.id.starts_with(&name) => None,
                     // The engine has it by another name, or not at all.
-                    _ => self.stand_in(network.id, &look).await?,
+                    _ => self.find_backing_network(network.id, &lookup).await?,
                 };
-                Ok(with_containers(answer, &of_cluster, stand_in.as_ref()))
+                Ok(with_containers(response, &of_cluster, backing.as_ref()))
             }
             // The manager says more than that it has none.
-            (_, _, Some(answer)) if local.is_none() && answer.status != StatusCode::NOT_FOUND => Ok(passed(answer)),
+            (_, _, Some(response)) if local.is_none() && response.status != StatusCode::NOT_FOUND => Ok(relay(response)),
             // What stands for a removed network stays for a moment, and is not listed either.
-            (_, _, Some(_)) if stand_in.is_some() => Err(Failure::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
-            _ => match (own, stand_in) {
-                (_, Some(_)) if is_delete => Err(Failure { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) }),
+            (_, _, Some(_)) if backing.is_some() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
+            _ => match (native, backing) {
+                (_, Some(_)) if is_delete => Err(ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) }),
                 (_, Some(network)) => Ok(reply::json(StatusCode::OK, &as_cluster_network(network))),
-                _ if is_delete => self.to_engine(request, target).await,
-                (Some(network), _) if is_cluster_only && is_engines_own(&network) => {
+                _ if is_delete => self.forward_to_engine(request, target).await,
+                (Some(network), _) if is_cluster_only && is_predefined(&network) => {
                     Ok(reply::json(StatusCode::OK, &as_predefined(network)))
                 }
                 // Clients look so for what a service is to be on, and Docker then refuses the service.
                 (Some(network), _) if is_cluster_only => Err(not_for_services(network["Name"].as_str().unwrap_or_default())),
-                _ => Ok(passed(engine)),
+                _ => Ok(relay(engine)),
             },
         }
     }
 
     /// The network that was meant, as the engine told it: one of its own, or what stands for one of the cluster.
-    async fn known_here(&self, engine: &Answer, name: &str, look: &Target) -> Result<(Option<Value>, Option<Value>), Failure> {
+    async fn resolve_locally(
+        &self,
+        engine: &BufferedResponse,
+        name: &str,
+        lookup: &Target,
+    ) -> Result<(Option<Value>, Option<Value>), ApiError> {
         if engine.status == StatusCode::NOT_FOUND {
             // The cluster has other ids for its networks than the engine.
-            return Ok((None, self.stand_in(name, look).await?));
+            return Ok((None, self.find_backing_network(name, lookup).await?));
         }
-        let shown: Option<Value> = if engine.status.is_success() { serde_json::from_slice(&engine.body).ok() } else { None };
-        Ok(if shown.as_ref().is_some_and(is_stand_in) { (None, shown) } else { (shown, None) })
+        let inspected: Option<Value> = if engine.status.is_success() { serde_json::from_slice(&engine.body).ok() } else { None };
+        Ok(if inspected.as_ref().is_some_and(is_backing_network) { (None, inspected) } else { (inspected, None) })
     }
 
     /// The engine's network that stands for the cluster network whose id begins so, if this host has one.
-    async fn stand_in(&self, id: &str, look: &Target) -> Result<Option<Value>, Failure> {
-        let listed = self.ask_engine(Method::GET, &look.at("/networks"), Bytes::new()).await?;
+    async fn find_backing_network(&self, id: &str, lookup: &Target) -> Result<Option<Value>, ApiError> {
+        let listed = self.fetch_from_engine(Method::GET, &lookup.at("/networks"), Bytes::new()).await?;
         let list = if listed.status.is_success() { read_list(&listed.body)? } else { Vec::new() };
-        let found = list.iter().find(|network| stands_for(network).is_some_and(|whole| whole.starts_with(id)));
+        let found = list.iter().find(|network| cluster_network_id(network).is_some_and(|whole| whole.starts_with(id)));
         let Some(found) = found.and_then(|network| network["Id"].as_str()) else { return Ok(None) };
         // The list leaves out who is on a network.
-        let shown = self.ask_engine(Method::GET, &look.at(format!("/networks/{found}")).with_query(&look.query), Bytes::new()).await?;
-        Ok(if shown.status.is_success() { serde_json::from_slice(&shown.body).ok() } else { None })
+        let inspected =
+            self.fetch_from_engine(Method::GET, &lookup.at(format!("/networks/{found}")).with_query(&lookup.query), Bytes::new()).await?;
+        Ok(if inspected.status.is_success() { serde_json::from_slice(&inspected.body).ok() } else { None })
     }
 
     /// `POST /networks/create`: the cluster's by its driver or scope. A name is for one of both, as with Docker.
-    pub(super) async fn create_network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, Failure> {
+    pub(super) async fn create_network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let (head, body) = request.into_parts();
         let bytes = body::read(body).await?;
-        let wanted: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
-        let is = |key: &str, word: &str| wanted.get(key).and_then(Value::as_str) == Some(word);
+        let spec: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
+        let is = |key: &str, word: &str| spec.get(key).and_then(Value::as_str) == Some(word);
         // What every engine has is refused as such.
-        let name = wanted.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
-        let taken = |name: &str| Failure::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
+        let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
+        let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
         if !is("Driver", "overlay") && !is("Scope", "swarm") {
             return match name {
                 Some(name) if self.is_name_in_cluster(name, target).await => Err(taken(name)),
-                _ => Ok(passed(self.ask_engine(head.method, target, bytes).await?)),
+                _ => Ok(relay(self.fetch_from_engine(head.method, target, bytes).await?)),
             };
         }
         let view = self.membership.view();
-        let refused = || Failure { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) };
+        let refused = || ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) };
         if matches!(view.manager, ManagerView::None | ManagerView::Locked) {
             return Err(refused());
         }
@@ -179,26 +185,26 @@ impl Gateway {
         {
             return Err(taken(name));
         }
-        let answer = self.ask_manager(head.method, target, bytes).await.ok_or_else(refused)?;
-        Ok(passed(answer))
+        let response = self.fetch_from_manager(head.method, target, bytes).await.ok_or_else(refused)?;
+        Ok(relay(response))
     }
 
     /// Whether the cluster has a network of exactly this name. One that cannot be asked is no reason against a local network.
     async fn is_name_in_cluster(&self, name: &str, target: &Target) -> bool {
-        let answer = self.cluster_beside(Method::GET, &target.at(format!("/networks/{name}"))).await;
-        let found = answer.filter(|answer| answer.status.is_success());
-        found.and_then(|answer| serde_json::from_slice::<Value>(&answer.body).ok()).is_some_and(|network| network["Name"] == name)
+        let response = self.query_cluster_if_leader(Method::GET, &target.at(format!("/networks/{name}"))).await;
+        let found = response.filter(|response| response.status.is_success());
+        found.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok()).is_some_and(|network| network["Name"] == name)
     }
 
     /// Whether the engine has a network of its own of exactly this name. The cluster does not wait for an engine that is away.
     async fn is_name_in_engine(&self, name: &str) -> bool {
         let all = Target { version: None, path: "/networks".to_owned(), query: String::new() };
-        let listed = self.ask_engine(Method::GET, &all, Bytes::new()).await;
-        let list = listed.ok().and_then(|answer| read_list(&answer.body).ok()).unwrap_or_default();
-        list.iter().any(|network| network["Name"] == name && !is_stand_in(network))
+        let listed = self.fetch_from_engine(Method::GET, &all, Bytes::new()).await;
+        let list = listed.ok().and_then(|response| read_list(&response.body).ok()).unwrap_or_default();
+        list.iter().any(|network| network["Name"] == name && !is_backing_network(network))
     }
 
-    pub(super) async fn ask_engine(&self, method: Method, target: &Target, bytes: Bytes) -> Result<Answer, Failure> {
+    pub(super) async fn fetch_from_engine(&self, method: Method, target: &Target, bytes: Bytes) -> Result<BufferedResponse, ApiError> {
         let endpoint = self.engine.endpoint();
         let request = Request::builder()
             .method(method)
@@ -207,30 +213,30 @@ impl Gateway {
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(bytes))
             .expect("the parts are valid");
-        let asked = async { backend::collect(endpoint, backend::send(endpoint, request).await?, ANSWER_BYTES_MAX).await };
-        let answer = asked.await.map_err(|error| self.engine_failure(&error))?;
-        self.engine.notice(&answer.headers);
-        Ok(answer)
+        let call = async { backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX).await };
+        let response = call.await.map_err(|error| self.engine_failure(&error))?;
+        self.engine.detect_replacement(&response.headers);
+        Ok(response)
     }
 
     /// The manager's answer; `None` where there is no manager, or none that answers.
-    async fn cluster_networks(&self, method: Method, target: &Target) -> Option<Answer> {
+    async fn query_cluster(&self, method: Method, target: &Target) -> Option<BufferedResponse> {
         if matches!(self.membership.view().manager, ManagerView::None | ManagerView::Locked) {
             return None;
         }
-        self.ask_manager(method, target, Bytes::new()).await
+        self.fetch_from_manager(method, target, Bytes::new()).await
     }
 
     /// The same where the engine has an answer of its own: `None` also where there is no leader. A cluster that is only busy is
     /// waited for, since its networks would be missing without need.
-    pub(super) async fn cluster_beside(&self, method: Method, target: &Target) -> Option<Answer> {
-        let mut asked = pin!(self.cluster_networks(method, target));
+    pub(super) async fn query_cluster_if_leader(&self, method: Method, target: &Target) -> Option<BufferedResponse> {
+        let mut call = pin!(self.query_cluster(method, target));
         // Only the first call after the loss of the leader waits.
         let mut pause = if self.is_leaderless.load(Ordering::Relaxed) { Duration::ZERO } else { LEADER_WAIT };
         loop {
-            if let Ok(answer) = timeout(pause, &mut asked).await {
+            if let Ok(response) = timeout(pause, &mut call).await {
                 self.is_leaderless.store(false, Ordering::Relaxed);
-                return answer;
+                return response;
             }
             let is_leaderless = self.membership.manager_status().await.is_some_and(|status| !status.has_leader);
             self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
@@ -242,7 +248,7 @@ impl Gateway {
         }
     }
 
-    async fn ask_manager(&self, method: Method, target: &Target, bytes: Bytes) -> Option<Answer> {
+    async fn fetch_from_manager(&self, method: Method, target: &Target, bytes: Bytes) -> Option<BufferedResponse> {
         let version = target.version.unwrap_or(NEWEST).to_string();
         let request = Request::builder()
             .method(method)
@@ -253,9 +259,9 @@ impl Gateway {
             .body(Full::new(bytes))
             .expect("the parts are valid");
         let endpoint = self.manager.endpoint();
-        let asked = async { backend::collect(endpoint, backend::send(endpoint, request).await?, ANSWER_BYTES_MAX).await };
-        match asked.await {
-            Ok(answer) => Some(answer),
+        let call = async { backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX).await };
+        match call.await {
+            Ok(response) => Some(response),
             Err(error) => {
                 tracing::warn!(error = %chain(&error), "the manager's networks cannot be had");
                 None
@@ -265,11 +271,11 @@ impl Gateway {
 }
 
 /// Docker's order: a whole id, then a whole name, then the beginning of an id.
-fn owner(input: &str, engine: Option<Found<'_>>, cluster: Option<Found<'_>>) -> Owner {
+fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef<'_>>) -> Owner {
     let (Some(engine), Some(cluster)) = (engine, cluster) else {
         return if cluster.is_some() { Owner::Cluster } else { Owner::Engine };
     };
-    let ambiguous = |by: &str| Owner::Nobody(format!("2 matches found based on {by}: network {input} is ambiguous"));
+    let ambiguous = |by: &str| Owner::Ambiguous(format!("2 matches found based on {by}: network {input} is ambiguous"));
     match () {
         () if engine.id == input => Owner::Engine,
         () if cluster.id == input => Owner::Cluster,
@@ -281,25 +287,25 @@ fn owner(input: &str, engine: Option<Found<'_>>, cluster: Option<Found<'_>>) -> 
 }
 
 /// Whether one of the engine's networks stands for a cluster network, whichever agent of the host made it.
-pub(super) fn is_stand_in(network: &Value) -> bool {
-    stands_for(network).is_some()
+pub(super) fn is_backing_network(network: &Value) -> bool {
+    cluster_network_id(network).is_some()
 }
 
 /// The id of the cluster network that one of the engine's stands for.
-fn stands_for(network: &Value) -> Option<&str> {
+fn cluster_network_id(network: &Value) -> Option<&str> {
     network["Options"][OPTION_NETWORK].as_str()
 }
 
 /// A network as the manager tells it, with this host's containers on it, which only the engine knows.
-fn with_containers(answer: Answer, network: &Value, stand_in: Option<&Value>) -> Response<Body> {
-    let containers = stand_in.map(|stand_in| &stand_in["Containers"]);
+fn with_containers(response: BufferedResponse, network: &Value, backing: Option<&Value>) -> Response<Body> {
+    let containers = backing.map(|backing| &backing["Containers"]);
     match containers.filter(|containers| containers.as_object().is_some_and(|containers| !containers.is_empty())) {
         Some(containers) => {
             let mut network = network.clone();
             network["Containers"] = containers.clone();
             reply::json(StatusCode::OK, &network)
         }
-        None => passed(answer),
+        None => relay(response),
     }
 }
 
@@ -313,21 +319,21 @@ fn as_cluster_network(mut network: Value) -> Value {
         options.remove(OPTION_NETWORK);
     }
     if let Some(labels) = network["Labels"].as_object_mut() {
-        labels.remove(STAND_IN);
+        labels.remove(BACKING_NETWORK_LABEL);
     }
     network
 }
 
-fn not_for_services(name: &str) -> Failure {
+fn not_for_services(name: &str) -> ApiError {
     let text = format!(
         "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, such as those created with \
          the overlay driver."
     );
-    Failure::new(StatusCode::FORBIDDEN, text)
+    ApiError::new(StatusCode::FORBIDDEN, text)
 }
 
 /// Whether every engine has this network by itself.
-pub(super) fn is_engines_own(network: &Value) -> bool {
+pub(super) fn is_predefined(network: &Value) -> bool {
     network["Name"].as_str().is_some_and(|name| ENGINE_NETWORKS.contains(&name))
 }
 
@@ -338,24 +344,24 @@ fn as_predefined(mut network: Value) -> Value {
     network
 }
 
-pub(super) fn read_list(body: &Bytes) -> Result<Vec<Value>, Failure> {
-    let unreadable = |error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a list of networks cannot be read: {error}"));
+pub(super) fn read_list(body: &Bytes) -> Result<Vec<Value>, ApiError> {
+    let unreadable = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a list of networks cannot be read: {error}"));
     let list: Option<Vec<Value>> = serde_json::from_slice(body).map_err(unreadable)?;
     Ok(list.unwrap_or_default())
 }
 
 /// An answer as it came.
-pub(super) fn passed(answer: Answer) -> Response<Body> {
-    let mut response = Response::new(reply::full(answer.body));
-    *response.status_mut() = answer.status;
-    if let Some(kind) = answer.headers.get(header::CONTENT_TYPE) {
-        response.headers_mut().insert(header::CONTENT_TYPE, kind.clone());
+pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
+    let mut relayed = Response::new(reply::full(response.body));
+    *relayed.status_mut() = response.status;
+    if let Some(kind) = response.headers.get(header::CONTENT_TYPE) {
+        relayed.headers_mut().insert(header::CONTENT_TYPE, kind.clone());
     }
-    response
+    relayed
 }
 
 /// The query without what asks for one scope: which network stands for which is to be seen in any case.
-fn scope_of(query: &str) -> String {
+fn without_scope(query: &str) -> String {
     let kept: Vec<_> = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("scope=")).collect();
     if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
 }
@@ -367,14 +373,14 @@ mod tests {
 
     #[test]
     fn whole_ids_and_names_win_over_beginnings() {
-        let found = |id, name| Some(Found { id, name });
+        let found = |id, name| Some(NetworkRef { id, name });
         let (engine, cluster) = (found("abc1", "front"), found("abd2", "back"));
         assert_eq!(owner("abc1", engine, cluster), Owner::Engine);
         assert_eq!(owner("abd2", engine, cluster), Owner::Cluster);
         assert_eq!(owner("back", engine, cluster), Owner::Cluster);
         let both = owner("ab", engine, cluster);
-        assert_eq!(both, Owner::Nobody("2 matches found based on ID prefix: network ab is ambiguous".into()));
-        assert!(matches!(owner("x", found("1", "x"), found("2", "x")), Owner::Nobody(_)));
+        assert_eq!(both, Owner::Ambiguous("2 matches found based on ID prefix: network ab is ambiguous".into()));
+        assert!(matches!(owner("x", found("1", "x"), found("2", "x")), Owner::Ambiguous(_)));
         assert_eq!(
             (owner("x", None, cluster), owner("x", engine, None), owner("x", None, None)),
             (Owner::Cluster, Owner::Engine, Owner::Engine)
@@ -383,15 +389,15 @@ mod tests {
 
     #[test]
     fn a_stand_in_is_shown_as_what_it_stands_for() {
-        let shown = as_cluster_network(json!({
+        let inspected = as_cluster_network(json!({
             "Id": "e", "Name": "net", "Driver": "sw012345", "Scope": "local",
             "Options": {"swarm.network": "c"}, "Labels": {"com.docker.swarm.network": "c"},
         }));
-        assert_eq!(shown, json!({"Id": "c", "Name": "net", "Driver": "overlay", "Scope": "swarm", "Options": {}, "Labels": {}}));
+        assert_eq!(inspected, json!({"Id": "c", "Name": "net", "Driver": "overlay", "Scope": "swarm", "Options": {}, "Labels": {}}));
     }
 
     #[test]
     fn the_engine_is_asked_whatever_the_scope() {
-        assert_eq!(scope_of("?scope=local&verbose=1"), "?verbose=1");
+        assert_eq!(without_scope("?scope=local&verbose=1"), "?verbose=1");
     }
 }

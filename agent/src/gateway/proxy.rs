@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::task::TaskTracker;
 
 /// Headers that are about one connection only. An upgrade keeps `Connection` and `Upgrade`: it is about both.
-const ONE_CONNECTION: [HeaderName; 6] = [
+const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
     header::CONNECTION,
     header::UPGRADE,
     header::TRANSFER_ENCODING,
@@ -26,49 +26,49 @@ const ONE_CONNECTION: [HeaderName; 6] = [
 ];
 
 /// Passes a request on over a connection of its own, bodies streaming both ways. After a `101` the two connections are
-/// joined by a task of `joined`.
+/// joined by a task of `upgrades`.
 ///
 /// Dropping the future closes the connection to the backend.
 pub(crate) async fn forward(
     endpoint: &Endpoint,
     mut request: Request<Incoming>,
     uri: Uri,
-    joined: &TaskTracker,
+    upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
     let client = wants_upgrade(request.headers()).then(|| upgrade::on(&mut request));
-    make_ready(&mut request, uri, client.is_some());
+    prepare_request(&mut request, uri, client.is_some());
     let mut response = backend::send(endpoint, request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let server = upgrade::on(&mut response);
         if let Some(client) = client {
-            joined.spawn(join(client, server));
+            upgrades.spawn(join(client, server));
         }
         return Ok(response.map(|_| reply::empty()));
     }
-    keep_end_to_end(response.headers_mut(), false);
+    strip_hop_by_hop(response.headers_mut(), false);
     Ok(response.map(|body| body.boxed_unsync()))
 }
 
 /// Passes a request on over a connection that is kept for the next one, unless this one asks for an upgrade.
 ///
 /// Dropping the future closes the connection to the backend.
-pub(super) async fn forward_kept(
+pub(super) async fn forward_pooled(
     manager_client: &ManagerClient,
     mut request: Request<Incoming>,
     uri: Uri,
-    joined: &TaskTracker,
+    upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
     if wants_upgrade(request.headers()) || request.method() == http::Method::CONNECT {
-        return forward(manager_client.endpoint(), request, uri, joined).await;
+        return forward(manager_client.endpoint(), request, uri, upgrades).await;
     }
-    make_ready(&mut request, uri, false);
+    prepare_request(&mut request, uri, false);
     let mut response = manager_client.send(request).await?;
-    keep_end_to_end(response.headers_mut(), false);
+    strip_hop_by_hop(response.headers_mut(), false);
     Ok(response.map(|body| body.boxed_unsync()))
 }
 
-fn make_ready(request: &mut Request<Incoming>, uri: Uri, is_upgrade: bool) {
-    keep_end_to_end(request.headers_mut(), is_upgrade);
+fn prepare_request(request: &mut Request<Incoming>, uri: Uri, is_upgrade: bool) {
+    strip_hop_by_hop(request.headers_mut(), is_upgrade);
     request.headers_mut().entry(header::HOST).or_insert(HeaderValue::from_static("docker"));
     *request.uri_mut() = uri;
     *request.version_mut() = Version::HTTP_11;
@@ -78,9 +78,9 @@ fn wants_upgrade(headers: &HeaderMap) -> bool {
     headers.contains_key(header::UPGRADE)
 }
 
-pub(super) fn keep_end_to_end(headers: &mut HeaderMap, is_upgrade: bool) {
+pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap, is_upgrade: bool) {
     let of_upgrade = |name: &HeaderName| *name == header::CONNECTION || *name == header::UPGRADE;
-    for name in ONE_CONNECTION.iter().filter(|name| !(is_upgrade && of_upgrade(name))) {
+    for name in HOP_BY_HOP_HEADERS.iter().filter(|name| !(is_upgrade && of_upgrade(name))) {
         headers.remove(name);
     }
 }
@@ -115,7 +115,7 @@ mod tests {
         };
         let kept = |is_upgrade| {
             let mut headers = headers();
-            keep_end_to_end(&mut headers, is_upgrade);
+            strip_hop_by_hop(&mut headers, is_upgrade);
             headers.keys().map(HeaderName::to_string).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(kept(false), "x-registry-auth");

@@ -6,9 +6,9 @@
 
 use super::{
     Gateway, Target,
-    networks::{STAND_IN, is_engines_own, is_stand_in, passed, read_list},
+    networks::{BACKING_NETWORK_LABEL, is_backing_network, is_predefined, read_list, relay},
     reply::{self, Body},
-    status::Failure,
+    status::ApiError,
     target::{percent_encoded, query_pairs},
 };
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use std::time::SystemTime;
 use swarm_types::Timestamp;
 
 /// A label that no network has.
-const NO_NETWORK: &str = "com.docker.swarm.network=";
+const UNMATCHABLE_LABEL: &str = "com.docker.swarm.network=";
 
 /// Filters as the client wrote them: `{"key":{"value":true}}`, or the older `{"key":["value"]}`. The engine refuses a mixture.
 #[derive(Debug, Clone)]
@@ -54,55 +54,59 @@ impl Filters {
     }
 
     /// Up to when a network must have been made: a span before now, a time, or seconds since the Unix epoch.
-    fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, Failure> {
+    fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
         let Some(word) = self.words("until").first().copied() else { return Ok(None) };
         let ago = swarm_template::duration::parse(word).ok().and_then(|span| now.as_nanos().checked_sub(span));
         let seconds = || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
         let until = ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok());
-        until.map(Some).ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'")))
+        until.map(Some).ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'")))
     }
 
     /// Whether one of the engine's networks is to go if nothing uses it.
-    fn are_met_by(&self, network: &Value, until: Option<Timestamp>) -> bool {
-        let made = || network["Created"].as_str().and_then(|text| Timestamp::parse(text).ok());
-        let is_kept = is_stand_in(network) || is_engines_own(network) || network["ConfigOnly"] == true;
-        let spared = self.words("label!");
+    fn matches(&self, network: &Value, until: Option<Timestamp>) -> bool {
+        let created = || network["Created"].as_str().and_then(|text| Timestamp::parse(text).ok());
+        let is_kept = is_backing_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
+        let excluded = self.words("label!");
         !is_kept
-            && until.is_none_or(|until| made().is_some_and(|made| made <= until))
+            && until.is_none_or(|until| created().is_some_and(|created| created <= until))
             && has_all(&network["Labels"], &self.words("label"))
-            && (spared.is_empty() || !has_all(&network["Labels"], &spared))
+            && (excluded.is_empty() || !has_all(&network["Labels"], &excluded))
     }
 }
 
 /// Whether labels have all of `label` or `label=value`.
-fn has_all(labels: &Value, wanted: &[&str]) -> bool {
-    wanted.iter().all(|wanted| match wanted.split_once('=') {
+fn has_all(labels: &Value, required: &[&str]) -> bool {
+    required.iter().all(|required| match required.split_once('=') {
         Some((name, value)) => labels[name] == value,
-        None => labels[wanted].is_string(),
+        None => labels[required].is_string(),
     })
 }
 
 impl Gateway {
     /// `POST /networks/prune`. Trouble of the cluster is no reason to refuse: `docker system prune` would end before the images.
-    pub(super) async fn prune_networks(&self, target: &Target) -> Result<Response<Body>, Failure> {
+    pub(super) async fn prune_networks(&self, target: &Target) -> Result<Response<Body>, ApiError> {
         let Some(filters) = Filters::of(&target.query) else {
             // The engine says what is wrong with them.
-            return Ok(passed(self.ask_engine(Method::POST, target, Bytes::new()).await?));
+            return Ok(relay(self.fetch_from_engine(Method::POST, target, Bytes::new()).await?));
         };
-        let is_by_us = !filters.words("label!").is_empty();
+        let prunes_itself = !filters.words("label!").is_empty();
         // Asked to remove nothing, the engine still says what it thinks of the filters.
-        let query = if is_by_us { filters.query_with("label", NO_NETWORK) } else { filters.query_with("label!", STAND_IN) };
-        let engine = self.ask_engine(Method::POST, &target.with_query(query), Bytes::new()).await?;
+        let query = if prunes_itself {
+            filters.query_with("label", UNMATCHABLE_LABEL)
+        } else {
+            filters.query_with("label!", BACKING_NETWORK_LABEL)
+        };
+        let engine = self.fetch_from_engine(Method::POST, &target.with_query(query), Bytes::new()).await?;
         if !engine.status.is_success() {
-            return Ok(passed(engine));
+            return Ok(relay(engine));
         }
-        let mut all = if is_by_us { self.prune_one_by_one(&filters, target).await? } else { deleted(&engine.body) };
-        let cluster = self.cluster_beside(Method::POST, target).await;
+        let mut all = if prunes_itself { self.prune_one_by_one(&filters, target).await? } else { deleted(&engine.body) };
+        let cluster = self.query_cluster_if_leader(Method::POST, target).await;
         match cluster {
-            Some(answer) if answer.status.is_success() => all.extend(deleted(&answer.body)),
-            Some(refusal) => {
-                let why = String::from_utf8_lossy(&refusal.body);
-                tracing::warn!(status = %refusal.status, why = %why.trim_end(), "the cluster's networks were not pruned");
+            Some(response) if response.status.is_success() => all.extend(deleted(&response.body)),
+            Some(rejection) => {
+                let reason = String::from_utf8_lossy(&rejection.body);
+                tracing::warn!(status = %rejection.status, reason = %reason.trim_end(), "the cluster's networks were not pruned");
             }
             None => {}
         }
@@ -110,18 +114,18 @@ impl Gateway {
     }
 
     /// The names of the engine's networks that are gone.
-    async fn prune_one_by_one(&self, filters: &Filters, target: &Target) -> Result<Vec<Value>, Failure> {
+    async fn prune_one_by_one(&self, filters: &Filters, target: &Target) -> Result<Vec<Value>, ApiError> {
         let until = filters.until(Timestamp::from_system(SystemTime::now()))?;
-        let listed = self.ask_engine(Method::GET, &target.at("/networks"), Bytes::new()).await?;
-        let mut gone = Vec::new();
-        for network in read_list(&listed.body)?.iter().filter(|network| filters.are_met_by(network, until)) {
+        let listed = self.fetch_from_engine(Method::GET, &target.at("/networks"), Bytes::new()).await?;
+        let mut removed = Vec::new();
+        for network in read_list(&listed.body)?.iter().filter(|network| filters.matches(network, until)) {
             let path = format!("/networks/{}", network["Id"].as_str().unwrap_or_default());
             // What is in use the engine refuses to remove.
-            if self.ask_engine(Method::DELETE, &target.at(path), Bytes::new()).await?.status.is_success() {
-                gone.push(network["Name"].clone());
+            if self.fetch_from_engine(Method::DELETE, &target.at(path), Bytes::new()).await?.status.is_success() {
+                removed.push(network["Name"].clone());
             }
         }
-        Ok(gone)
+        Ok(removed)
     }
 }
 
@@ -140,12 +144,12 @@ mod tests {
 
     #[test]
     fn the_engine_keeps_stand_ins_in_the_form_that_the_client_chose() {
-        let spared = |filters: &Filters| query_pairs(&filters.query_with("label!", STAND_IN)).remove(0).1;
-        assert_eq!(spared(&Filters::of("").expect("none")), r#"{"label!":{"com.docker.swarm.network":true}}"#);
+        let excluded = |filters: &Filters| query_pairs(&filters.query_with("label!", BACKING_NETWORK_LABEL)).remove(0).1;
+        assert_eq!(excluded(&Filters::of("").expect("none")), r#"{"label!":{"com.docker.swarm.network":true}}"#);
         let maps = filters(r#"{"until":{"1h":true}}"#);
-        assert_eq!(spared(&maps), r#"{"label!":{"com.docker.swarm.network":true},"until":{"1h":true}}"#);
+        assert_eq!(excluded(&maps), r#"{"label!":{"com.docker.swarm.network":true},"until":{"1h":true}}"#);
         // docker-py's.
-        assert_eq!(spared(&filters(r#"{"until":["24h"]}"#)), r#"{"label!":["com.docker.swarm.network"],"until":["24h"]}"#);
+        assert_eq!(excluded(&filters(r#"{"until":["24h"]}"#)), r#"{"label!":["com.docker.swarm.network"],"until":["24h"]}"#);
         assert!(Filters::of("?filters=x").is_none());
     }
 
@@ -157,9 +161,9 @@ mod tests {
             network.as_object_mut().expect("it is one").extend(more.as_object().cloned().unwrap_or_default());
             network
         };
-        let goes = |text: &str, more: Value| {
+        let is_pruned = |text: &str, more: Value| {
             let filters = filters(text);
-            filters.are_met_by(&network(more), filters.until(now).expect("a time"))
+            filters.matches(&network(more), filters.until(now).expect("a time"))
         };
         for (text, expected) in [
             (r#"{"label!":{"keep":true}}"#, false),
@@ -172,10 +176,10 @@ mod tests {
             (r#"{"label!":["other"],"until":["14h"]}"#, false),
             (r#"{"label!":["other"],"until":["2026-01-01T11:00:00Z"]}"#, true),
         ] {
-            assert_eq!(goes(text, json!({})), expected, "{text}");
+            assert_eq!(is_pruned(text, json!({})), expected, "{text}");
         }
         for kept in [json!({"Options": {"swarm.network": "c"}}), json!({"Name": "bridge"}), json!({"ConfigOnly": true})] {
-            assert!(!goes(r#"{"label!":["other"]}"#, kept.clone()), "{kept}");
+            assert!(!is_pruned(r#"{"label!":["other"]}"#, kept.clone()), "{kept}");
         }
         assert!(filters(r#"{"until":["soon"]}"#).until(now).is_err());
     }

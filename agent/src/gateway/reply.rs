@@ -25,7 +25,7 @@ pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Respons
 }
 
 /// An answer without content.
-pub(crate) fn done() -> Response<Body> {
+pub(crate) fn ok() -> Response<Body> {
     Response::new(empty())
 }
 

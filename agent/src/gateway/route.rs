@@ -36,23 +36,23 @@ pub enum Route {
     /// The local manager: everything about the cluster.
     Manager,
     /// Nobody: a path of ours with a method it does not have.
-    Nowhere,
+    NotFound,
     /// dockerd, untouched.
     Engine,
 }
 
 /// First parts of paths that are about the cluster.
-const CLUSTER: [&str; 6] = ["swarm", "nodes", "services", "tasks", "secrets", "configs"];
+const CLUSTER_PATH_ROOTS: [&str; 6] = ["swarm", "nodes", "services", "tasks", "secrets", "configs"];
 
 /// Who answers this path (decoded, without its version prefix).
 #[must_use]
 pub fn route(method: &Method, path: &str) -> Route {
-    let only = |wanted: &Method, route| {
-        if method == wanted { route } else { Route::Nowhere }
+    let only = |allowed: &Method, route| {
+        if method == allowed { route } else { Route::NotFound }
     };
     match path {
         "/_ping" if matches!(*method, Method::GET | Method::HEAD) => Route::Ping,
-        "/_ping" => Route::Nowhere,
+        "/_ping" => Route::NotFound,
         "/info" => only(&Method::GET, Route::Info),
         "/events" => only(&Method::GET, Route::Events),
         "/swarm/init" => only(&Method::POST, Route::Init),
@@ -68,7 +68,7 @@ pub fn route(method: &Method, path: &str) -> Route {
         path if network_of(path, "disconnect").is_some() && *method == Method::POST => Route::NetworkDisconnect,
         path => {
             let first = path.trim_start_matches('/').split('/').next().unwrap_or_default();
-            if CLUSTER.contains(&first) { Route::Manager } else { Route::Engine }
+            if CLUSTER_PATH_ROOTS.contains(&first) { Route::Manager } else { Route::Engine }
         }
     }
 }
@@ -92,10 +92,10 @@ mod tests {
     fn every_kind_of_path_has_its_answerer() {
         let get = |path| route(&Method::GET, path);
         let post = |path| route(&Method::POST, path);
-        assert_eq!((get("/_ping"), route(&Method::HEAD, "/_ping"), post("/_ping")), (Route::Ping, Route::Ping, Route::Nowhere));
-        assert_eq!((get("/info"), post("/info")), (Route::Info, Route::Nowhere));
-        assert_eq!((post("/swarm/init"), get("/swarm/init")), (Route::Init, Route::Nowhere));
-        assert_eq!((get("/events"), post("/events")), (Route::Events, Route::Nowhere));
+        assert_eq!((get("/_ping"), route(&Method::HEAD, "/_ping"), post("/_ping")), (Route::Ping, Route::Ping, Route::NotFound));
+        assert_eq!((get("/info"), post("/info")), (Route::Info, Route::NotFound));
+        assert_eq!((post("/swarm/init"), get("/swarm/init")), (Route::Init, Route::NotFound));
+        assert_eq!((get("/events"), post("/events")), (Route::Events, Route::NotFound));
         assert_eq!((post("/swarm/join"), post("/swarm/leave"), post("/swarm/unlock")), (Route::Join, Route::Leave, Route::Unlock));
         for path in ["/swarm", "/swarm/unlockkey", "/nodes", "/nodes/x/update", "/services/create", "/tasks", "/secrets/a", "/configs"] {
             assert_eq!(get(path), Route::Manager, "{path}");

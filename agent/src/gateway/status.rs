@@ -1,18 +1,18 @@
 //! HTTP statuses of the errors that the gateway answers itself. The numbers are Docker's, also where others would fit better.
 
 use super::{body::BodyError, version::UnsupportedVersion};
-use crate::membership::{InitError, JoinError, LOCKED, LeaveError, ManagerView, NodeView, UnlockError, Unsupported};
+use crate::membership::{InitError, JoinError, LOCKED, LeaveError, ManagerView, NodeView, UnlockError, UnsupportedFeature};
 use http::StatusCode;
 use swarm_types::LocalNodeState;
 
 /// An error with the status it is answered with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
 }
 
-impl Failure {
+impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self { status, message: message.into() }
     }
@@ -27,10 +27,10 @@ const NOT_READY: &str = "This node is not a swarm manager. Manager is being prep
 pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
 
 /// Why this host does not answer cluster calls.
-pub(crate) fn no_manager(view: &NodeView) -> Failure {
+pub(crate) fn no_manager(view: &NodeView) -> ApiError {
     let has_trouble = view.state == LocalNodeState::Error || view.manager == ManagerView::NotReady;
     if let Some(fault) = view.clock_fault.filter(|_| has_trouble) {
-        return Failure::new(StatusCode::SERVICE_UNAVAILABLE, fault.to_string());
+        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, fault.to_string());
     }
     let message = match (view.state, view.manager) {
         _ if view.is_expired => EXPIRED,
@@ -41,36 +41,36 @@ pub(crate) fn no_manager(view: &NodeView) -> Failure {
         _ if view.node_id.is_none() => NO_SWARM,
         _ => WORKER,
     };
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-impl From<UnsupportedVersion> for Failure {
+impl From<UnsupportedVersion> for ApiError {
     fn from(error: UnsupportedVersion) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error.to_string())
     }
 }
 
-impl From<Unsupported> for Failure {
-    fn from(error: Unsupported) -> Self {
+impl From<UnsupportedFeature> for ApiError {
+    fn from(error: UnsupportedFeature) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, error.to_string())
     }
 }
 
-impl From<BodyError> for Failure {
+impl From<BodyError> for ApiError {
     fn from(error: BodyError) -> Self {
         let status = match error {
             BodyError::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            BodyError::Broken(_) | BodyError::Empty | BodyError::Json(_) | BodyError::Word(_) => StatusCode::BAD_REQUEST,
+            BodyError::Broken(_) | BodyError::Empty | BodyError::Json(_) | BodyError::InvalidValue(_) => StatusCode::BAD_REQUEST,
         };
         Self::new(status, error.to_string())
     }
 }
 
-impl From<InitError> for Failure {
+impl From<InitError> for ApiError {
     fn from(error: InitError) -> Self {
         let status = match &error {
             InitError::Unsupported(unsupported) => return (*unsupported).into(),
-            InitError::Already | InitError::NoSwarm | InitError::NotManager | InitError::Locked | InitError::BrokenOff(_) => {
+            InitError::AlreadyInSwarm | InitError::NoSwarm | InitError::NotManager | InitError::Locked | InitError::Interrupted(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             InitError::Address(_) | InitError::Spec(_) => StatusCode::BAD_REQUEST,
@@ -80,10 +80,10 @@ impl From<InitError> for Failure {
     }
 }
 
-impl From<JoinError> for Failure {
+impl From<JoinError> for ApiError {
     fn from(error: JoinError) -> Self {
         let status = match &error {
-            JoinError::Already | JoinError::Timeout | JoinError::Unavailable(_) | JoinError::BrokenOff(_) => {
+            JoinError::AlreadyInSwarm | JoinError::Timeout | JoinError::Unavailable(_) | JoinError::Interrupted(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             JoinError::Address(_) | JoinError::NoRemote | JoinError::Token(_) => StatusCode::BAD_REQUEST,
@@ -94,7 +94,7 @@ impl From<JoinError> for Failure {
     }
 }
 
-impl From<UnlockError> for Failure {
+impl From<UnlockError> for ApiError {
     fn from(error: UnlockError) -> Self {
         let status = match &error {
             UnlockError::Refused { status, .. } => StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
@@ -104,7 +104,7 @@ impl From<UnlockError> for Failure {
     }
 }
 
-impl From<LeaveError> for Failure {
+impl From<LeaveError> for ApiError {
     fn from(error: LeaveError) -> Self {
         let status = match &error {
             LeaveError::NoSwarm | LeaveError::Manager(_) | LeaveError::Locked | LeaveError::Stopping => StatusCode::SERVICE_UNAVAILABLE,

@@ -3,7 +3,7 @@
 //! dockerd matches decoded paths. So the gateway decodes each path once, routes by the decoded path, and encodes that path again for the
 //! backend. Otherwise `/swarm%2Finit` would match no route here and reach dockerd's own swarm mode.
 
-use super::{status::Failure, version};
+use super::{status::ApiError, version};
 use http::{StatusCode, Uri};
 use swarm_types::ApiVersion;
 
@@ -20,7 +20,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Reads the target of a request.
-    pub(super) fn of(uri: &Uri) -> Result<Self, Failure> {
+    pub(super) fn of(uri: &Uri) -> Result<Self, ApiError> {
         let decoded = decoded(uri.path(), false).and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)?;
         let versioned = version::split(&decoded)?;
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -38,15 +38,15 @@ impl Target {
     }
 
     /// Returns the URI for the backend, with `prefix` before the path.
-    pub(super) fn uri(&self, prefix: &str) -> Result<Uri, Failure> {
+    pub(super) fn uri(&self, prefix: &str) -> Result<Uri, ApiError> {
         // RFC 3986 allows these characters in a path.
         let path = encoded(&self.path, |byte| byte.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&byte));
         format!("{prefix}{path}{}", self.query).parse().map_err(|_| invalid())
     }
 }
 
-fn invalid() -> Failure {
-    Failure::new(StatusCode::BAD_REQUEST, "invalid request path")
+fn invalid() -> ApiError {
+    ApiError::new(StatusCode::BAD_REQUEST, "invalid request path")
 }
 
 /// Returns the decoded pairs of a query. An invalid encoding counts as plain text.

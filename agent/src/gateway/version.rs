@@ -20,7 +20,7 @@ pub enum UnsupportedVersion {
 
 /// A path without its version prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Versioned<'a> {
+pub struct VersionedPath<'a> {
     /// What the prefix says; `None` without one.
     pub version: Option<ApiVersion>,
     /// The path behind it, starting with a slash.
@@ -31,13 +31,13 @@ pub struct Versioned<'a> {
 ///
 /// # Errors
 /// [`UnsupportedVersion`] when the prefix names a version that is not accepted.
-pub fn split(path: &str) -> Result<Versioned<'_>, UnsupportedVersion> {
+pub fn split(path: &str) -> Result<VersionedPath<'_>, UnsupportedVersion> {
     let Some((text, rest)) = prefix(path) else {
-        return Ok(Versioned { version: None, path });
+        return Ok(VersionedPath { version: None, path });
     };
     match ApiVersion::parse_lenient(text) {
         Some(version) if version > NEWEST => Err(UnsupportedVersion::TooNew(text.to_owned())),
-        Some(version) if version >= OLDEST => Ok(Versioned { version: Some(version), path: rest }),
+        Some(version) if version >= OLDEST => Ok(VersionedPath { version: Some(version), path: rest }),
         _ => Err(UnsupportedVersion::TooOld(text.to_owned())),
     }
 }
@@ -51,10 +51,10 @@ fn prefix(path: &str) -> Option<(&str, &str)> {
     is_version.then_some((version, path))
 }
 
-/// The version nearest to `asked` that lies in what the engine speaks.
+/// The version nearest to `requested` that lies in what the engine speaks.
 #[must_use]
-pub fn clamp(asked: ApiVersion, oldest: ApiVersion, newest: ApiVersion) -> ApiVersion {
-    asked.max(oldest).min(newest)
+pub fn clamp(requested: ApiVersion, oldest: ApiVersion, newest: ApiVersion) -> ApiVersion {
+    requested.max(oldest).min(newest)
 }
 
 #[cfg(test)]
@@ -63,8 +63,8 @@ mod tests {
 
     fn text(path: &str) -> String {
         match split(path) {
-            Ok(Versioned { version: Some(version), path }) => format!("{version} {path}"),
-            Ok(Versioned { version: None, path }) => format!("- {path}"),
+            Ok(VersionedPath { version: Some(version), path }) => format!("{version} {path}"),
+            Ok(VersionedPath { version: None, path }) => format!("- {path}"),
             Err(error) => error.to_string(),
         }
     }

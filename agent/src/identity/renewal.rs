@@ -334,7 +334,7 @@ impl Renewal {
     async fn renew_here(&self, csr: &str) -> Result<Renewed, RenewError> {
         let failed = |error: &(dyn std::error::Error + 'static)| RenewError::OwnManager(crate::chain(error));
         let (endpoint, body) = (Endpoint::Unix(self.own_manager.clone()), serde_json::json!({ "csr": csr }));
-        let answer = backend::tell(&endpoint, "/internal/renew", &body, OWN_MANAGER_TIMEOUT, ANSWER_BYTES_MAX).await;
+        let answer = backend::post_json(&endpoint, "/internal/renew", &body, OWN_MANAGER_TIMEOUT, ANSWER_BYTES_MAX).await;
         let answer = answer.map_err(|error| failed(&error))?;
         if !answer.status.is_success() {
             let message = String::from_utf8_lossy(&answer.body).into_owned();

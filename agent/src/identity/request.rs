@@ -1,7 +1,7 @@
 //! Checks of `init` and `join`, before anything is touched.
 
 use super::address::{self, HostPort, Interface};
-use crate::membership::{InitError, JoinError, Unsupported};
+use crate::membership::{InitError, JoinError, UnsupportedFeature};
 use std::net::IpAddr;
 use swarm_pki::JoinToken;
 use swarm_types::{Availability, InitRequest, JoinRequest};
@@ -61,7 +61,7 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
         return Err(InitError::Spec("an external CA of a new swarm has to be named with its root certificate (cacert=FILE)".to_owned()));
     }
     if !spec.ca_config.signing_ca_cert.is_empty() || !spec.ca_config.signing_ca_key.is_empty() {
-        return Err(Unsupported("a root certificate of your own (SigningCACert)").into());
+        return Err(UnsupportedFeature("a root certificate of your own (SigningCACert)").into());
     }
     let expiry = spec.ca_config.node_cert_expiry;
     if expiry != 0 && expiry < NODE_CERT_EXPIRY_MIN {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     error_chain::chain,
-    executor::{ExecutorError, Step},
+    executor::{ExecutorError, ExecutorFuture},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,15 +36,15 @@ const STARTING_MAX: Duration = Duration::from_secs(60);
 /// The engine's networks of our driver.
 pub trait EngineNetworks: Send + Sync + 'static {
     /// What there is.
-    fn observe(&self) -> Step<'_, Observed>;
+    fn observe(&self) -> ExecutorFuture<'_, Observed>;
     /// Removes a network unless `is_needed` says at the last moment, when no container can come to need it, that it stays.
     /// Whether it is gone. One that does not exist is no error; one that is in use is. Containers that are no tasks keep it, running
     /// or not, unless the host left the cluster: then they are `evicted`.
-    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), evicted: bool) -> Step<'a, bool>;
+    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), evicted: bool) -> ExecutorFuture<'a, bool>;
     /// Makes sure that there is a network behind which this cluster network is. Its name.
-    fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> Step<'a, String>;
+    fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String>;
     /// Makes sure of a file with this content, for containers to have as their `resolv.conf`.
-    fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> Step<'a, PathBuf>;
+    fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf>;
 }
 
 /// What the engine has of our driver.
@@ -235,20 +235,20 @@ mod tests {
     struct FakeEngine(Mutex<Observed>, Mutex<Option<Meanwhile>>);
 
     impl EngineNetworks for FakeEngine {
-        fn observe(&self) -> Step<'_, Observed> {
+        fn observe(&self) -> ExecutorFuture<'_, Observed> {
             let observed = self.0.lock().expect("no panic").clone();
             async { Ok(observed) }.boxed()
         }
 
-        fn ensure_network<'a>(&'a self, _: &'a NodeNetwork) -> Step<'a, String> {
+        fn ensure_network<'a>(&'a self, _: &'a NodeNetwork) -> ExecutorFuture<'a, String> {
             unreachable!("nobody makes containers here")
         }
 
-        fn ensure_resolv_conf<'a>(&'a self, _: &'a str) -> Step<'a, PathBuf> {
+        fn ensure_resolv_conf<'a>(&'a self, _: &'a str) -> ExecutorFuture<'a, PathBuf> {
             unreachable!("nobody makes containers here")
         }
 
-        fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), _: bool) -> Step<'a, bool> {
+        fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), _: bool) -> ExecutorFuture<'a, bool> {
             // A task that needs it is told of just before.
             if let Some(told) = self.1.lock().expect("no panic").take() {
                 told();

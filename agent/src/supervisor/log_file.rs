@@ -28,7 +28,7 @@ impl LogFile {
 
     /// The file, open for a manager that is about to start.
     pub(super) fn open(&mut self) -> io::Result<File> {
-        self.keep_short();
+        self.rotate_if_large();
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
         self.begin = file.metadata()?.size();
         Ok(file)
@@ -36,12 +36,12 @@ impl LogFile {
 
     /// Copies a long file aside and empties it. The manager appends, so it goes on at the start; lines printed between the
     /// two steps are lost.
-    pub(super) fn keep_short(&mut self) {
+    pub(super) fn rotate_if_large(&mut self) {
         if fs::metadata(&self.path).map_or(0, |meta| meta.size()) <= BYTES_MAX {
             return;
         }
-        let aside = self.path.with_extension("log.1");
-        let moved = fs::copy(&self.path, aside).and_then(|_| OpenOptions::new().write(true).open(&self.path)?.set_len(0));
+        let rotated = self.path.with_extension("log.1");
+        let moved = fs::copy(&self.path, rotated).and_then(|_| OpenOptions::new().write(true).open(&self.path)?.set_len(0));
         match moved {
             Ok(()) => self.begin = 0,
             Err(error) => {
@@ -80,7 +80,7 @@ mod tests {
         file.write_all(b"one\nswarm-manager: two\n\n").expect("writes");
         assert_eq!(log.last_line().as_deref(), Some("two"));
         file.write_all(&vec![b'x'; BYTES_MAX as usize]).expect("writes");
-        log.keep_short();
+        log.rotate_if_large();
         file.write_all(b"three\n").expect("writes");
         assert_eq!(fs::read(&path).expect("reads"), b"three\n");
         assert_eq!(log.last_line().as_deref(), Some("three"));

@@ -28,7 +28,7 @@ use tokio::{
 /// What the manager gets in its environment unless the agent has one of that name: how many freed pieces of each size a thread of
 /// glibc's allocator keeps for itself. Its default of seven is far below the hundreds that one log entry of many writes frees.
 /// Measured with 256 writers: 14 % less processor time of the managers, and no more memory while idle.
-pub const ALLOCATOR: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
+pub const MALLOC_TUNABLES: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
 /// Exit code of a manager that is no member of the managers any more.
 const NOT_MEMBER: i32 = 3;
 /// Pauses before a restart.
@@ -36,8 +36,8 @@ const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Durati
 /// A manager that ran this long restarts as if it had never failed.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// Between two looks at a manager that is not ready yet, and at one that is.
-const LOOK_STARTING: Duration = Duration::from_millis(50);
-const LOOK_READY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_STARTING: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_READY: Duration = Duration::from_secs(1);
 /// How long a manager may take to say how it is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes of its answer at most: the cluster object and a line per manager.
@@ -77,12 +77,12 @@ pub struct ManagerCommand {
     /// Form of its log lines.
     pub log_format: LogFormat,
     /// What it is to begin with.
-    pub start: Start,
+    pub start: StartMode,
 }
 
 /// What a manager begins with. Either is ignored by a manager that has state already.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Start {
+pub enum StartMode {
     /// Make the cluster described in this file.
     Init(PathBuf),
     /// Become a member of these managers' cluster.
@@ -108,9 +108,9 @@ impl ManagerCommand {
             self.log_format.as_str().into(),
         ];
         match &self.start {
-            Start::Init(file) => args.extend(["--init".into(), file.clone().into()]),
-            Start::Join(managers) if managers.is_empty() => {}
-            Start::Join(managers) => args.extend(["--join".into(), managers.join(",").into()]),
+            StartMode::Init(file) => args.extend(["--init".into(), file.clone().into()]),
+            StartMode::Join(managers) if managers.is_empty() => {}
+            StartMode::Join(managers) => args.extend(["--join".into(), managers.join(",").into()]),
         }
         args
     }
@@ -133,9 +133,9 @@ pub enum ManagerState {
 
 /// What to do with the manager when the supervisor ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
+pub enum StopMode {
     /// Stop it.
-    WithManager,
+    StopManager,
     /// Leave it running. The next agent finds it.
     KeepManager,
 }
@@ -148,7 +148,7 @@ pub struct Supervisor {
     /// How it goes.
     pub state: watch::Sender<ManagerState>,
     /// Ends the supervisor when it becomes `Some`, or when its sender goes (the manager stays then).
-    pub stop: watch::Receiver<Option<Stop>>,
+    pub stop: watch::Receiver<Option<StopMode>>,
 }
 
 impl Supervisor {
@@ -156,66 +156,66 @@ impl Supervisor {
     pub async fn run(mut self) {
         let mut backoff = RESTART_BACKOFF;
         loop {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             match self.run_once().await {
-                Ended::Stopped => return,
-                Ended::NotMember => {
+                RunOutcome::Stopped => return,
+                RunOutcome::NotMember => {
                     tracing::info!("the manager of this host is no member of the managers any more");
                     self.state.send_replace(ManagerState::NotMember);
                     return;
                 }
-                Ended::Failed(error) => {
+                RunOutcome::Failed(error) => {
                     tracing::error!(%error, "the manager failed");
                     self.state.send_replace(ManagerState::Failed(error));
                 }
             }
-            if begun.elapsed() >= STABLE_AFTER {
+            if started_at.elapsed() >= STABLE_AFTER {
                 backoff.reset();
             }
             // Both are cancel-safe.
             tokio::select! {
-                _ = asked_to_stop(&mut self.stop) => return,
+                _ = stop_requested(&mut self.stop) => return,
                 () = sleep(backoff.next_delay()) => {}
             }
         }
     }
 
-    async fn run_once(&mut self) -> Ended {
+    async fn run_once(&mut self) -> RunOutcome {
         let mut stop = self.stop.clone();
         let mut log = LogFile::new(&self.command.log_file);
         let mut process = match ManagerProcess::find_or_start(&self.command, &mut log).await {
             Ok(process) => process,
-            Err(error) => return Ended::Failed(start_text(&error)),
+            Err(error) => return RunOutcome::Failed(start_text(&error)),
         };
-        let mut look_at = Instant::now();
+        let mut poll_at = Instant::now();
         loop {
             // All are cancel-safe.
             tokio::select! {
-                how = asked_to_stop(&mut stop) => {
-                    if how == Stop::WithManager {
+                mode = stop_requested(&mut stop) => {
+                    if mode == StopMode::StopManager {
                         process.stop(STOP_TIMEOUT).await;
                     }
-                    return Ended::Stopped;
+                    return RunOutcome::Stopped;
                 }
-                code = process.ended() => {
-                    process.forget();
+                code = process.wait_for_exit() => {
+                    process.remove_socket();
                     return match code {
-                        Some(NOT_MEMBER) => Ended::NotMember,
-                        Some(code) => Ended::Failed(with_log(format!("the manager ended with exit code {code}"), &log)),
-                        None => Ended::Failed(with_log("the manager was ended by a signal".to_owned(), &log)),
+                        Some(NOT_MEMBER) => RunOutcome::NotMember,
+                        Some(code) => RunOutcome::Failed(with_log(format!("the manager ended with exit code {code}"), &log)),
+                        None => RunOutcome::Failed(with_log("the manager was ended by a signal".to_owned(), &log)),
                     };
                 }
-                () = sleep_until(look_at) => {
-                    let is_settled = self.look().await;
-                    log.keep_short();
-                    look_at = Instant::now() + if is_settled { LOOK_READY } else { LOOK_STARTING };
+                () = sleep_until(poll_at) => {
+                    let is_settled = self.poll_status().await;
+                    log.rotate_if_large();
+                    poll_at = Instant::now() + if is_settled { POLL_INTERVAL_READY } else { POLL_INTERVAL_STARTING };
                 }
             }
         }
     }
 
     /// Asks the manager how it is and tells it on; whether it is ready, or waits for somebody to unlock it.
-    async fn look(&self) -> bool {
+    async fn poll_status(&self) -> bool {
         let state = match status(&self.command.socket).await {
             Some(status) => match status.state {
                 ManagerPhase::Ready => ManagerState::Ready(Box::new(status)),
@@ -236,12 +236,12 @@ impl Supervisor {
 }
 
 /// Waits for the order to stop. Cancel-safe.
-async fn asked_to_stop(stop: &mut watch::Receiver<Option<Stop>>) -> Stop {
-    stop.wait_for(Option::is_some).await.map_or(Stop::KeepManager, |how| how.unwrap_or(Stop::KeepManager))
+async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
+    stop.wait_for(Option::is_some).await.map_or(StopMode::KeepManager, |mode| mode.unwrap_or(StopMode::KeepManager))
 }
 
 /// How one run of the manager ended.
-enum Ended {
+enum RunOutcome {
     Stopped,
     NotMember,
     Failed(String),
@@ -262,17 +262,17 @@ fn with_log(what: String, log: &LogFile) -> String {
 /// How the manager behind this socket is; `None` if it does not answer.
 pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let answer = match backend::ask(&endpoint, Method::GET, "/internal/status", STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
-        Ok(answer) => answer,
+    let response = match backend::fetch(&endpoint, Method::GET, "/internal/status", STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
+        Ok(response) => response,
         Err(error) => {
             tracing::trace!(%error, "the manager does not answer");
             return None;
         }
     };
-    match serde_json::from_slice(&answer.body) {
+    match serde_json::from_slice(&response.body) {
         Ok(status) => Some(status),
         Err(error) => {
-            tracing::warn!(%error, status = %answer.status, "the manager's status cannot be read");
+            tracing::warn!(%error, status = %response.status, "the manager's status cannot be read");
             None
         }
     }
@@ -292,8 +292,8 @@ pub struct ManagerCounts {
 /// Counts the managers as the manager behind this socket sees them; `None` if it does not answer.
 pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<ManagerCounts> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let answer = backend::ask(&endpoint, Method::GET, "/nodes", STATUS_TIMEOUT, NODES_BYTES_MAX).await.ok()?;
-    let nodes: Vec<Node> = serde_json::from_slice(&answer.body).ok()?;
+    let response = backend::fetch(&endpoint, Method::GET, "/nodes", STATUS_TIMEOUT, NODES_BYTES_MAX).await.ok()?;
+    let nodes: Vec<Node> = serde_json::from_slice(&response.body).ok()?;
     let mut counts = ManagerCounts::default();
     for node in &nodes {
         match node.manager_status.as_ref().map(|status| status.reachability) {
@@ -312,12 +312,12 @@ pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<Man
 /// refusal is only logged: whoever calls this leaves in any case. The last manager cannot, and one without a leader neither.
 pub async fn leave_group(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let asked = backend::ask(&endpoint, Method::POST, "/internal/leave", LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
-    match asked {
-        Ok(answer) if answer.status.is_success() => {}
-        Ok(answer) => {
-            let reason = String::from_utf8_lossy(&answer.body).into_owned();
-            tracing::warn!(status = %answer.status, reason, "this manager could not leave the group of managers");
+    let result = backend::fetch(&endpoint, Method::POST, "/internal/leave", LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
+    match result {
+        Ok(response) if response.status.is_success() => {}
+        Ok(response) => {
+            let reason = String::from_utf8_lossy(&response.body).into_owned();
+            tracing::warn!(status = %response.status, reason, "this manager could not leave the group of managers");
         }
         Err(error) => tracing::warn!(%error, "this manager could not leave the group of managers"),
     }
@@ -330,23 +330,23 @@ pub async fn leave_group(socket: &std::path::Path) {
 pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockError> {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let body = serde_json::json!({ "UnlockKey": key });
-    let answer = backend::tell(&endpoint, "/internal/unlock", &body, UNLOCK_TIMEOUT, STATUS_BYTES_MAX).await;
-    let answer = answer.map_err(|error| UnlockError::Unavailable(crate::chain(&error)))?;
-    if answer.status.is_success() {
+    let response = backend::post_json(&endpoint, "/internal/unlock", &body, UNLOCK_TIMEOUT, STATUS_BYTES_MAX).await;
+    let response = response.map_err(|error| UnlockError::Unavailable(crate::chain(&error)))?;
+    if response.status.is_success() {
         return Ok(());
     }
-    Err(UnlockError::Refused { status: answer.status.as_u16(), message: String::from_utf8_lossy(&answer.body).into_owned() })
+    Err(UnlockError::Refused { status: response.status.as_u16(), message: String::from_utf8_lossy(&response.body).into_owned() })
 }
 
 /// Tells the manager behind this socket that the node's certificate was replaced. One that does not answer reads it when
 /// it starts.
 pub async fn certificates_changed(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let asked = backend::ask(&endpoint, Method::POST, "/internal/certs-changed", STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
-    match asked {
-        Ok(answer) if answer.status.is_success() => {}
-        Ok(answer) => {
-            tracing::warn!(status = %answer.status, "the manager did not take the new certificate")
+    let result = backend::fetch(&endpoint, Method::POST, "/internal/certs-changed", STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
+    match result {
+        Ok(response) if response.status.is_success() => {}
+        Ok(response) => {
+            tracing::warn!(status = %response.status, "the manager did not take the new certificate")
         }
         Err(error) => {
             tracing::debug!(%error, "the manager could not be told of the new certificate")
@@ -355,7 +355,7 @@ pub async fn certificates_changed(socket: &std::path::Path) {
 }
 
 /// Stops a manager left over by an earlier agent, if there is one.
-pub async fn stop_left_over(command: &ManagerCommand) {
+pub async fn stop_orphan(command: &ManagerCommand) {
     if let Some(mut process) = ManagerProcess::find(command) {
         tracing::info!("stopping a manager that an earlier agent left");
         process.stop(STOP_TIMEOUT).await;

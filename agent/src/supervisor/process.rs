@@ -1,7 +1,7 @@
 //! The manager as a process of the system.
 
 use super::{
-    ALLOCATOR, LogFile, ManagerCommand,
+    LogFile, MALLOC_TUNABLES, ManagerCommand,
     unit::{Unit, UnitError},
 };
 use nix::{
@@ -24,7 +24,7 @@ use tokio::{
 };
 
 /// Between two looks whether a process that is not our child still runs.
-const ALIVE_LOOK: Duration = Duration::from_millis(100);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A record lock on a whole file.
 #[expect(clippy::cast_possible_truncation, reason = "both are below 3")]
@@ -32,13 +32,13 @@ const WHOLE_FILE: libc::flock = libc::flock { l_type: libc::F_WRLCK as _, l_when
 
 /// A process that cannot be confused with a later one of the same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Identity {
+struct ProcessIdentity {
     pid: i32,
     /// Clock ticks after boot at which it started.
     start_time: u64,
 }
 
-impl Identity {
+impl ProcessIdentity {
     /// The process that has this number now; `None` if there is none, or only its remains.
     fn of(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -90,7 +90,7 @@ pub(super) enum StartError {
 /// A running manager.
 #[derive(Debug)]
 pub(super) struct ManagerProcess {
-    identity: Identity,
+    identity: ProcessIdentity,
     /// `None` if an earlier agent or systemd started the process.
     child: Option<Child>,
     /// The systemd unit that runs managers of this host.
@@ -110,16 +110,16 @@ impl ManagerProcess {
         log.open().map_err(|source| StartError::Open { path: command.log_file.clone(), source })?;
         let pid = unit.start(&command.args()).await?;
         tracing::info!(pid, "started the manager's unit");
-        Ok(Self::of(Identity::of(pid).unwrap_or(Identity { pid, start_time: 0 }), None, command))
+        Ok(Self::of(ProcessIdentity::of(pid).unwrap_or(ProcessIdentity { pid, start_time: 0 }), None, command))
     }
 
     /// Returns the process that holds the manager's lock. Only the owner of the state folder can take that lock.
     pub(super) fn find(command: &ManagerCommand) -> Option<Self> {
-        let identity = Identity::of(holder(&command.lock)?)?;
+        let identity = ProcessIdentity::of(lock_holder(&command.lock)?)?;
         Some(Self::of(identity, None, command))
     }
 
-    fn of(identity: Identity, child: Option<Child>, command: &ManagerCommand) -> Self {
+    fn of(identity: ProcessIdentity, child: Option<Child>, command: &ManagerCommand) -> Self {
         Self { identity, child, unit: command.unit.clone(), socket: command.socket.clone() }
     }
 
@@ -142,8 +142,8 @@ impl ManagerProcess {
             .env_remove("NOTIFY_SOCKET")
             .env_remove("WATCHDOG_USEC")
             .env_remove("WATCHDOG_PID");
-        if std::env::var_os(ALLOCATOR.0).is_none() {
-            process.env(ALLOCATOR.0, ALLOCATOR.1);
+        if std::env::var_os(MALLOC_TUNABLES.0).is_none() {
+            process.env(MALLOC_TUNABLES.0, MALLOC_TUNABLES.1);
         }
         let begin = move || -> io::Result<()> {
             nix::unistd::setsid()?;
@@ -161,14 +161,14 @@ impl ManagerProcess {
         let child = process.spawn().map_err(spawn)?;
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).ok_or_else(|| spawn(io::Error::other("it ended at once")))?;
         // Not reaped yet, so its number cannot be of another process; remains have a start time too, but read as none.
-        let start_time = Identity::of(pid).map_or(0, |identity| identity.start_time);
-        let identity = Identity { pid, start_time };
+        let start_time = ProcessIdentity::of(pid).map_or(0, |identity| identity.start_time);
+        let identity = ProcessIdentity { pid, start_time };
         tracing::info!(pid, "started the manager");
         Ok(Self::of(identity, Some(child), command))
     }
 
     /// Waits for its end; the exit code if it is known. Cancel-safe.
-    pub(super) async fn ended(&mut self) -> Option<i32> {
+    pub(super) async fn wait_for_exit(&mut self) -> Option<i32> {
         match &mut self.child {
             Some(child) => match child.wait().await {
                 Ok(status) => status.code(),
@@ -179,7 +179,7 @@ impl ManagerProcess {
             },
             None => {
                 while self.identity.is_alive() {
-                    sleep(ALIVE_LOOK).await;
+                    sleep(EXIT_POLL_INTERVAL).await;
                 }
                 match &self.unit {
                     Some(unit) => unit.exit_code(self.identity.pid).await,
@@ -189,21 +189,21 @@ impl ManagerProcess {
         }
     }
 
-    /// Asks it to stop, and after `within` ends it by force.
-    pub(super) async fn stop(&mut self, within: Duration) {
-        let begun = Instant::now();
+    /// Asks it to stop, and after `grace` ends it by force.
+    pub(super) async fn stop(&mut self, grace: Duration) {
+        let started_at = Instant::now();
         self.identity.signal(Signal::SIGTERM);
-        if timeout(within, self.ended()).await.is_err() {
+        if timeout(grace, self.wait_for_exit()).await.is_err() {
             tracing::warn!("the manager did not stop in time and is killed");
             self.identity.signal(Signal::SIGKILL);
-            self.ended().await;
+            self.wait_for_exit().await;
         }
-        tracing::info!(after_ms = begun.elapsed().as_millis(), "the manager stopped");
-        self.forget();
+        tracing::info!(after_ms = started_at.elapsed().as_millis(), "the manager stopped");
+        self.remove_socket();
     }
 
     /// Removes what points to the process, which has ended.
-    pub(super) fn forget(&self) {
+    pub(super) fn remove_socket(&self) {
         // A connection is refused quicker than one to a socket nobody serves is found out.
         if let Err(error) = fs::remove_file(&self.socket)
             && error.kind() != io::ErrorKind::NotFound
@@ -214,7 +214,7 @@ impl ManagerProcess {
 }
 
 /// Returns the process that holds this file locked.
-fn holder(lock: &Path) -> Option<i32> {
+fn lock_holder(lock: &Path) -> Option<i32> {
     let file = match File::open(lock) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -239,9 +239,9 @@ mod tests {
     #[test]
     fn a_process_is_known_by_number_and_start() {
         let own = i32::try_from(std::process::id()).expect("a process id");
-        let identity = Identity::of(own).expect("this process runs");
+        let identity = ProcessIdentity::of(own).expect("this process runs");
         assert!(identity.is_alive());
-        assert!(!Identity { start_time: identity.start_time + 1, ..identity }.is_alive());
+        assert!(!ProcessIdentity { start_time: identity.start_time + 1, ..identity }.is_alive());
         let stat = "7 (a) b) (c) S 1 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4711 1 1";
         assert_eq!(read_stat(stat), Some(("S", 4711)));
         assert_eq!(read_stat("7 (a"), None);

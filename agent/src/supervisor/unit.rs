@@ -16,11 +16,11 @@ use tokio::{
 };
 
 /// Time limit for one `systemctl` command. A start can wait for other units while the host boots or shuts down.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
 /// systemd records the end of a process within this time.
-const END_RECORDED_MAX: Duration = Duration::from_secs(2);
+const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two questions whether systemd has recorded the end.
-const END_POLL: Duration = Duration::from_millis(50);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// `ExecMainCode` of a process that exited, as opposed to one that a signal killed.
 const EXITED: i32 = 1;
 
@@ -43,8 +43,8 @@ pub(super) enum UnitError {
     },
     #[error("could not run systemctl")]
     Run(#[source] io::Error),
-    #[error("systemd did not answer within {} s", ANSWER_TIMEOUT.as_secs())]
-    Late,
+    #[error("systemd did not answer within {} s", SYSTEMCTL_TIMEOUT.as_secs())]
+    Timeout,
     #[error("systemctl {command}: {reason}")]
     Refused { command: String, reason: String },
 }
@@ -59,8 +59,8 @@ impl Unit {
     /// Starts the unit and returns the process id of the manager.
     pub(super) async fn start(&self, args: &[OsString]) -> Result<i32, UnitError> {
         let text = args.join(OsStr::new("\n"));
-        let folder = self.args_file.parent().unwrap_or(&self.args_file);
-        let written = fs::create_dir_all(folder).and_then(|()| fs::write(&self.args_file, text.as_encoded_bytes()));
+        let directory = self.args_file.parent().unwrap_or(&self.args_file);
+        let written = fs::create_dir_all(directory).and_then(|()| fs::write(&self.args_file, text.as_encoded_bytes()));
         written.map_err(|source| UnitError::Args { path: self.args_file.clone(), source })?;
         self.systemctl(&["start"]).await?;
         Ok(self.main_process().await?.0)
@@ -72,7 +72,7 @@ impl Unit {
             loop {
                 match self.main_process().await {
                     // systemd has not recorded the end yet.
-                    Ok((main, 0, _)) if main == pid => sleep(END_POLL).await,
+                    Ok((main, 0, _)) if main == pid => sleep(EXIT_POLL_INTERVAL).await,
                     Ok((main, EXITED, status)) if main == pid => return Some(status),
                     // systemd unloads a unit whose process exited with code 0.
                     Ok((0, ..)) => return Some(0),
@@ -84,20 +84,20 @@ impl Unit {
                 }
             }
         };
-        timeout(END_RECORDED_MAX, recorded).await.unwrap_or_default()
+        timeout(EXIT_RECORD_TIMEOUT, recorded).await.unwrap_or_default()
     }
 
     /// Returns `ExecMainPID`, `ExecMainCode` (zero while the process runs) and `ExecMainStatus`.
     async fn main_process(&self) -> Result<(i32, i32, i32), UnitError> {
-        let shown = self.systemctl(&["show", "--property=ExecMainPID,ExecMainCode,ExecMainStatus"]).await?;
-        let value = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok()).unwrap_or(0);
+        let properties = self.systemctl(&["show", "--property=ExecMainPID,ExecMainCode,ExecMainStatus"]).await?;
+        let value = |key: &str| properties.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok()).unwrap_or(0);
         Ok((value("ExecMainPID"), value("ExecMainCode"), value("ExecMainStatus")))
     }
 
     async fn systemctl(&self, args: &[&str]) -> Result<String, UnitError> {
         let mut command = Command::new("systemctl");
         command.args(args).arg(&self.name).stdin(Stdio::null()).kill_on_drop(true);
-        let output = timeout(ANSWER_TIMEOUT, command.output()).await.map_err(|_| UnitError::Late)?.map_err(UnitError::Run)?;
+        let output = timeout(SYSTEMCTL_TIMEOUT, command.output()).await.map_err(|_| UnitError::Timeout)?.map_err(UnitError::Run)?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }

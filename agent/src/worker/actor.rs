@@ -5,11 +5,11 @@
 
 use super::{
     record::{HostPort, TaskRecord},
-    step::{Action, Facts, Seen, Wanted, refused, step},
+    step::{Action, Observation, StepInput, TaskGoal, after_fatal_error, step},
     watcher::ENGINE_BACKOFF,
 };
 use crate::{
-    executor::{ContainerOrder, Executor, ExecutorError, FilesError, NodeContext, Phase, TaskFile, task_files},
+    executor::{ContainerConfig, Executor, ExecutorError, FilesError, NodeContext, Phase, TaskFile, task_files},
     network::Told,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -19,15 +19,15 @@ use tokio::sync::{mpsc, watch};
 
 /// What an actor is told. Lost, merged or doubled changes cost time, never correctness.
 #[derive(Debug, Clone)]
-pub(super) struct Order {
+pub(super) struct Directive {
     /// What the managers want.
-    pub(super) wanted: Wanted,
+    pub(super) goal: TaskGoal,
     /// What the managers have recorded.
     pub(super) recorded: TaskState,
     /// Raised when the container may have changed.
-    pub(super) look: u64,
+    pub(super) change_count: u64,
     /// Exit code that an event told of the container's end.
-    pub(super) died: Option<i64>,
+    pub(super) reported_exit_code: Option<i64>,
     /// End after the step under way.
     pub(super) halt: bool,
 }
@@ -43,7 +43,7 @@ pub(super) enum Report {
 
 /// What all actors of a worker share.
 #[derive(Clone)]
-pub(super) struct Surroundings {
+pub(super) struct ActorContext {
     pub(super) executor: Arc<dyn Executor>,
     pub(super) node_id: NodeId,
     pub(super) prefer_offline_images: bool,
@@ -67,22 +67,22 @@ pub(super) struct Actor {
     pub(super) id: TaskId,
     pub(super) template: Template,
     pub(super) record: TaskRecord,
-    pub(super) seen: Seen,
-    pub(super) orders: watch::Receiver<Order>,
-    pub(super) around: Surroundings,
+    pub(super) observed: Observation,
+    pub(super) directives: watch::Receiver<Directive>,
+    pub(super) context: ActorContext,
 }
 
 /// What the loop remembers besides the record and what it saw.
-struct Progress {
+struct LoopState {
     backoff: Backoff,
     jitter_seed: u64,
-    looked: u64,
-    image: Image,
+    change_count: u64,
+    image: ImageState,
 }
 
 /// Whether the image has been made sure of.
 #[derive(PartialEq)]
-enum Image {
+enum ImageState {
     Unknown,
     /// As far as that was possible with these credentials. A restarted agent has none before the managers' first word.
     EnsuredWith(Option<Arc<RegistryAuth>>),
@@ -91,186 +91,186 @@ enum Image {
 impl Actor {
     /// Runs until the task is forgotten or the actor is halted.
     pub(super) async fn run(mut self) {
-        let look = self.orders.borrow().look;
+        let change_count = self.directives.borrow().change_count;
         let seed = self.id.as_str().bytes().fold(0_u64, |sum, b| sum.wrapping_mul(36).wrapping_add(b.into()));
-        let mut progress = Progress { backoff: ENGINE_BACKOFF, jitter_seed: seed, looked: look, image: Image::Unknown };
+        let mut progress = LoopState { backoff: ENGINE_BACKOFF, jitter_seed: seed, change_count, image: ImageState::Unknown };
         loop {
-            let order = self.orders.borrow_and_update().clone();
-            if order.halt || self.orders.has_changed().is_err() {
+            let directive = self.directives.borrow_and_update().clone();
+            if directive.halt || self.directives.has_changed().is_err() {
                 return; // Told to, or there is nobody left to tell.
             }
-            if self.record.catch_up(order.recorded) {
-                self.tell_record().await;
+            if self.record.catch_up(directive.recorded) {
+                self.report_record().await;
             }
-            if order.look != progress.looked {
-                progress.looked = order.look;
-                self.seen = Seen::Stale;
+            if directive.change_count != progress.change_count {
+                progress.change_count = directive.change_count;
+                self.observed = Observation::Stale;
             }
-            let facts = Facts {
-                wanted: order.wanted,
-                seen: &self.seen,
-                died: order.died,
-                image_ready: progress.image == Image::EnsuredWith(self.registry_auth()),
+            let input = StepInput {
+                goal: directive.goal,
+                observed: &self.observed,
+                reported_exit_code: directive.reported_exit_code,
+                image_ready: progress.image == ImageState::EnsuredWith(self.registry_auth()),
                 port_held: self.port_is_held(),
             };
-            match step(&self.record, &facts) {
-                Action::Rest => self.rest().await,
+            match step(&self.record, &input) {
+                Action::Wait => self.wait_for_change().await,
                 Action::Forget => {
-                    self.release().await;
-                    self.tell(Report::Forgotten(self.id)).await;
+                    self.remove_files().await;
+                    self.report(Report::Forgotten(self.id)).await;
                     return;
                 }
-                Action::Move(step) => {
+                Action::Transition(step) => {
                     progress.backoff.reset();
-                    self.record.apply(step, self.seen.container(), now());
+                    self.record.apply(step, self.observed.container(), now());
                     self.log_state();
-                    self.release_if_over().await;
-                    self.tell_record().await;
+                    self.remove_files_if_terminal().await;
+                    self.report_record().await;
                 }
-                Action::Condemn => {
+                Action::MarkUnhealthy => {
                     self.record.unhealthy = true;
-                    self.tell_record().await;
+                    self.report_record().await;
                 }
                 effect => self.perform(effect, &mut progress).await,
             }
         }
     }
 
-    async fn perform(&mut self, effect: Action, progress: &mut Progress) {
-        let looks = effect == Action::Look;
+    async fn perform(&mut self, effect: Action, progress: &mut LoopState) {
+        let is_inspection = effect == Action::Inspect;
         let result = match effect {
             Action::EnsureImage => self.ensure_image(progress).await,
             Action::Create => self.create(progress).await,
             Action::Start => self.start().await,
             Action::Stop => self.stop().await,
             Action::Remove => self.remove().await,
-            _ => self.look().await,
+            _ => self.inspect().await,
         };
         match result {
             // Every retry looks first, so a look that succeeds is no progress.
-            Ok(()) if looks => {}
+            Ok(()) if is_inspection => {}
             Ok(()) => progress.backoff.reset(),
-            Err(Failure::Final { message, text }) => {
-                self.seen = Seen::Stale;
-                let step = refused(&self.record, message, text);
+            Err(StepError::Final { message, text }) => {
+                self.observed = Observation::Stale;
+                let step = after_fatal_error(&self.record, message, text);
                 self.record.apply(step, None, now());
                 self.log_state();
-                self.release_if_over().await;
-                self.tell_record().await;
+                self.remove_files_if_terminal().await;
+                self.report_record().await;
             }
-            Err(Failure::Temporary { error, shown }) => {
+            Err(StepError::Temporary { error, is_reported }) => {
                 tracing::debug!(task = %self.id, error = %crate::error_chain::chain(&error), "a step is tried again");
-                self.seen = Seen::Stale;
-                if shown {
-                    self.show_trouble(error.to_string()).await;
+                self.observed = Observation::Stale;
+                if is_reported {
+                    self.report_transient_error(error.to_string()).await;
                 }
-                self.pause(progress.backoff.next_seeded_delay(progress.jitter_seed)).await;
+                self.wait_to_retry(progress.backoff.next_seeded_delay(progress.jitter_seed)).await;
             }
         }
     }
 
     /// Ends early, and with success, when the task is no longer wanted: the download is cancelled.
-    async fn ensure_image(&mut self, progress: &mut Progress) -> Result<(), Failure> {
-        let order = self.container_order()?;
-        let unwanted = told(&mut self.orders, |order| order.halt || order.wanted >= Wanted::Stopped);
+    async fn ensure_image(&mut self, progress: &mut LoopState) -> Result<(), StepError> {
+        let config = self.container_config()?;
+        let cancelled = wait_for_directive(&mut self.directives, |directive| directive.halt || directive.goal >= TaskGoal::Stopped);
         tokio::select! {
             biased;
-            () = unwanted => Ok(()),
-            ensured = self.around.executor.ensure_image(&order) => {
-                ensured.map_err(Failure::shown)?;
-                progress.image = Image::EnsuredWith(order.registry_auth);
+            () = cancelled => Ok(()),
+            ensured = self.context.executor.ensure_image(&config) => {
+                ensured.map_err(StepError::classify)?;
+                progress.image = ImageState::EnsuredWith(config.registry_auth);
                 Ok(())
             }
         }
     }
 
-    async fn create(&mut self, progress: &Progress) -> Result<(), Failure> {
-        let mut order = self.container_order()?;
-        order.files = self.files(&order)?;
-        let made = self.around.executor.create(&order).await;
-        let made = made.map_err(|error| match error {
+    async fn create(&mut self, progress: &LoopState) -> Result<(), StepError> {
+        let mut config = self.container_config()?;
+        config.files = self.files(&config)?;
+        let created = self.context.executor.create(&config).await;
+        let created = created.map_err(|error| match error {
             ExecutorError::NoImage(text) if self.credentials_may_help(progress) => {
                 let what = format!("{text} (waiting for a manager, which may have credentials for its registry)");
-                Failure::shown(ExecutorError::Unready { what, source: None })
+                StepError::classify(ExecutorError::Transient { what, source: None })
             }
-            error => Failure::shown(error),
+            error => StepError::classify(error),
         })?;
-        self.record.note_container(Some(&made));
+        self.record.set_container(Some(&created));
         // What runs already needs a closer look: a creation tells neither ports nor health.
-        self.seen = match made.phase {
-            Phase::Created => Seen::Present(made),
-            Phase::Running(_) | Phase::Ended(_) => Seen::Stale,
+        self.observed = match created.phase {
+            Phase::Created => Observation::Present(created),
+            Phase::Running(_) | Phase::Exited(_) => Observation::Stale,
         };
         Ok(())
     }
 
-    async fn start(&mut self) -> Result<(), Failure> {
+    async fn start(&mut self) -> Result<(), StepError> {
         let Some(id) = self.record.container.clone() else {
-            self.seen = Seen::Stale;
+            self.observed = Observation::Stale;
             return Ok(());
         };
         self.ensure_files().await?;
-        let started = self.around.executor.start(&id).await;
-        self.seen = Seen::Stale;
+        let started = self.context.executor.start(&id).await;
+        self.observed = Observation::Stale;
         started.map_err(|error| match error {
-            ExecutorError::Refused(text) => Failure::Final { message: None, text: format!("starting container failed: {text}") },
-            temporary => Failure::shown(temporary),
+            ExecutorError::Rejected(text) => StepError::Final { message: None, text: format!("starting container failed: {text}") },
+            temporary => StepError::classify(temporary),
         })
     }
 
     /// Puts back what a reboot took since the container was made: its files are in memory only. Those that are there are left, so
     /// that a start does not need a manager.
-    async fn ensure_files(&mut self) -> Result<(), Failure> {
+    async fn ensure_files(&mut self) -> Result<(), StepError> {
         let spec = self.template.as_ref().and_then(|(_, shared)| shared.template.container_spec.as_ref());
         let needs_files = spec.is_some_and(|spec| {
             spec.secrets.iter().any(|secret| secret.file.is_some()) || spec.configs.iter().any(|config| config.file.is_some())
         });
-        if !needs_files || self.around.executor.has_files(self.id).await.map_err(Failure::shown)? {
+        if !needs_files || self.context.executor.has_files(self.id).await.map_err(StepError::classify)? {
             return Ok(());
         }
-        let order = self.container_order()?;
-        let files = self.files(&order)?;
-        self.around.executor.write_files(self.id, &files).await.map_err(Failure::shown)
+        let config = self.container_config()?;
+        let files = self.files(&config)?;
+        self.context.executor.write_files(self.id, &files).await.map_err(StepError::classify)
     }
 
-    async fn stop(&mut self) -> Result<(), Failure> {
+    async fn stop(&mut self) -> Result<(), StepError> {
         let Some(id) = self.record.container.clone() else {
-            self.seen = Seen::Stale;
+            self.observed = Observation::Stale;
             return Ok(());
         };
-        let executor = Arc::clone(&self.around.executor);
+        let executor = Arc::clone(&self.context.executor);
         let grace = self.record.grace;
         tokio::select! {
             biased;
-            () = told(&mut self.orders, |order| order.halt) => Ok(()),
+            () = wait_for_directive(&mut self.directives, |directive| directive.halt) => Ok(()),
             stopped = executor.stop(&id, grace) => {
-                self.seen = Seen::Stale;
-                stopped.map_err(|error| Failure::Temporary { error, shown: true })
+                self.observed = Observation::Stale;
+                stopped.map_err(|error| StepError::Temporary { error, is_reported: true })
             }
         }
     }
 
-    async fn remove(&mut self) -> Result<(), Failure> {
+    async fn remove(&mut self) -> Result<(), StepError> {
         let Some(id) = self.record.container.clone() else {
-            self.seen = Seen::Stale;
+            self.observed = Observation::Stale;
             return Ok(());
         };
-        let executor = Arc::clone(&self.around.executor);
+        let executor = Arc::clone(&self.context.executor);
         tokio::select! {
             biased;
-            () = told(&mut self.orders, |order| order.halt) => Ok(()),
+            () = wait_for_directive(&mut self.directives, |directive| directive.halt) => Ok(()),
             removed = executor.remove(&id) => {
-                removed.map_err(|error| Failure::Temporary { error, shown: false })?;
-                self.seen = Seen::Missing;
+                removed.map_err(|error| StepError::Temporary { error, is_reported: false })?;
+                self.observed = Observation::Missing;
                 Ok(())
             }
         }
     }
 
-    async fn look(&mut self) -> Result<(), Failure> {
-        let executor = Arc::clone(&self.around.executor);
+    async fn inspect(&mut self) -> Result<(), StepError> {
+        let executor = Arc::clone(&self.context.executor);
         let id = self.record.container.clone();
-        let looked = async {
+        let inspection = async {
             match &id {
                 Some(id) => executor.inspect(id).await,
                 None => executor.find(self.id).await,
@@ -278,99 +278,99 @@ impl Actor {
         };
         tokio::select! {
             biased;
-            () = told(&mut self.orders, |order| order.halt) => Ok(()),
-            seen = looked => {
-                let seen = seen.map_err(|error| Failure::Temporary { error, shown: false })?;
-                self.record.note_container(seen.as_ref());
-                self.seen = seen.map_or(Seen::Missing, Seen::Present);
+            () = wait_for_directive(&mut self.directives, |directive| directive.halt) => Ok(()),
+            observed = inspection => {
+                let observed = observed.map_err(|error| StepError::Temporary { error, is_reported: false })?;
+                self.record.set_container(observed.as_ref());
+                self.observed = observed.map_or(Observation::Missing, Observation::Present);
                 Ok(())
             }
         }
     }
 
-    fn container_order(&self) -> Result<ContainerOrder, Failure> {
-        let unresolved = |text: String| Failure::Final { message: Some("resolving controller failed"), text };
+    fn container_config(&self) -> Result<ContainerConfig, StepError> {
+        let unresolved = |text: String| StepError::Final { message: Some("resolving controller failed"), text };
         let Some((task, shared)) = &self.template else {
             return Err(unresolved("the task's template is gone".into()));
         };
-        let node = self.around.node.borrow().clone();
-        let offline = self.around.prefer_offline_images;
-        let told = self.around.networks.borrow().clone();
-        let networks = told.member().map(|member| member.view.clone()).unwrap_or_default();
-        let order = ContainerOrder::new(task, shared, self.around.node_id, &node, &networks, offline);
-        let order = order.map_err(|error| unresolved(error.to_string()))?;
-        Ok(ContainerOrder { registry_auth: self.registry_auth(), ..order })
+        let node = self.context.node.borrow().clone();
+        let offline = self.context.prefer_offline_images;
+        let network_config = self.context.networks.borrow().clone();
+        let networks = network_config.member().map(|member| member.view.clone()).unwrap_or_default();
+        let config = ContainerConfig::new(task, shared, self.context.node_id, &node, &networks, offline);
+        let config = config.map_err(|error| unresolved(error.to_string()))?;
+        Ok(ContainerConfig { registry_auth: self.registry_auth(), ..config })
     }
 
     /// What the image is pulled with, as far as it has arrived.
     fn registry_auth(&self) -> Option<Arc<RegistryAuth>> {
         let (_, shared) = self.template.as_ref()?;
-        self.around.payloads.borrow().registry_auths.get(&shared.id).cloned()
+        self.context.payloads.borrow().registry_auths.get(&shared.id).cloned()
     }
 
     /// Whether an image that is missing may come with credentials that the last look-up did not have.
-    fn credentials_may_help(&self, progress: &Progress) -> bool {
-        !self.around.payloads.borrow().complete || progress.image != Image::EnsuredWith(self.registry_auth())
+    fn credentials_may_help(&self, progress: &LoopState) -> bool {
+        !self.context.payloads.borrow().complete || progress.image != ImageState::EnsuredWith(self.registry_auth())
     }
 
     /// The files that the container gets. What has not arrived yet is waited for.
-    fn files(&mut self, order: &ContainerOrder) -> Result<Vec<TaskFile>, Failure> {
+    fn files(&mut self, config: &ContainerConfig) -> Result<Vec<TaskFile>, StepError> {
         let Some((task, shared)) = &self.template else { return Ok(Vec::new()) };
-        let node = self.around.node.borrow().clone();
+        let node = self.context.node.borrow().clone();
         // Marked as seen, so that the pause after a failure ends with what arrives from now on.
-        let held = self.around.payloads.borrow_and_update();
-        task_files(task, shared, &order.spec, (self.around.node_id, &node), &held).map_err(|error| match error {
-            FilesError::Awaited { .. } => {
-                Failure::Temporary { error: ExecutorError::Unready { what: error.to_string(), source: None }, shown: true }
+        let held = self.context.payloads.borrow_and_update();
+        task_files(task, shared, &config.spec, (self.context.node_id, &node), &held).map_err(|error| match error {
+            FilesError::NotReceived { .. } => {
+                StepError::Temporary { error: ExecutorError::Transient { what: error.to_string(), source: None }, is_reported: true }
             }
-            error => Failure::Final { message: None, text: error.to_string() },
+            error => StepError::Final { message: None, text: error.to_string() },
         })
     }
 
     /// Takes the files of a task that is over; its container stays for its logs, and never runs again.
-    async fn release_if_over(&self) {
+    async fn remove_files_if_terminal(&self) {
         if self.record.status.state.is_terminal() {
-            self.release().await;
+            self.remove_files().await;
         }
     }
 
     /// Removes the container's files. Those that stay are removed when the agent starts again.
-    async fn release(&self) {
-        if let Err(error) = self.around.executor.release(self.id).await {
+    async fn remove_files(&self) {
+        if let Err(error) = self.context.executor.remove_files(self.id).await {
             tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "files of a task are left");
         }
     }
 
     fn port_is_held(&self) -> bool {
-        let held = self.around.held_ports.borrow();
+        let held = self.context.held_ports.borrow();
         !held.is_empty() && self.record.host_ports.iter().any(|port| held.contains(port))
     }
 
     /// Until there is a new order or a host port was let go.
-    async fn rest(&mut self) {
+    async fn wait_for_change(&mut self) {
         tokio::select! {
-            _ = self.orders.changed() => {}
-            _ = self.around.held_ports.changed() => {}
+            _ = self.directives.changed() => {}
+            _ = self.context.held_ports.changed() => {}
         }
     }
 
     /// Until there is a new order, the engine is back, or the time is over.
-    async fn pause(&mut self, wait: std::time::Duration) {
+    async fn wait_to_retry(&mut self, wait: std::time::Duration) {
         tokio::select! {
-            _ = self.orders.changed() => {}
-            _ = self.around.engine.changed() => {}
-            _ = self.around.payloads.changed() => {}
+            _ = self.directives.changed() => {}
+            _ = self.context.engine.changed() => {}
+            _ = self.context.payloads.changed() => {}
             () = tokio::time::sleep(wait) => {}
         }
     }
 
     /// Tells people what stands in the way, once.
-    async fn show_trouble(&mut self, mut err: String) {
+    async fn report_transient_error(&mut self, mut err: String) {
         cut_status_text(&mut err);
         if self.record.status.err != err && !self.record.status.state.is_terminal() {
             self.record.status.err = err;
             self.record.status.timestamp = now();
-            self.tell_record().await;
+            self.report_record().await;
         }
     }
 
@@ -388,36 +388,36 @@ impl Actor {
         }
     }
 
-    async fn tell_record(&self) {
-        self.tell(Report::Changed(self.id, Box::new(self.record.clone()))).await;
+    async fn report_record(&self) {
+        self.report(Report::Changed(self.id, Box::new(self.record.clone()))).await;
     }
 
-    async fn tell(&self, report: Report) {
-        if self.around.reports.send(report).await.is_err() {
+    async fn report(&self, report: Report) {
+        if self.context.reports.send(report).await.is_err() {
             tracing::debug!(task = %self.id, "nobody listens to a task any more");
         }
     }
 }
 
-/// Until there is an order that is `meant`, or nobody left to give one.
-async fn told(orders: &mut watch::Receiver<Order>, meant: impl FnMut(&Order) -> bool) {
-    drop(orders.wait_for(meant).await);
+/// Until there is an order that is `predicate`, or nobody left to give one.
+async fn wait_for_directive(directives: &mut watch::Receiver<Directive>, predicate: impl FnMut(&Directive) -> bool) {
+    drop(directives.wait_for(predicate).await);
 }
 
 /// Why a step did not succeed.
-enum Failure {
+enum StepError {
     /// It never will.
     Final { message: Option<&'static str>, text: String },
-    /// It may later; `shown` in the task's status meanwhile.
-    Temporary { error: ExecutorError, shown: bool },
+    /// It may later; `is_reported` in the task's status meanwhile.
+    Temporary { error: ExecutorError, is_reported: bool },
 }
 
-impl Failure {
+impl StepError {
     /// A refusal is final, trouble with the engine is told and tried again.
-    fn shown(error: ExecutorError) -> Self {
+    fn classify(error: ExecutorError) -> Self {
         match error {
-            ExecutorError::Refused(text) | ExecutorError::NoImage(text) => Self::Final { message: None, text },
-            error => Self::Temporary { error, shown: true },
+            ExecutorError::Rejected(text) | ExecutorError::NoImage(text) => Self::Final { message: None, text },
+            error => Self::Temporary { error, is_reported: true },
         }
     }
 }

@@ -14,12 +14,12 @@
 mod actor;
 mod reconciler;
 mod record;
-mod records;
+mod record_store;
 mod step;
 mod watcher;
 
 pub use crate::executor::NodeContext;
-pub use records::RecordsError;
+pub use record_store::RecordStoreError;
 
 use crate::executor::{ContainerId, Executor, ExecutorError};
 use crate::network::Told;
@@ -30,7 +30,7 @@ use swarm_types::{NodeId, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Requests that may wait for the loop. Reached: the caller waits.
-const REQUESTS_WAITING_MAX: usize = 64;
+const QUEUED_REQUESTS_MAX: usize = 64;
 
 /// How the worker of a node is set up.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ pub struct WorkerConfig {
 pub enum WorkerError {
     /// Another agent uses the records.
     #[error("the worker has no records")]
-    Records(#[from] RecordsError),
+    RecordStore(#[from] RecordStoreError),
     /// The engine did not remove all containers.
     #[error("could not remove the containers of this node")]
     Engine(#[from] ExecutorError),
@@ -86,9 +86,9 @@ impl WorkerHandle {
     /// the engine answers.
     ///
     /// # Errors
-    /// [`WorkerError::Records`] if another agent uses the folder. One that cannot be used is done without, and tried again.
+    /// [`WorkerError::RecordStore`] if another agent uses the folder. One that cannot be used is done without, and tried again.
     pub async fn open(config: WorkerConfig, executor: Arc<dyn Executor>) -> Result<Self, WorkerError> {
-        let (requests, received) = mpsc::channel(REQUESTS_WAITING_MAX);
+        let (requests, received) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (reconciler, generation, changed) = Reconciler::open(config, executor).await?;
         tokio::spawn(reconciler.run(received));
         Ok(Self { requests, generation, changed })
@@ -106,8 +106,8 @@ impl WorkerHandle {
     /// # Errors
     /// [`AssignError::Refused`] leaves everything as it was.
     pub async fn assign(&self, assign: Assign) -> Result<(), AssignError> {
-        let asked = self.ask(|answer| Request::Assign(Box::new(assign), answer)).await;
-        Ok(asked.ok_or(AssignError::Stopped)??)
+        let result = self.call(|reply_tx| Request::Assign(Box::new(assign), reply_tx)).await;
+        Ok(result.ok_or(AssignError::Stopped)??)
     }
 
     /// Changes whenever there may be something new to report.
@@ -118,27 +118,27 @@ impl WorkerHandle {
 
     /// The newest status of each task whose status the managers have not taken yet. Empty after a shutdown.
     pub async fn unreported(&self) -> Vec<StatusReport> {
-        self.ask(Request::Unreported).await.unwrap_or_default()
+        self.call(Request::Unreported).await.unwrap_or_default()
     }
 
     /// The managers took these. A newer status of the same task stays unreported.
     pub async fn taken(&self, reports: &[StatusReport]) {
-        self.ask(|answer| Request::Taken(reports.to_vec(), answer)).await;
+        self.call(|reply_tx| Request::Taken(reports.to_vec(), reply_tx)).await;
     }
 
     /// Every status is to be reported again, as after the start of a session.
     pub async fn report_all_again(&self) {
-        self.ask(Request::ReportAllAgain).await;
+        self.call(Request::ReportAllAgain).await;
     }
 
     /// What templates and log drivers of tasks made from now on use.
     pub async fn set_node(&self, node: NodeContext) {
-        self.ask(|answer| Request::SetNode(Box::new(node), answer)).await;
+        self.call(|reply_tx| Request::SetNode(Box::new(node), reply_tx)).await;
     }
 
     /// The container of each of these tasks that has one.
     pub async fn containers(&self, tasks: Vec<TaskId>) -> BTreeMap<TaskId, ContainerId> {
-        self.ask(|answer| Request::Containers(tasks, answer)).await.unwrap_or_default()
+        self.call(|reply_tx| Request::Containers(tasks, reply_tx)).await.unwrap_or_default()
     }
 
     /// Removes every container of this node and forgets all records, as on leaving the cluster. The containers are killed:
@@ -148,12 +148,12 @@ impl WorkerHandle {
     /// [`WorkerError::Engine`] if the engine does not answer or refuses; then nothing is forgotten and what is left goes
     /// on. Try again.
     pub async fn clear(&self) -> Result<(), WorkerError> {
-        self.ask(Request::Clear).await.ok_or(WorkerError::Stopped)?
+        self.call(Request::Clear).await.ok_or(WorkerError::Stopped)?
     }
 
     /// Ends the loops in order and writes the records. Containers go on. Does nothing the second time.
     pub async fn shutdown(&self) {
-        self.ask(Request::Shutdown).await;
+        self.call(Request::Shutdown).await;
     }
 
     /// Waits until the worker's loop has ended, by a shutdown or a panic.
@@ -162,10 +162,10 @@ impl WorkerHandle {
     }
 
     /// `None` if the worker was shut down.
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.requests.send(request(answer)).await.ok()?;
-        answered.await.ok()
+    async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        self.requests.send(request(reply_tx)).await.ok()?;
+        reply_rx.await.ok()
     }
 }
 

@@ -2,14 +2,14 @@
 
 use super::{
     WorkerConfig, WorkerError,
-    actor::{Actor, Order, Report, Surroundings, Template},
+    actor::{Actor, ActorContext, Directive, Report, Template},
     record::{HostPort, TaskRecord},
-    records::Records,
-    step::{Seen, Wanted},
-    watcher::{EngineNews, watch_engine},
+    record_store::RecordStore,
+    step::{Observation, TaskGoal},
+    watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
-use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, NodeContext, OwnContainer};
+use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext};
 use crate::network::{Member, Told};
 use crate::watch_ext::send_if_changed;
 use std::{
@@ -25,13 +25,13 @@ use tokio::{
     time::Instant,
 };
 
-mod ending;
-mod keeping;
+mod persistence;
+mod shutdown;
 
-use keeping::{DiskWork, WITHOUT_DISK};
+use persistence::{DiskJobResult, REOPEN_DELAY};
 
 /// News of actors and of the engine that may wait for the loop. Reached: the teller waits.
-const NEWS_WAITING_MAX: usize = 1024;
+const QUEUED_UPDATES_MAX: usize = 1024;
 
 /// What handles ask for.
 pub(super) enum Request {
@@ -46,8 +46,8 @@ pub(super) enum Request {
 }
 
 /// One task of the node.
-struct Slot {
-    orders: watch::Sender<Order>,
+struct TaskEntry {
+    directives: watch::Sender<Directive>,
     record: TaskRecord,
     template: Template,
     /// The managers have the record's status.
@@ -56,42 +56,42 @@ struct Slot {
     actor: Option<LoopId>,
 }
 
-impl Slot {
-    fn wanted(&self) -> Wanted {
-        self.orders.borrow().wanted
+impl TaskEntry {
+    fn goal(&self) -> TaskGoal {
+        self.directives.borrow().goal
     }
 
-    fn wake(&self, died: Option<i64>) {
-        self.orders.send_modify(|order| {
-            order.look += 1;
-            order.died = died.or(order.died);
+    fn wake(&self, reported_exit_code: Option<i64>) {
+        self.directives.send_modify(|directive| {
+            directive.change_count += 1;
+            directive.reported_exit_code = reported_exit_code.or(directive.reported_exit_code);
         });
     }
 }
 
 /// Owns the assignment and the records.
 pub(super) struct Reconciler {
-    records: Records,
+    records: RecordStore,
     /// Where they are kept when the disk lets them.
     records_dir: Option<PathBuf>,
     view: AgentView,
-    slots: BTreeMap<TaskId, Slot>,
+    tasks: BTreeMap<TaskId, TaskEntry>,
     actors: JoinSet<()>,
     actor_tasks: HashMap<LoopId, TaskId>,
-    around: Surroundings,
+    context: ActorContext,
     reports: mpsc::Receiver<Report>,
-    news: mpsc::Receiver<EngineNews>,
+    engine_updates_rx: mpsc::Receiver<EngineUpdate>,
     list_now: Arc<Notify>,
     /// A complete set of orders came in this life, so a container whose task is unknown is one too many.
-    complete_seen: bool,
+    has_full_assignment: bool,
     /// No actor is started while all are ended.
     halting: bool,
     removals: JoinSet<ContainerId>,
     removing: BTreeSet<ContainerId>,
-    releases: JoinSet<()>,
+    file_cleanups: JoinSet<()>,
     /// When the records are to reach the disk, or are tried on it again.
-    disk_at: Option<Instant>,
-    disk_work: JoinSet<DiskWork>,
+    disk_job_due: Option<Instant>,
+    disk_jobs: JoinSet<DiskJobResult>,
     node: watch::Sender<NodeContext>,
     /// In memory only.
     payloads: watch::Sender<HeldPayloads>,
@@ -108,53 +108,53 @@ impl Reconciler {
         executor: Arc<dyn Executor>,
     ) -> Result<(Self, watch::Receiver<Generation>, watch::Receiver<u64>), WorkerError> {
         let WorkerConfig { dir, node_id, hostname, prefer_offline_images, networks } = config;
-        let (records, found) = keeping::open_records(dir.clone(), node_id).await?;
+        let (records, stored) = persistence::open_records(dir.clone(), node_id).await?;
         let default_node = || NodeContext {
             hostname: hostname.clone(),
             platform: Platform { architecture: std::env::consts::ARCH.into(), os: "linux".into() },
             ..NodeContext::default()
         };
-        let known_node = found.node.map(|node| NodeContext { hostname: hostname.clone(), ..node });
-        let (node, node_seen) = watch::channel(known_node.unwrap_or_else(default_node));
-        let (payloads, payloads_seen) = watch::channel(HeldPayloads::default());
-        let (held_ports, held_ports_seen) = watch::channel(BTreeSet::new());
-        let (generation, generation_seen) = watch::channel(found.view.generation);
-        let (changed, changed_seen) = watch::channel(0);
+        let known_node = stored.node.map(|node| NodeContext { hostname: hostname.clone(), ..node });
+        let (node, node_rx) = watch::channel(known_node.unwrap_or_else(default_node));
+        let (payloads, payloads_rx) = watch::channel(HeldPayloads::default());
+        let (held_ports, held_ports_rx) = watch::channel(BTreeSet::new());
+        let (generation, generation_rx) = watch::channel(stored.view.generation);
+        let (changed, changed_rx) = watch::channel(0);
         let (connections, engine) = watch::channel(0);
-        let (told, reports) = mpsc::channel(NEWS_WAITING_MAX);
-        let (engine_told, news) = mpsc::channel(NEWS_WAITING_MAX);
+        let (reports_tx, reports) = mpsc::channel(QUEUED_UPDATES_MAX);
+        let (engine_updates_tx, engine_updates_rx) = mpsc::channel(QUEUED_UPDATES_MAX);
         let list_now = Arc::new(Notify::new());
-        let watcher = watch_engine(Arc::clone(&executor), node_id, connections, engine_told, Arc::clone(&list_now));
+        let watcher = watch_engine(Arc::clone(&executor), node_id, connections, engine_updates_tx, Arc::clone(&list_now));
         tokio::spawn(watcher);
-        let around = Surroundings {
+        let context = ActorContext {
             executor,
             node_id,
             prefer_offline_images,
-            node: node_seen,
+            node: node_rx,
             networks: networks.subscribe(),
             engine,
-            payloads: payloads_seen,
-            held_ports: held_ports_seen,
-            reports: told,
+            payloads: payloads_rx,
+            held_ports: held_ports_rx,
+            reports: reports_tx,
         };
         let mut reconciler = Self {
-            disk_at: (dir.is_some() && !records.are_kept()).then(|| Instant::now() + WITHOUT_DISK),
+            disk_job_due: (dir.is_some() && !records.is_persistent()).then(|| Instant::now() + REOPEN_DELAY),
             records,
             records_dir: dir,
-            view: found.view,
-            slots: BTreeMap::new(),
+            view: stored.view,
+            tasks: BTreeMap::new(),
             actors: JoinSet::new(),
             actor_tasks: HashMap::new(),
-            around,
+            context,
             reports,
-            news,
+            engine_updates_rx,
             list_now,
-            complete_seen: false,
+            has_full_assignment: false,
             halting: false,
             removals: JoinSet::new(),
             removing: BTreeSet::new(),
-            releases: JoinSet::new(),
-            disk_work: JoinSet::new(),
+            file_cleanups: JoinSet::new(),
+            disk_jobs: JoinSet::new(),
             node,
             payloads,
             held_ports,
@@ -162,28 +162,28 @@ impl Reconciler {
             changed,
             networks,
         };
-        reconciler.tell_networks(true);
-        reconciler.resume(found.records);
-        Ok((reconciler, generation_seen, changed_seen))
+        reconciler.publish_networks(true);
+        reconciler.resume(stored.records);
+        Ok((reconciler, generation_rx, changed_rx))
     }
 
     /// Runs until the worker is shut down or the last handle is dropped.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         loop {
-            let disk_at = self.disk_at.unwrap_or_else(Instant::now);
+            let disk_job_due = self.disk_job_due.unwrap_or_else(Instant::now);
             tokio::select! {
                 request = requests.recv() => match request {
-                    Some(Request::Shutdown(answer)) => {
+                    Some(Request::Shutdown(reply_tx)) => {
                         self.shutdown().await;
-                        let _ = answer.send(()); // Who asked may have gone.
+                        let _ = reply_tx.send(()); // Who asked may have gone.
                         return;
                     }
                     Some(request) => self.serve(request).await,
                     None => return self.shutdown().await,
                 },
-                Some(report) = self.reports.recv() => self.absorb(report),
-                news = self.news.recv() => match news {
-                    Some(news) => self.hear(news),
+                Some(report) = self.reports.recv() => self.on_actor_report(report),
+                update = self.engine_updates_rx.recv() => match update {
+                    Some(update) => self.on_engine_update(update),
                     // The engine watcher panicked. The agent ends with its worker.
                     None => return self.shutdown().await,
                 },
@@ -192,16 +192,16 @@ impl Reconciler {
                         Ok((id, ())) => (id, None),
                         Err(error) => (error.id(), error.is_panic().then_some(error)),
                     };
-                    self.note_end_of_actor(id, panic);
+                    self.on_actor_exit(id, panic);
                 }
                 Some(removed) = self.removals.join_next() => {
                     if let Ok(id) = removed {
                         self.removing.remove(&id);
                     }
                 }
-                Some(_) = self.releases.join_next() => {}
-                Some(done) = self.disk_work.join_next() => self.note_disk_work(done),
-                () = tokio::time::sleep_until(disk_at), if self.disk_at.is_some() && self.disk_work.is_empty() => self.turn_to_disk(),
+                Some(_) = self.file_cleanups.join_next() => {}
+                Some(done) = self.disk_jobs.join_next() => self.on_disk_job_done(done),
+                () = tokio::time::sleep_until(disk_job_due), if self.disk_job_due.is_some() && self.disk_jobs.is_empty() => self.start_disk_job(),
             }
         }
     }
@@ -209,38 +209,38 @@ impl Reconciler {
     async fn serve(&mut self, request: Request) {
         // An answer that nobody waits for any more changes nothing about what was done.
         match request {
-            Request::Assign(assign, answer) => {
-                let _ = answer.send(self.assign(*assign));
+            Request::Assign(assign, reply_tx) => {
+                let _ = reply_tx.send(self.assign(*assign));
             }
-            Request::Unreported(answer) => {
-                let _ = answer.send(self.unreported());
+            Request::Unreported(reply_tx) => {
+                let _ = reply_tx.send(self.unreported());
             }
-            Request::Taken(reports, answer) => {
+            Request::Taken(reports, reply_tx) => {
                 for report in reports {
-                    if let Some(slot) = self.slots.get_mut(&report.task_id) {
-                        slot.reported |= slot.record.status == report.status;
+                    if let Some(entry) = self.tasks.get_mut(&report.task_id) {
+                        entry.reported |= entry.record.status == report.status;
                     }
                 }
-                let _ = answer.send(());
+                let _ = reply_tx.send(());
             }
-            Request::ReportAllAgain(answer) => {
-                self.slots.values_mut().for_each(|slot| slot.reported = false);
-                self.tell_change();
-                let _ = answer.send(());
+            Request::ReportAllAgain(reply_tx) => {
+                self.tasks.values_mut().for_each(|entry| entry.reported = false);
+                self.notify_reports_changed();
+                let _ = reply_tx.send(());
             }
-            Request::SetNode(node, answer) => {
+            Request::SetNode(node, reply_tx) => {
                 if *self.node.borrow() != *node {
-                    self.keep(self.records.save_node(&node));
+                    self.schedule_flush(self.records.save_node(&node));
                     self.node.send_replace(*node);
                 }
-                let _ = answer.send(());
+                let _ = reply_tx.send(());
             }
-            Request::Containers(tasks, answer) => {
-                let container = |task: TaskId| Some((task, self.slots.get(&task)?.record.container.clone()?));
-                let _ = answer.send(tasks.into_iter().filter_map(container).collect());
+            Request::Containers(tasks, reply_tx) => {
+                let container = |task: TaskId| Some((task, self.tasks.get(&task)?.record.container.clone()?));
+                let _ = reply_tx.send(tasks.into_iter().filter_map(container).collect());
             }
-            Request::Clear(answer) => {
-                let _ = answer.send(self.clear().await);
+            Request::Clear(reply_tx) => {
+                let _ = reply_tx.send(self.clear().await);
             }
             Request::Shutdown(_) => unreachable!("the loop serves it itself"),
         }
@@ -252,18 +252,18 @@ impl Reconciler {
             let Some(shared) = self.view.specs.get(&task.spec).cloned() else {
                 continue;
             };
-            let record = records.remove(&id).unwrap_or_else(|| TaskRecord::new(&task, &shared, self.around.node_id));
-            let (wanted, recorded) = (Wanted::from_desired(task.desired_state), task.recorded_state);
-            self.add(id, record, Some((task, shared)), wanted, recorded);
+            let record = records.remove(&id).unwrap_or_else(|| TaskRecord::new(&task, &shared, self.context.node_id));
+            let (goal, recorded) = (TaskGoal::from_desired(task.desired_state), task.recorded_state);
+            self.add(id, record, Some((task, shared)), goal, recorded);
         }
         // What is left was being removed.
         for (id, record) in records {
             let recorded = record.status.state;
-            self.add(id, record, None, Wanted::Gone, recorded);
+            self.add(id, record, None, TaskGoal::Removed, recorded);
         }
         self.publish_held_ports();
-        for id in self.slots.keys().copied().collect::<Vec<_>>() {
-            self.start_actor(id, Seen::Unknown);
+        for id in self.tasks.keys().copied().collect::<Vec<_>>() {
+            self.start_actor(id, Observation::Unknown);
         }
     }
 
@@ -273,203 +273,204 @@ impl Reconciler {
         let payloads = std::mem::take(&mut assign.payloads);
         let mut view = self.view.clone();
         let applied = view.apply(assign)?;
-        self.keep(self.records.save_view(&self.view, &view));
+        self.schedule_flush(self.records.save_view(&self.view, &view));
         self.view = view;
         self.payloads.send_if_modified(|held| held.apply(complete, payloads));
         // Before any task acts: its networks are made by the time that its container asks for them.
-        self.tell_networks(complete || applied.changes_tasks());
+        self.publish_networks(complete || applied.changes_tasks());
         self.generation.send_replace(self.view.generation);
         if !complete && !applied.changes_tasks() {
             return Ok(());
         }
         for id in &applied.removed {
-            self.direct(*id, Wanted::Gone, TaskState::New);
+            self.update_goal(*id, TaskGoal::Removed, TaskState::New);
         }
-        let (known, new): (Vec<TaskId>, Vec<TaskId>) = applied.changed.into_iter().partition(|id| self.slots.contains_key(id));
+        let (known, new): (Vec<TaskId>, Vec<TaskId>) = applied.changed.into_iter().partition(|id| self.tasks.contains_key(id));
         for id in known {
             let Some(task) = self.view.tasks.get(&id) else {
                 continue;
             };
             let (desired, recorded) = (task.desired_state, task.recorded_state);
-            self.direct(id, Wanted::from_desired(desired), recorded);
+            self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
-        let added: Vec<(TaskId, Seen)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
+        let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
         // Before any of them acts: a new task must not take a port that another one is about to give up.
         self.publish_held_ports();
-        for (id, seen) in added {
-            self.start_actor(id, seen);
+        for (id, observed) in added {
+            self.start_actor(id, observed);
         }
         if complete {
-            self.complete_seen = true;
+            self.has_full_assignment = true;
             self.list_now.notify_one();
         }
         Ok(())
     }
 
     /// Adds a task of the view. Gives what its actor is to begin with.
-    fn add_assigned(&mut self, id: TaskId) -> Option<Seen> {
+    fn add_assigned(&mut self, id: TaskId) -> Option<Observation> {
         let task = self.view.tasks.get(&id).cloned()?;
         let shared = self.view.specs.get(&task.spec).cloned()?;
-        let record = TaskRecord::new(&task, &shared, self.around.node_id);
-        let (wanted, recorded) = (Wanted::from_desired(task.desired_state), task.recorded_state);
+        let record = TaskRecord::new(&task, &shared, self.context.node_id);
+        let (goal, recorded) = (TaskGoal::from_desired(task.desired_state), task.recorded_state);
         // A task that no agent has reported on has no container; were there one, creating it would find it. One that is to stop
         // is looked for all the same: it may run since before a crash that took the record and the report with it.
-        let is_fresh = recorded <= TaskState::Assigned && wanted < Wanted::Stopped;
-        self.add(id, record, Some((task, shared)), wanted, recorded);
-        Some(if is_fresh { Seen::Missing } else { Seen::Unknown })
+        let is_fresh = recorded <= TaskState::Assigned && goal < TaskGoal::Stopped;
+        self.add(id, record, Some((task, shared)), goal, recorded);
+        Some(if is_fresh { Observation::Missing } else { Observation::Unknown })
     }
 
-    fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, wanted: Wanted, recorded: TaskState) {
-        let order = Order { wanted, recorded, look: 0, died: None, halt: false };
-        let (orders, _) = watch::channel(order);
-        let slot = Slot { orders, record, template, reported: false, actor: None };
-        self.slots.insert(id, slot);
+    fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
+        let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, halt: false };
+        let (directives, _) = watch::channel(directive);
+        let entry = TaskEntry { directives, record, template, reported: false, actor: None };
+        self.tasks.insert(id, entry);
     }
 
-    fn start_actor(&mut self, id: TaskId, seen: Seen) {
-        let Some(slot) = self.slots.get_mut(&id) else {
+    fn start_actor(&mut self, id: TaskId, observed: Observation) {
+        let Some(entry) = self.tasks.get_mut(&id) else {
             return;
         };
         if self.halting {
             return;
         }
-        slot.orders.send_modify(|order| order.halt = false);
+        entry.directives.send_modify(|directive| directive.halt = false);
         let actor = Actor {
             id,
-            template: slot.template.clone(),
-            record: slot.record.clone(),
-            seen,
-            orders: slot.orders.subscribe(),
-            around: self.around.clone(),
+            template: entry.template.clone(),
+            record: entry.record.clone(),
+            observed,
+            directives: entry.directives.subscribe(),
+            context: self.context.clone(),
         };
         let started = self.actors.spawn(actor.run()).id();
-        slot.actor = Some(started);
+        entry.actor = Some(started);
         self.actor_tasks.insert(started, id);
     }
 
     /// Tells a task's actor what is wanted. Neither wish nor record goes back.
-    fn direct(&mut self, id: TaskId, wanted: Wanted, recorded: TaskState) {
-        let Some(slot) = self.slots.get(&id) else {
+    fn update_goal(&mut self, id: TaskId, goal: TaskGoal, recorded: TaskState) {
+        let Some(entry) = self.tasks.get(&id) else {
             return;
         };
-        slot.orders.send_modify(|order| {
-            order.wanted = order.wanted.max(wanted);
-            order.recorded = order.recorded.max(recorded);
+        entry.directives.send_modify(|directive| {
+            directive.goal = directive.goal.max(goal);
+            directive.recorded = directive.recorded.max(recorded);
         });
     }
 
     fn publish_held_ports(&self) {
-        let stopping = self.slots.values().filter(|slot| slot.wanted() >= Wanted::Stopped && !slot.record.status.state.is_terminal());
-        let held: BTreeSet<HostPort> = stopping.flat_map(|slot| slot.record.held_ports()).collect();
+        let stopping = self.tasks.values().filter(|entry| entry.goal() >= TaskGoal::Stopped && !entry.record.status.state.is_terminal());
+        let held: BTreeSet<HostPort> = stopping.flat_map(|entry| entry.record.held_ports()).collect();
         send_if_changed(&self.held_ports, held);
     }
 
-    fn absorb(&mut self, report: Report) {
+    fn on_actor_report(&mut self, report: Report) {
         match report {
             Report::Changed(id, record) => {
-                let Some(slot) = self.slots.get_mut(&id) else {
+                let Some(entry) = self.tasks.get_mut(&id) else {
                     return;
                 };
-                let had_ports = slot.record.held_ports().next().is_some();
-                slot.record = *record;
-                slot.reported = false;
-                let has_ports = slot.record.held_ports().next().is_some();
-                let saved = self.records.save_record(id, &slot.record);
-                self.keep(saved);
+                let had_ports = entry.record.held_ports().next().is_some();
+                entry.record = *record;
+                entry.reported = false;
+                let has_ports = entry.record.held_ports().next().is_some();
+                let saved = self.records.save_record(id, &entry.record);
+                self.schedule_flush(saved);
                 if has_ports || had_ports {
                     self.publish_held_ports();
                 }
             }
             Report::Forgotten(id) => {
-                self.slots.remove(&id);
-                self.keep(self.records.forget_record(id));
+                self.tasks.remove(&id);
+                self.schedule_flush(self.records.delete_record(id));
                 self.publish_held_ports();
                 // It may have come back while it was being removed.
-                if let Some(seen) = self.add_assigned(id) {
-                    self.start_actor(id, seen);
+                if let Some(observed) = self.add_assigned(id) {
+                    self.start_actor(id, observed);
                 }
             }
         }
-        self.tell_change();
+        self.notify_reports_changed();
     }
 
-    fn hear(&mut self, news: EngineNews) {
-        match news {
-            EngineNews::Event(ContainerEvent { task, kind }) => {
-                let Some(slot) = self.slots.get(&task) else {
+    fn on_engine_update(&mut self, update: EngineUpdate) {
+        match update {
+            EngineUpdate::Event(ContainerEvent { task, kind }) => {
+                let Some(entry) = self.tasks.get(&task) else {
                     return;
                 };
-                let state = slot.record.status.state;
+                let state = entry.record.status.state;
                 match kind {
-                    ContainerEventKind::Died { exit_code } => slot.wake(Some(exit_code)),
-                    ContainerEventKind::Health | ContainerEventKind::Removed => slot.wake(None),
+                    ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),
+                    ContainerEventKind::Health | ContainerEventKind::Removed => entry.wake(None),
                     // The agent itself starts it, and looks afterwards.
                     ContainerEventKind::Started if matches!(state, TaskState::Starting | TaskState::Running) => {}
-                    ContainerEventKind::Started => slot.wake(None),
+                    ContainerEventKind::Started => entry.wake(None),
                 }
             }
-            EngineNews::Listed(list) => {
-                self.compare(&list);
-                self.release_others(&list);
+            EngineUpdate::Listed(list) => {
+                self.reconcile_containers(&list);
+                self.remove_stale_files(&list);
             }
         }
     }
 
     /// Wakes the actors whose container is not as their record says; removes containers of no task.
-    fn compare(&mut self, list: &[OwnContainer]) {
-        let mut unlisted: BTreeSet<TaskId> = self.slots.keys().copied().collect();
-        for own in list {
-            unlisted.remove(&own.task);
-            let Some(slot) = self.slots.get(&own.task) else {
-                self.remove_orphan(own);
+    fn reconcile_containers(&mut self, list: &[ListedContainer]) {
+        let mut unlisted: BTreeSet<TaskId> = self.tasks.keys().copied().collect();
+        for container in list {
+            unlisted.remove(&container.task);
+            let Some(entry) = self.tasks.get(&container.task) else {
+                self.remove_orphan(container);
                 continue;
             };
-            let as_told = match slot.record.status.state {
-                TaskState::Running => own.running && !own.unhealthy,
+            let matches_record = match entry.record.status.state {
+                TaskState::Running => container.running && !container.unhealthy,
                 TaskState::Starting => false, // Its health may have changed unheard.
-                state if state.is_terminal() => !own.running,
+                state if state.is_terminal() => !container.running,
                 _ => true,
             };
-            if !as_told {
-                slot.wake(None);
+            if !matches_record {
+                entry.wake(None);
             }
         }
         for id in unlisted {
-            let Some(slot) = self.slots.get(&id) else {
+            let Some(entry) = self.tasks.get(&id) else {
                 continue;
             };
-            let should_be = (TaskState::Ready..=TaskState::Running).contains(&slot.record.status.state);
-            if should_be && slot.record.container.is_some() {
-                slot.wake(None);
+            let should_exist = (TaskState::Ready..=TaskState::Running).contains(&entry.record.status.state);
+            if should_exist && entry.record.container.is_some() {
+                entry.wake(None);
             }
         }
-        let lost: Vec<TaskId> = self.slots.iter().filter(|(_, slot)| slot.actor.is_none()).map(|(id, _)| *id).collect();
+        let lost: Vec<TaskId> = self.tasks.iter().filter(|(_, entry)| entry.actor.is_none()).map(|(id, _)| *id).collect();
         for id in lost {
-            self.start_actor(id, Seen::Unknown);
+            self.start_actor(id, Observation::Unknown);
         }
     }
 
     /// Removes files in memory of tasks that are gone, as a crash between two steps may have left some.
-    fn release_others(&mut self, list: &[OwnContainer]) {
-        if !self.complete_seen {
+    fn remove_stale_files(&mut self, list: &[ListedContainer]) {
+        if !self.has_full_assignment {
             return;
         }
-        let live = self.slots.iter().filter(|(_, slot)| !slot.record.status.state.is_terminal()).map(|(id, _)| *id);
-        let known: BTreeSet<TaskId> = live.chain(list.iter().filter(|own| own.running).map(|own| own.task)).collect();
-        let executor = Arc::clone(&self.around.executor);
-        self.releases.spawn(async move {
-            if let Err(error) = executor.release_others(&known).await {
+        let live = self.tasks.iter().filter(|(_, entry)| !entry.record.status.state.is_terminal()).map(|(id, _)| *id);
+        let known: BTreeSet<TaskId> =
+            live.chain(list.iter().filter(|container| container.running).map(|container| container.task)).collect();
+        let executor = Arc::clone(&self.context.executor);
+        self.file_cleanups.spawn(async move {
+            if let Err(error) = executor.remove_stale_files(&known).await {
                 tracing::warn!(error = %chain(&error), "files of tasks that are gone are left");
             }
         });
     }
 
-    fn remove_orphan(&mut self, own: &OwnContainer) {
-        if !self.complete_seen || !self.removing.insert(own.id.clone()) {
+    fn remove_orphan(&mut self, container: &ListedContainer) {
+        if !self.has_full_assignment || !self.removing.insert(container.id.clone()) {
             return;
         }
-        tracing::warn!(task = %own.task, container = ?own.id, "removing a container of a task that this node does not have");
-        let (executor, id) = (Arc::clone(&self.around.executor), own.id.clone());
+        tracing::warn!(task = %container.task, container = ?container.id, "removing a container of a task that this node does not have");
+        let (executor, id) = (Arc::clone(&self.context.executor), container.id.clone());
         self.removals.spawn(async move {
             if let Err(error) = executor.remove(&id).await {
                 tracing::warn!(container = ?id, error = %chain(&error), "could not remove a container");
@@ -479,11 +480,12 @@ impl Reconciler {
     }
 
     fn unreported(&self) -> Vec<StatusReport> {
-        let due = self.slots.iter().filter(|(_, slot)| !slot.reported && slot.record.is_reportable() && slot.wanted() != Wanted::Gone);
-        due.map(|(id, slot)| StatusReport { task_id: *id, status: slot.record.status.clone() }).collect()
+        let due =
+            self.tasks.iter().filter(|(_, entry)| !entry.reported && entry.record.is_reportable() && entry.goal() != TaskGoal::Removed);
+        due.map(|(id, entry)| StatusReport { task_id: *id, status: entry.record.status.clone() }).collect()
     }
 
-    fn note_end_of_actor(&mut self, id: LoopId, panic: Option<tokio::task::JoinError>) {
+    fn on_actor_exit(&mut self, id: LoopId, panic: Option<tokio::task::JoinError>) {
         let Some(task) = self.actor_tasks.remove(&id) else {
             return;
         };
@@ -491,23 +493,23 @@ impl Reconciler {
             // It gets a new actor with the next list: at once, the same panic could come as fast as it can.
             tracing::error!(%task, error = %panic, "the loop of a task panicked");
         }
-        if let Some(slot) = self.slots.get_mut(&task).filter(|slot| slot.actor == Some(id)) {
-            slot.actor = None;
+        if let Some(entry) = self.tasks.get_mut(&task).filter(|entry| entry.actor == Some(id)) {
+            entry.actor = None;
         }
     }
 
     /// Says what is known of networks. Before anything was ever told that is nothing, and nobody is to act on it.
-    fn tell_networks(&self, tasks_changed: bool) {
+    fn publish_networks(&self, tasks_changed: bool) {
         if self.view.generation == Generation::default() {
             return;
         }
-        self.networks.send_modify(|told| match told {
+        self.networks.send_modify(|config| match config {
             Told::Member(member) if !tasks_changed => member.follow(&self.view),
-            told => *told = Told::Member(Member::of(self.around.node_id, &self.view)),
+            config => *config = Told::Member(Member::of(self.context.node_id, &self.view)),
         });
     }
 
-    fn tell_change(&self) {
+    fn notify_reports_changed(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 }

@@ -1,7 +1,7 @@
 //! What the worker knows of one task: what it told the managers, and what it needs for ending the task's container even
 //! when the task's template is gone.
 
-use crate::executor::{Container, ContainerId, Phase, order};
+use crate::executor::{Container, ContainerId, Phase, container_config};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use swarm_protocol::{AssignedTask, SharedSpec};
@@ -34,7 +34,7 @@ pub(crate) struct TaskRecord {
 
 /// A step of a task's status. Absent parts stay as they are.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Move {
+pub(crate) struct Transition {
     pub(crate) state: TaskState,
     /// What is being done, for people.
     pub(crate) message: Option<&'static str>,
@@ -42,9 +42,9 @@ pub(crate) struct Move {
     pub(crate) err: String,
 }
 
-impl Move {
+impl Transition {
     /// On to `state` without trouble.
-    pub(crate) fn on(state: TaskState, message: &'static str) -> Self {
+    pub(crate) fn to(state: TaskState, message: &'static str) -> Self {
         Self { state, message: Some(message), err: String::new() }
     }
 }
@@ -53,13 +53,13 @@ impl TaskRecord {
     /// The record of a task that this agent knows nothing of but what the managers say.
     pub(crate) fn new(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId) -> Self {
         let spec = shared.template.container_spec.as_ref();
-        let ports = order::host_ports(shared);
+        let ports = container_config::host_ports(shared);
         Self {
             status: TaskStatus { state: task.recorded_state, ..TaskStatus::default() },
             container: None,
             unhealthy: false,
-            name: order::container_name(task, shared, node_id),
-            grace: spec.map(order::stop_grace).unwrap_or_default(),
+            name: container_config::container_name(task, shared, node_id),
+            grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             host_ports: ports.iter().filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect(),
         }
     }
@@ -85,42 +85,42 @@ impl TaskRecord {
         behind
     }
 
-    /// Notes the container that `seen` shows.
-    pub(crate) fn note_container(&mut self, seen: Option<&Container>) {
-        if let Some(container) = seen {
+    /// Notes the container that `observed` shows.
+    pub(crate) fn set_container(&mut self, observed: Option<&Container>) {
+        if let Some(container) = observed {
             self.container = Some(container.id.clone());
         }
     }
 
-    /// Moves on at `now`, with `seen` as the container's last known condition.
-    pub(crate) fn apply(&mut self, step: Move, seen: Option<&Container>, now: Timestamp) {
-        debug_assert!(step.state >= self.status.state, "states only go forward");
+    /// Moves on at `now`, with `observed` as the container's last known condition.
+    pub(crate) fn apply(&mut self, transition: Transition, observed: Option<&Container>, now: Timestamp) {
+        debug_assert!(transition.state >= self.status.state, "states only go forward");
         self.status.timestamp = now;
-        self.status.state = step.state;
-        if let Some(message) = step.message {
+        self.status.state = transition.state;
+        if let Some(message) = transition.message {
             self.status.message = message.to_owned();
         }
-        self.status.err = step.err;
+        self.status.err = transition.err;
         self.status.cut_texts();
         // As in Docker, a container is told of once it is to run.
-        if step.state >= TaskState::Starting {
-            self.tell_container(seen);
+        if transition.state >= TaskState::Starting {
+            self.update_container_status(observed);
         }
     }
 
-    fn tell_container(&mut self, seen: Option<&Container>) {
+    fn update_container_status(&mut self, observed: Option<&Container>) {
         let Some(id) = &self.container else { return };
-        let mut told = ContainerStatus { container_id: id.as_str().to_owned(), pid: 0, exit_code: 0 };
+        let mut status = ContainerStatus { container_id: id.as_str().to_owned(), pid: 0, exit_code: 0 };
         self.status.port_status = PortStatus::default();
-        match seen.map(|container| &container.phase) {
+        match observed.map(|container| &container.phase) {
             Some(Phase::Running(running)) => {
-                told.pid = running.pid;
+                status.pid = running.pid;
                 self.status.port_status.ports = running.ports.clone();
             }
-            Some(Phase::Ended(ended)) => told.exit_code = ended.exit_code,
+            Some(Phase::Exited(ended)) => status.exit_code = ended.exit_code,
             Some(Phase::Created) | None => {}
         }
-        self.status.container_status = Some(told);
+        self.status.container_status = Some(status);
     }
 }
 

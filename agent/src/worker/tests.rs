@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::executor::{
-    ContainerEventKind, Ended, Health, Phase, Running,
+    ContainerEventKind, ExitStatus, Health, Phase, RunningStatus,
     fake::{self, Hooks, Operation},
 };
 use std::time::Duration;
@@ -45,23 +45,23 @@ impl FakeEngine {
     }
 
     fn set_health(&self, task: TaskId, health: Health) {
-        self.change(task, Some(Phase::Running(Running { health, pid: 1, ports: vec![] })), ContainerEventKind::Health);
+        self.change(task, Some(Phase::Running(RunningStatus { health, pid: 1, ports: vec![] })), ContainerEventKind::Health);
     }
 }
 
-struct Bed {
+struct Fixture {
     engine: Arc<FakeEngine>,
     dir: TempDir,
     worker: WorkerHandle,
     generation: u64,
 }
 
-impl Bed {
+impl Fixture {
     async fn new() -> Self {
-        Self::in_folder(tempfile::tempdir().expect("a folder")).await
+        Self::in_directory(tempfile::tempdir().expect("a folder")).await
     }
 
-    async fn in_folder(dir: TempDir) -> Self {
+    async fn in_directory(dir: TempDir) -> Self {
         let engine = Arc::new(FakeEngine::default());
         let worker = open(&engine, &dir).await;
         Self { engine, dir, worker, generation: 0 }
@@ -105,10 +105,10 @@ impl Bed {
         status
     }
 
-    /// Waits until `is_so`.
-    async fn until(&self, what: &str, is_so: impl Fn(&FakeEngine) -> bool) {
+    /// Waits until `condition`.
+    async fn until(&self, what: &str, condition: impl Fn(&FakeEngine) -> bool) {
         let waited = tokio::time::timeout(SETTLED, async {
-            while !is_so(&self.engine) {
+            while !condition(&self.engine) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
@@ -160,7 +160,7 @@ fn desired(desired_state: TaskState, task: &AssignedTask) -> AssignedTask {
 }
 
 fn running() -> Phase {
-    Phase::Running(Running { health: Health::Unchecked, pid: 1, ports: vec![] })
+    Phase::Running(RunningStatus { health: Health::Unchecked, pid: 1, ports: vec![] })
 }
 
 fn verbs(done: &[String]) -> Vec<&str> {
@@ -169,63 +169,63 @@ fn verbs(done: &[String]) -> Vec<&str> {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_runs_stops_and_is_forgotten() {
-    let mut bed = Bed::new().await;
+    let mut fixture = Fixture::new().await;
     let one = task(1);
-    bed.assign(&[task(1)]).await;
-    let status = bed.reaches(one.id, TaskState::Running).await;
+    fixture.assign(&[task(1)]).await;
+    let status = fixture.reaches(one.id, TaskState::Running).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("started", ""));
     assert_eq!(status.container_status.map(|c| (c.container_id, c.pid)), Some((one.id.to_string(), 1)));
-    assert_eq!(verbs(&bed.engine.take_operations()), ["create", "start"]);
-    bed.assign(&[desired(TaskState::Shutdown, &one)]).await;
-    let status = bed.reaches(one.id, TaskState::Shutdown).await;
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["create", "start"]);
+    fixture.assign(&[desired(TaskState::Shutdown, &one)]).await;
+    let status = fixture.reaches(one.id, TaskState::Shutdown).await;
     assert_eq!(status.message, "shutdown");
     assert_eq!(status.container_status.map(|c| c.exit_code), Some(143));
-    bed.assign(&[]).await;
-    bed.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
-    assert_eq!(verbs(&bed.engine.take_operations()), ["stop", "remove"]);
-    assert_eq!(bed.worker.unreported().await, []);
+    fixture.assign(&[]).await;
+    fixture.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["stop", "remove"]);
+    assert_eq!(fixture.worker.unreported().await, []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_prepared_task_waits_for_its_start() {
-    let mut bed = Bed::new().await;
+    let mut fixture = Fixture::new().await;
     let one = task(1);
-    bed.assign(&[desired(TaskState::Ready, &one)]).await;
-    bed.reaches(one.id, TaskState::Ready).await;
-    bed.settle().await;
-    assert_eq!(bed.engine.phase(one.id), Some(Phase::Created));
-    bed.assign(&[task(1)]).await;
-    bed.reaches(one.id, TaskState::Running).await;
+    fixture.assign(&[desired(TaskState::Ready, &one)]).await;
+    fixture.reaches(one.id, TaskState::Ready).await;
+    fixture.settle().await;
+    assert_eq!(fixture.engine.phase(one.id), Some(Phase::Created));
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(one.id, TaskState::Running).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn refusals_of_the_engine_end_a_task() {
-    let mut bed = Bed::new().await;
-    bed.engine.state().start_error = Some("port is already allocated".into());
-    bed.assign(&[task(1)]).await;
-    let status = bed.reaches(task(1).id, TaskState::Failed).await;
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().start_error = Some("port is already allocated".into());
+    fixture.assign(&[task(1)]).await;
+    let status = fixture.reaches(task(1).id, TaskState::Failed).await;
     assert_eq!(status.message, "starting");
     assert_eq!(status.err, "starting container failed: port is already allocated");
-    bed.engine.state().create_error = Some("No such image: busybox:latest".into());
-    bed.assign(&[task(1), task(2)]).await;
-    let status = bed.reaches(task(2).id, TaskState::Rejected).await;
+    fixture.engine.state().create_error = Some("No such image: busybox:latest".into());
+    fixture.assign(&[task(1), task(2)]).await;
+    let status = fixture.reaches(task(2).id, TaskState::Rejected).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("preparing", "No such image: busybox:latest"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn long_errors_of_the_engine_are_cut() {
-    let mut bed = Bed::new().await;
-    bed.engine.state().start_error = Some("x".repeat(7_000_000));
-    bed.assign(&[task(1)]).await;
-    let status = bed.reaches(task(1).id, TaskState::Failed).await;
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().start_error = Some("x".repeat(7_000_000));
+    fixture.assign(&[task(1)]).await;
+    let status = fixture.reaches(task(1).id, TaskState::Failed).await;
     assert!(status.err.starts_with("starting container failed: x"), "{}", status.err);
     assert!(status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX, "{} bytes", status.err.len());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_template_rejects_the_task() {
-    let mut bed = Bed::new().await;
-    bed.generation += 1;
+    let mut fixture = Fixture::new().await;
+    fixture.generation += 1;
     let mut bad = spec(1, 0);
     bad.template.container_spec.as_mut().expect("there").hostname = "{{.Nope}}".into();
     let assign = Assign {
@@ -238,224 +238,227 @@ async fn a_bad_template_rejects_the_task() {
         networks: swarm_protocol::NetworkOrders::default(),
         payloads: PayloadOrders::default(),
     };
-    bed.worker.assign(assign).await.expect("taken");
-    let status = bed.reaches(task(1).id, TaskState::Rejected).await;
+    fixture.worker.assign(assign).await.expect("taken");
+    let status = fixture.reaches(task(1).id, TaskState::Rejected).await;
     assert_eq!(status.message, "resolving controller failed");
     assert!(status.err.starts_with("expanding hostname failed: "), "{}", status.err);
 }
 
 #[tokio::test(start_paused = true)]
 async fn ends_and_vanishings_are_failures() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1), task(2), task(3)]).await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1), task(2), task(3)]).await;
     for n in 1..=3 {
-        bed.reaches(task(n).id, TaskState::Running).await;
+        fixture.reaches(task(n).id, TaskState::Running).await;
     }
-    bed.engine.exit(task(1).id, 3, String::new());
-    assert_eq!(bed.reaches(task(1).id, TaskState::Failed).await.err, "task: non-zero exit (3)");
-    bed.engine.exit(task(2).id, 0, String::new());
-    assert_eq!(bed.reaches(task(2).id, TaskState::Complete).await.message, "finished");
-    bed.engine.change(task(3).id, None, ContainerEventKind::Removed);
-    let status = bed.reaches(task(3).id, TaskState::Failed).await;
+    fixture.engine.exit(task(1).id, 3, String::new());
+    assert_eq!(fixture.reaches(task(1).id, TaskState::Failed).await.err, "task: non-zero exit (3)");
+    fixture.engine.exit(task(2).id, 0, String::new());
+    assert_eq!(fixture.reaches(task(2).id, TaskState::Complete).await.message, "finished");
+    fixture.engine.change(task(3).id, None, ContainerEventKind::Removed);
+    let status = fixture.reaches(task(3).id, TaskState::Failed).await;
     assert_eq!(status.err, format!("No such container: web.3.{}", task(3).id));
     assert_eq!(status.message, "started");
 }
 
 #[tokio::test(start_paused = true)]
 async fn health_decides_when_a_task_runs_and_whether_it_goes_on() {
-    let mut bed = Bed::new().await;
-    bed.engine.state().initial_health = Health::Starting;
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().initial_health = Health::Starting;
     let one = task(1);
-    bed.assign(&[task(1)]).await;
-    bed.reaches(one.id, TaskState::Starting).await;
-    bed.settle().await;
-    bed.engine.set_health(one.id, Health::Healthy);
-    bed.reaches(one.id, TaskState::Running).await;
-    bed.engine.set_health(one.id, Health::Unhealthy);
-    let status = bed.reaches(one.id, TaskState::Failed).await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(one.id, TaskState::Starting).await;
+    fixture.settle().await;
+    fixture.engine.set_health(one.id, Health::Healthy);
+    fixture.reaches(one.id, TaskState::Running).await;
+    fixture.engine.set_health(one.id, Health::Unhealthy);
+    let status = fixture.reaches(one.id, TaskState::Failed).await;
     assert_eq!(status.err, "task: non-zero exit (143): dockerexec: unhealthy container");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_engine_that_is_away_fails_no_task() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1), task(2)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.reaches(task(2).id, TaskState::Running).await;
-    bed.engine.set_down(true);
-    bed.assign(&[task(1), task(2), task(3)]).await;
-    bed.settle().await;
-    let states: Vec<_> = bed.worker.unreported().await.iter().map(|r| r.status.state).collect();
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1), task(2)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.reaches(task(2).id, TaskState::Running).await;
+    fixture.engine.set_down(true);
+    fixture.assign(&[task(1), task(2), task(3)]).await;
+    fixture.settle().await;
+    let states: Vec<_> = fixture.worker.unreported().await.iter().map(|r| r.status.state).collect();
     assert_eq!(states.iter().filter(|state| **state == TaskState::Running).count(), 2);
-    let waiting = bed.reaches(task(3).id, TaskState::Preparing).await;
+    let waiting = fixture.reaches(task(3).id, TaskState::Preparing).await;
     assert_eq!(waiting.err, "cannot reach the container engine at fake");
     // While it is away one of the containers ends.
-    let ended = Ended { exit_code: 137, error: String::new() };
-    bed.engine.change(task(2).id, Some(Phase::Ended(ended)), ContainerEventKind::Health);
-    bed.engine.set_down(false);
-    assert_eq!(bed.reaches(task(3).id, TaskState::Running).await.err, "");
-    assert_eq!(bed.reaches(task(2).id, TaskState::Failed).await.err, "task: non-zero exit (137)");
-    assert_eq!(bed.engine.phase(task(1).id), Some(running()));
+    let ended = ExitStatus { exit_code: 137, error: String::new() };
+    fixture.engine.change(task(2).id, Some(Phase::Exited(ended)), ContainerEventKind::Health);
+    fixture.engine.set_down(false);
+    assert_eq!(fixture.reaches(task(3).id, TaskState::Running).await.err, "");
+    assert_eq!(fixture.reaches(task(2).id, TaskState::Failed).await.err, "task: non-zero exit (137)");
+    assert_eq!(fixture.engine.phase(task(1).id), Some(running()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_event_is_made_good_by_the_next_list() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1), task(2)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.reaches(task(2).id, TaskState::Running).await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1), task(2)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.reaches(task(2).id, TaskState::Running).await;
     // Removing and putting tells nobody.
     let silent = |task: &AssignedTask, phase| {
-        bed.engine.change(task.id, phase, ContainerEventKind::Started);
+        fixture.engine.change(task.id, phase, ContainerEventKind::Started);
     };
-    silent(&task(1), Some(Phase::Ended(Ended { exit_code: 9, error: String::new() })));
+    silent(&task(1), Some(Phase::Exited(ExitStatus { exit_code: 9, error: String::new() })));
     silent(&task(2), None);
-    bed.reaches(task(1).id, TaskState::Failed).await;
-    bed.reaches(task(2).id, TaskState::Failed).await;
+    fixture.reaches(task(1).id, TaskState::Failed).await;
+    fixture.reaches(task(2).id, TaskState::Failed).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_agent_adopts_with_and_without_its_records() {
     for keep_records in [true, false] {
-        let mut bed = Bed::new().await;
-        bed.assign(&[task(1), task(2), desired(TaskState::Ready, &task(3))]).await;
-        bed.reaches(task(1).id, TaskState::Running).await;
-        bed.reaches(task(2).id, TaskState::Running).await;
-        bed.reaches(task(3).id, TaskState::Ready).await;
-        bed.restart(keep_records).await;
-        bed.engine.take_operations();
+        let mut fixture = Fixture::new().await;
+        fixture.assign(&[task(1), task(2), desired(TaskState::Ready, &task(3))]).await;
+        fixture.reaches(task(1).id, TaskState::Running).await;
+        fixture.reaches(task(2).id, TaskState::Running).await;
+        fixture.reaches(task(3).id, TaskState::Ready).await;
+        fixture.restart(keep_records).await;
+        fixture.engine.take_operations();
         if keep_records {
             // Without a word from any manager: what runs goes on, and its end is noticed.
-            bed.settle().await;
-            assert_eq!(bed.worker.generation(), Generation::of(1));
+            fixture.settle().await;
+            assert_eq!(fixture.worker.generation(), Generation::of(1));
         }
         let recorded = |task: AssignedTask, recorded_state| AssignedTask { recorded_state, ..task };
-        bed.assign(&[
-            recorded(task(1), TaskState::Running),
-            recorded(task(2), TaskState::Assigned), // The managers had not heard yet.
-            recorded(task(3), TaskState::Ready),
-        ])
-        .await;
+        fixture
+            .assign(&[
+                recorded(task(1), TaskState::Running),
+                recorded(task(2), TaskState::Assigned), // The managers had not heard yet.
+                recorded(task(3), TaskState::Ready),
+            ])
+            .await;
         for n in 1..=3 {
-            bed.reaches(task(n).id, TaskState::Running).await;
+            fixture.reaches(task(n).id, TaskState::Running).await;
         }
-        assert_eq!(verbs(&bed.engine.take_operations()), ["start"], "only the prepared task is started");
-        assert_eq!(bed.engine.state().containers.len(), 3);
-        bed.engine.exit(task(1).id, 1, String::new());
-        bed.reaches(task(1).id, TaskState::Failed).await;
+        assert_eq!(verbs(&fixture.engine.take_operations()), ["start"], "only the prepared task is started");
+        assert_eq!(fixture.engine.state().containers.len(), 3);
+        fixture.engine.exit(task(1).id, 1, String::new());
+        fixture.reaches(task(1).id, TaskState::Failed).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_agent_without_records_does_not_run_a_task_twice() {
-    let mut bed = Bed::new().await;
+    let mut fixture = Fixture::new().await;
     // The managers know it as running, and no container is left of it.
-    bed.assign(&[AssignedTask { recorded_state: TaskState::Running, ..task(1) }]).await;
-    bed.reaches(task(1).id, TaskState::Failed).await;
-    assert_eq!(bed.engine.take_operations(), Vec::<String>::new());
+    fixture.assign(&[AssignedTask { recorded_state: TaskState::Running, ..task(1) }]).await;
+    fixture.reaches(task(1).id, TaskState::Failed).await;
+    assert_eq!(fixture.engine.take_operations(), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_the_managers_gave_up_is_stopped() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.assign(&[AssignedTask { recorded_state: TaskState::Rejected, ..task(1) }]).await;
-    bed.until("the container is stopped", |engine| engine.take_operations().contains(&format!("stop {}", &task(1).id.as_str()[..4]))).await;
-    assert_eq!(bed.worker.unreported().await, [], "they know better than this node");
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.assign(&[AssignedTask { recorded_state: TaskState::Rejected, ..task(1) }]).await;
+    fixture
+        .until("the container is stopped", |engine| engine.take_operations().contains(&format!("stop {}", &task(1).id.as_str()[..4])))
+        .await;
+    assert_eq!(fixture.worker.unreported().await, [], "they know better than this node");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_container_of_an_ended_task_that_somebody_starts_is_stopped() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.engine.exit(task(1).id, 1, String::new());
-    bed.reaches(task(1).id, TaskState::Failed).await;
-    bed.engine.change(task(1).id, Some(running()), ContainerEventKind::Started);
-    bed.until("it is stopped", |engine| matches!(engine.phase(task(1).id), Some(Phase::Ended(_)))).await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.engine.exit(task(1).id, 1, String::new());
+    fixture.reaches(task(1).id, TaskState::Failed).await;
+    fixture.engine.change(task(1).id, Some(running()), ContainerEventKind::Started);
+    fixture.until("it is stopped", |engine| matches!(engine.phase(task(1).id), Some(Phase::Exited(_)))).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn containers_of_unknown_tasks_go_only_after_a_complete_set() {
-    let mut bed = Bed::new().await;
-    bed.engine.state().containers.insert(task(9).id, running());
-    bed.settle().await;
-    assert_eq!(bed.engine.state().containers.len(), 1);
-    bed.assign(&[]).await;
-    bed.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().containers.insert(task(9).id, running());
+    fixture.settle().await;
+    assert_eq!(fixture.engine.state().containers.len(), 1);
+    fixture.assign(&[]).await;
+    fixture.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_removal_goes_on_after_a_restart() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.engine.set_down(true);
-    bed.assign(&[]).await;
-    bed.settle().await;
-    bed.restart(true).await;
-    bed.engine.set_down(false);
-    bed.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.engine.set_down(true);
+    fixture.assign(&[]).await;
+    fixture.settle().await;
+    fixture.restart(true).await;
+    fixture.engine.set_down(false);
+    fixture.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_task_waits_for_the_port_of_one_that_stops() {
-    let mut bed = Bed::new().await;
+    let mut fixture = Fixture::new().await;
     let on_port = |n| AssignedTask { spec: SpecId::from_random([2; 16]), ..task(n) };
-    bed.assign(&[on_port(1)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.engine.state().stop_hangs = true;
-    bed.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
-    bed.reaches(task(2).id, TaskState::Ready).await;
+    fixture.assign(&[on_port(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.engine.state().stop_hangs = true;
+    fixture.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
+    fixture.reaches(task(2).id, TaskState::Ready).await;
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(bed.engine.phase(task(2).id), Some(Phase::Created));
-    bed.engine.state().stop_hangs = false;
-    bed.reaches(task(2).id, TaskState::Running).await;
-    let done = bed.engine.take_operations();
+    assert_eq!(fixture.engine.phase(task(2).id), Some(Phase::Created));
+    fixture.engine.state().stop_hangs = false;
+    fixture.reaches(task(2).id, TaskState::Running).await;
+    let done = fixture.engine.take_operations();
     assert_eq!(verbs(&done), ["create", "start", "create", "stop", "start"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_is_to_stop_is_found_without_its_record() {
-    let mut bed = Bed::new().await;
+    let mut fixture = Fixture::new().await;
     let on_port = |n| AssignedTask { spec: SpecId::from_random([2; 16]), ..task(n) };
-    bed.assign(&[on_port(1)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.restart(false).await;
-    bed.engine.take_operations();
+    fixture.assign(&[on_port(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.restart(false).await;
+    fixture.engine.take_operations();
     // The managers never heard that it runs.
-    bed.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
-    bed.reaches(task(2).id, TaskState::Running).await;
-    let done = bed.engine.take_operations();
+    fixture.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
+    fixture.reaches(task(2).id, TaskState::Running).await;
+    let done = fixture.engine.take_operations();
     let first = |verb: &str| verbs(&done).iter().position(|done| *done == verb);
     assert!(first("stop").is_some() && first("stop") < first("start"), "{done:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_the_newest_status_is_reported_until_it_is_taken() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    let reports = bed.worker.unreported().await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    let reports = fixture.worker.unreported().await;
     assert_eq!(reports.len(), 1);
-    bed.engine.exit(task(1).id, 1, String::new());
-    bed.reaches(task(1).id, TaskState::Failed).await;
-    bed.worker.taken(&reports).await;
-    let newer = bed.worker.unreported().await;
+    fixture.engine.exit(task(1).id, 1, String::new());
+    fixture.reaches(task(1).id, TaskState::Failed).await;
+    fixture.worker.taken(&reports).await;
+    let newer = fixture.worker.unreported().await;
     assert_eq!(newer.len(), 1, "an older status was taken");
-    bed.worker.taken(&newer).await;
-    assert_eq!(bed.worker.unreported().await, []);
-    bed.worker.report_all_again().await;
-    assert_eq!(bed.worker.unreported().await, newer);
+    fixture.worker.taken(&newer).await;
+    assert_eq!(fixture.worker.unreported().await, []);
+    fixture.worker.report_all_again().await;
+    assert_eq!(fixture.worker.unreported().await, newer);
 }
 
 #[tokio::test(start_paused = true)]
 async fn assignments_that_do_not_fit_change_nothing() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1)]).await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
     let gap = Assign {
         from: Some(Generation::of(7)),
         generation: Generation::of(8),
@@ -466,27 +469,27 @@ async fn assignments_that_do_not_fit_change_nothing() {
         networks: swarm_protocol::NetworkOrders::default(),
         payloads: PayloadOrders::default(),
     };
-    assert!(matches!(bed.worker.assign(gap).await, Err(AssignError::Refused(AssignmentError::Gap { .. }))));
-    assert_eq!(bed.worker.generation(), Generation::of(1));
-    bed.reaches(task(1).id, TaskState::Running).await;
+    assert!(matches!(fixture.worker.assign(gap).await, Err(AssignError::Refused(AssignmentError::Gap { .. }))));
+    assert_eq!(fixture.worker.generation(), Generation::of(1));
+    fixture.reaches(task(1).id, TaskState::Running).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn clearing_removes_all_containers_or_goes_on() {
-    let mut bed = Bed::new().await;
-    bed.assign(&[task(1), task(2)]).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
-    bed.reaches(task(2).id, TaskState::Running).await;
-    bed.engine.set_down(true);
-    assert!(matches!(bed.worker.clear().await, Err(WorkerError::Engine(_))));
-    bed.engine.set_down(false);
-    bed.engine.exit(task(1).id, 1, String::new());
-    bed.reaches(task(1).id, TaskState::Failed).await;
-    bed.worker.clear().await.expect("the engine is there");
-    assert_eq!(bed.engine.state().containers.len(), 0);
-    assert_eq!(bed.worker.generation(), Generation::of(0));
-    assert_eq!(bed.worker.unreported().await, []);
-    bed.worker.shutdown().await;
-    assert!(matches!(bed.worker.clear().await, Err(WorkerError::Stopped)));
-    bed.worker.shutdown().await;
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1), task(2)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.reaches(task(2).id, TaskState::Running).await;
+    fixture.engine.set_down(true);
+    assert!(matches!(fixture.worker.clear().await, Err(WorkerError::Engine(_))));
+    fixture.engine.set_down(false);
+    fixture.engine.exit(task(1).id, 1, String::new());
+    fixture.reaches(task(1).id, TaskState::Failed).await;
+    fixture.worker.clear().await.expect("the engine is there");
+    assert_eq!(fixture.engine.state().containers.len(), 0);
+    assert_eq!(fixture.worker.generation(), Generation::of(0));
+    assert_eq!(fixture.worker.unreported().await, []);
+    fixture.worker.shutdown().await;
+    assert!(matches!(fixture.worker.clear().await, Err(WorkerError::Stopped)));
+    fixture.worker.shutdown().await;
 }

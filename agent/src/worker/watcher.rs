@@ -3,7 +3,7 @@
 //! The list is the truth; events only make it come earlier. A list that fails means a lost engine, so an engine that is
 //! gone without closing the connection is noticed too.
 
-use crate::executor::{ContainerEvent, Executor, ExecutorError, OwnContainer, Step};
+use crate::executor::{ContainerEvent, Executor, ExecutorError, ExecutorFuture, ListedContainer};
 use futures_util::StreamExt as _;
 use std::{sync::Arc, time::Duration};
 use swarm_types::{Backoff, NodeId};
@@ -14,13 +14,13 @@ use tokio::sync::{Notify, mpsc, watch};
 pub(super) const ENGINE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// Between two lists of the node's containers while the engine is there. Bounds how long a lost event goes unnoticed.
-const LIST_EVERY: Duration = Duration::from_secs(30);
+const LIST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What the watcher tells.
 #[derive(Debug)]
-pub(super) enum EngineNews {
+pub(super) enum EngineUpdate {
     /// All containers of this node.
-    Listed(Vec<OwnContainer>),
+    Listed(Vec<ListedContainer>),
     /// Something happened to one.
     Event(ContainerEvent),
 }
@@ -30,91 +30,91 @@ pub(super) async fn watch_engine(
     executor: Arc<dyn Executor>,
     node_id: NodeId,
     connections: watch::Sender<u64>,
-    news: mpsc::Sender<EngineNews>,
+    updates_tx: mpsc::Sender<EngineUpdate>,
     list_now: Arc<Notify>,
 ) {
     let mut backoff = ENGINE_BACKOFF;
     let mut was_lost = false;
     loop {
-        let watched = watch_connection(&*executor, node_id, &news, &list_now, || {
+        let watched = watch_connection(&*executor, node_id, &updates_tx, &list_now, || {
             backoff.reset();
             connections.send_modify(|count| *count += 1);
             if std::mem::take(&mut was_lost) {
                 tracing::info!("the container engine is back");
             }
         });
-        let ended = tokio::select! {
-            ended = watched => ended,
-            () = news.closed() => return,
+        let disconnect = tokio::select! {
+            disconnect = watched => disconnect,
+            () = updates_tx.closed() => return,
         };
-        match ended {
-            Ended::NobodyListens => return,
-            Ended::Engine(error) if !was_lost => {
+        match disconnect {
+            Disconnect::WorkerStopped => return,
+            Disconnect::EngineLost(error) if !was_lost => {
                 let error = error.map_or_else(|| "it closed the connection".into(), |e| crate::error_chain::chain(&e));
                 tracing::warn!(%error, "the container engine is lost; containers that run go on");
                 was_lost = true;
             }
-            Ended::Engine(_) => {}
+            Disconnect::EngineLost(_) => {}
         }
         tokio::time::sleep(backoff.next_seeded_delay(0)).await;
     }
 }
 
-enum Ended {
-    NobodyListens,
-    Engine(Option<ExecutorError>),
+enum Disconnect {
+    WorkerStopped,
+    EngineLost(Option<ExecutorError>),
 }
 
 async fn watch_connection(
     executor: &dyn Executor,
     node_id: NodeId,
-    news: &mpsc::Sender<EngineNews>,
+    updates_tx: &mpsc::Sender<EngineUpdate>,
     list_now: &Notify,
     connected: impl FnOnce(),
-) -> Ended {
+) -> Disconnect {
     // The events reach back to before the first list, so nothing falls between the two.
     let mut events = executor.events(node_id);
     let mut connected = Some(connected);
-    let mut due = tokio::time::interval(LIST_EVERY);
+    let mut due = tokio::time::interval(LIST_INTERVAL);
     due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // Beside the events, so that a slow list does not hold them up.
-    let mut listing: Option<Step<'_, Vec<OwnContainer>>> = None;
+    let mut listing: Option<ExecutorFuture<'_, Vec<ListedContainer>>> = None;
     loop {
-        let due_or_asked = async {
+        let list_due = async {
             tokio::select! {
                 _ = due.tick() => {}
                 () = list_now.notified() => {}
             }
         };
-        let told = tokio::select! {
+        let update = tokio::select! {
             event = events.next() => match event {
-                Some(Ok(event)) => EngineNews::Event(event),
-                Some(Err(error)) => return Ended::Engine(Some(error)),
-                None => return Ended::Engine(None),
+                Some(Ok(event)) => EngineUpdate::Event(event),
+                Some(Err(error)) => return Disconnect::EngineLost(Some(error)),
+                None => return Disconnect::EngineLost(None),
             },
-            () = due_or_asked, if listing.is_none() => {
-                listing = Some(executor.list_own(node_id));
+            () = list_due, if listing.is_none() => {
+                listing = Some(executor.list_containers(node_id));
                 continue;
             }
-            list = listed(&mut listing) => match list {
+            list = await_listing(&mut listing) => match list {
                 Ok(list) => {
                     listing = None;
                     if let Some(connected) = connected.take() {
                         connected();
                     }
-                    EngineNews::Listed(list)
+                    EngineUpdate::Listed(list)
                 }
-                Err(error) => return Ended::Engine(Some(error)),
+                Err(error) => return Disconnect::EngineLost(Some(error)),
             },
         };
-        if news.send(told).await.is_err() {
-            return Ended::NobodyListens;
+        if updates_tx.send(update).await.is_err() {
+            return Disconnect::WorkerStopped;
         }
     }
 }
 
 /// The list that is under way; never, while there is none.
-async fn listed(listing: &mut Option<Step<'_, Vec<OwnContainer>>>) -> Result<Vec<OwnContainer>, ExecutorError> {
+async fn await_listing(listing: &mut Option<ExecutorFuture<'_, Vec<ListedContainer>>>) -> Result<Vec<ListedContainer>, ExecutorError> {
     match listing {
         Some(listing) => listing.await,
         None => std::future::pending().await,

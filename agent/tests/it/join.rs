@@ -1,6 +1,6 @@
 //! Getting a first certificate from a stand-in for managers, and everything that may be wrong with it.
 
-use crate::support::{cluster::FakeCluster, soon};
+use crate::support::{cluster::FakeCluster, with_timeout};
 use http::StatusCode;
 use swarm_agent::{
     identity::{
@@ -26,7 +26,7 @@ fn plan(remote: &str, token: &JoinToken) -> JoinPlan {
 }
 
 async fn join(cluster: &FakeCluster, token: &JoinToken) -> Result<Joined, JoinError> {
-    soon("joining", bootstrap(&plan(&cluster.addr.to_string(), token))).await
+    with_timeout("joining", bootstrap(&plan(&cluster.addr.to_string(), token))).await
 }
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         let id = NodeId::parse(&stored.credentials.identity().node_id).expect("an id");
         assert_eq!(settle(file.load().expect("loads"), Some(id)), Found::Member(record));
     }
-    assert_eq!(cluster.asked()[..2], ["GET /ca/root by nobody", "POST /ca/issue by nobody"]);
+    assert_eq!(cluster.requests()[..2], ["GET /ca/root by nobody", "POST /ca/issue by nobody"]);
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn nothing_is_sent_to_a_cluster_with_another_root() {
     let refused = join(&cluster, &other.shared.worker_token).await.expect_err("is refused").to_string();
     let expected = other.shared.ca.roots().digest().hex();
     assert_eq!(refused, format!("remote CA does not match fingerprint. Expected: {expected}"));
-    assert_eq!(cluster.asked(), ["GET /ca/root by nobody"]);
+    assert_eq!(cluster.requests(), ["GET /ca/root by nobody"]);
 }
 
 #[tokio::test]
@@ -74,9 +74,9 @@ async fn a_cluster_without_a_leader_is_waited_for() {
     *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::SERVICE_UNAVAILABLE, "no leader".into()));
     let (to, token) = (cluster.addr.to_string(), cluster.shared.worker_token.clone());
     let joining = tokio::spawn(async move { bootstrap(&plan(&to, &token)).await });
-    crate::support::until("a request is refused", || cluster.asked().len() >= 2).await;
+    crate::support::until("a request is refused", || cluster.requests().len() >= 2).await;
     *cluster.shared.refusal.lock().expect("not poisoned") = None;
-    soon("joining", joining).await.expect("no panic").expect("joins");
+    with_timeout("joining", joining).await.expect("no panic").expect("joins");
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,7 +85,7 @@ async fn a_closed_port_is_named_after_five_attempts() {
     let addr = free.local_addr().expect("is bound").to_string();
     drop(free);
     let cluster = FakeCluster::start().await;
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     let error = bootstrap(&plan(&addr, &cluster.shared.worker_token)).await.expect_err("is refused");
     assert_eq!(
         error.to_string(),
@@ -94,7 +94,7 @@ async fn a_closed_port_is_named_after_five_attempts() {
              connect: connection refused\""
         )
     );
-    assert_eq!(begun.elapsed().as_secs(), 8);
+    assert_eq!(started_at.elapsed().as_secs(), 8);
 }
 
 #[tokio::test]
@@ -107,6 +107,6 @@ async fn something_else_than_a_manager_is_no_manager() {
         }
     });
     let cluster = FakeCluster::start().await;
-    let error = soon("a refusal", bootstrap(&plan(&addr, &cluster.shared.worker_token))).await.expect_err("is refused");
+    let error = with_timeout("a refusal", bootstrap(&plan(&addr, &cluster.shared.worker_token))).await.expect_err("is refused");
     assert!(matches!(error, JoinError::NotManager(_)), "{error}");
 }

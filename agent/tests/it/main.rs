@@ -2,7 +2,7 @@
 
 mod gateway;
 mod join;
-mod joined;
+mod merged_responses;
 mod node;
 mod renewal;
 mod session;

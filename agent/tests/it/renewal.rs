@@ -19,7 +19,7 @@ use tokio::sync::watch;
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// A member whose renewal runs.
-struct Bench {
+struct Fixture {
     _dir: tempfile::TempDir,
     certificates: CertStore,
     identity: Arc<LiveIdentity>,
@@ -28,7 +28,7 @@ struct Bench {
     renewal: tokio::task::JoinHandle<()>,
 }
 
-impl Bench {
+impl Fixture {
     /// A worker of the cluster whose certificate was issued so long ago.
     fn new(cluster: &FakeCluster, age: Duration) -> Self {
         Self::of(cluster, Role::Worker, age)
@@ -103,7 +103,7 @@ fn node() -> NodeId {
     NodeId::from_random([1; 16])
 }
 
-impl Drop for Bench {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.renewal.abort();
     }
@@ -112,48 +112,48 @@ impl Drop for Bench {
 #[tokio::test]
 async fn an_old_certificate_is_replaced_on_disk_and_in_use() {
     let cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, 80 * DAY);
-    let old = bench.identity.current().chain_pem().to_owned();
-    bench.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
-    let new = bench.identity.current().chain_pem().to_owned();
+    let fixture = Fixture::new(&cluster, 80 * DAY);
+    let old = fixture.identity.current().chain_pem().to_owned();
+    fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    let new = fixture.identity.current().chain_pem().to_owned();
     assert_ne!(old, new);
-    let stored = bench.certificates.load().expect("loads").expect("is there");
+    let stored = fixture.certificates.load().expect("loads").expect("is there");
     assert_eq!(stored.credentials.chain_pem(), new);
-    assert_eq!(cluster.asked(), [format!("POST /ca/renew by worker {}", NodeId::from_random([1; 16]))]);
+    assert_eq!(cluster.requests(), [format!("POST /ca/renew by worker {}", NodeId::from_random([1; 16]))]);
 }
 
 #[tokio::test]
 async fn a_fresh_certificate_is_left_alone_until_the_role_changes() {
     let cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, DAY);
-    bench.wish.send_replace(Wish { role: Some(swarm_types::Role::Worker), ..Wish::default() });
+    let fixture = Fixture::new(&cluster, DAY);
+    fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Worker), ..Wish::default() });
     // The cluster still issues the old role at first; it is asked again until it gives the new one.
-    bench.wish.send_replace(Wish { role: Some(swarm_types::Role::Manager), ..Wish::default() });
-    bench.until_state("a first answer", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Manager), ..Wish::default() });
+    fixture.until_state("a first answer", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
     *cluster.shared.renew_as.lock().expect("not poisoned") = Role::Manager;
     let manager = swarm_types::Role::Manager;
-    bench.until_state("the new role", |state| matches!(state, RenewalState::Renewed { role, .. } if *role == manager)).await;
-    assert_eq!(bench.identity.current().identity().role, Role::Manager);
-    let count = cluster.asked().len();
-    bench.wish.send_modify(|wish| wish.forced += 1);
-    until("a forced renewal", || cluster.asked().len() == count + 1).await;
+    fixture.until_state("the new role", |state| matches!(state, RenewalState::Renewed { role, .. } if *role == manager)).await;
+    assert_eq!(fixture.identity.current().identity().role, Role::Manager);
+    let count = cluster.requests().len();
+    fixture.wish.send_modify(|wish| wish.forced += 1);
+    until("a forced renewal", || cluster.requests().len() == count + 1).await;
 }
 
 #[tokio::test]
 async fn a_renewal_that_is_forced_before_the_loop_runs_is_done() {
     let cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, DAY);
+    let fixture = Fixture::new(&cluster, DAY);
     // The loop is on this thread, and nothing was waited for since it was spawned.
-    bench.wish.send_modify(|wish| wish.forced += 1);
-    bench.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    fixture.wish.send_modify(|wish| wish.forced += 1);
+    fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
 }
 
 #[tokio::test]
 async fn a_manager_whose_certificate_has_ended_gets_one_from_its_own_host() {
     let cluster = FakeCluster::start().await;
-    let bench = Bench::of(&cluster, Role::Manager, 100 * DAY);
-    bench.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { role: swarm_types::Role::Manager, .. })).await;
-    assert!(bench.identity.current().identity().not_after > SystemTime::now() + 80 * DAY);
+    let fixture = Fixture::of(&cluster, Role::Manager, 100 * DAY);
+    fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { role: swarm_types::Role::Manager, .. })).await;
+    assert!(fixture.identity.current().identity().not_after > SystemTime::now() + 80 * DAY);
 }
 
 /// It was issued by a manager whose clock was ahead, and would be valid for far too long.
@@ -161,9 +161,9 @@ async fn a_manager_whose_certificate_has_ended_gets_one_from_its_own_host() {
 async fn a_certificate_that_begins_in_the_future_is_replaced() {
     let cluster = FakeCluster::start().await;
     for role in [Role::Worker, Role::Manager] {
-        let bench = Bench::issued(&cluster, role, SystemTime::now() + 365 * DAY);
-        bench.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { clock_fault: None, .. })).await;
-        assert!(bench.identity.current().identity().is_valid_at(SystemTime::now()), "{role}");
+        let fixture = Fixture::issued(&cluster, role, SystemTime::now() + 365 * DAY);
+        fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { clock_fault: None, .. })).await;
+        assert!(fixture.identity.current().identity().is_valid_at(SystemTime::now()), "{role}");
     }
 }
 
@@ -172,22 +172,22 @@ async fn a_certificate_that_begins_in_the_future_is_replaced() {
 async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
     let cluster = FakeCluster::start().await;
     *cluster.shared.behind.lock().expect("not poisoned") = 80 * DAY;
-    let bench = Bench::new(&cluster, 80 * DAY);
-    let is_told = |state: &RenewalState| state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"));
-    bench.until_state("a renewal and the fault", is_told).await;
+    let fixture = Fixture::new(&cluster, 80 * DAY);
+    let is_reported = |state: &RenewalState| state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"));
+    fixture.until_state("a renewal and the fault", is_reported).await;
     // Had the age been a reason for a second renewal, it would have come before this one.
-    bench.wish.send_modify(|wish| wish.forced += 1);
-    bench.until_state("a forced renewal", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
-    assert_eq!(cluster.asked().len(), 2);
+    fixture.wish.send_modify(|wish| wish.forced += 1);
+    fixture.until_state("a forced renewal", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
+    assert_eq!(cluster.requests().len(), 2);
 }
 
 #[tokio::test]
 async fn an_ended_certificate_and_a_removal_are_told() {
     let cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, 100 * DAY);
-    bench.until_state("the end of the certificate", |state| matches!(state, RenewalState::Failing { is_expired: true, .. })).await;
+    let fixture = Fixture::new(&cluster, 100 * DAY);
+    fixture.until_state("the end of the certificate", |state| matches!(state, RenewalState::Failing { is_expired: true, .. })).await;
     let text = "rpc error: code = NotFound desc = node x not found when attempting to renew certificate";
     *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::FORBIDDEN, text.into()));
-    let bench = Bench::new(&cluster, 80 * DAY);
-    bench.until_state("the removal", |state| *state == RenewalState::Removed(text.into())).await;
+    let fixture = Fixture::new(&cluster, 80 * DAY);
+    fixture.until_state("the removal", |state| *state == RenewalState::Removed(text.into())).await;
 }

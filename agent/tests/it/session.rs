@@ -1,6 +1,6 @@
 //! The session client with a stand-in for managers.
 
-use crate::support::{cluster::FakeCluster, soon, until};
+use crate::support::{cluster::FakeCluster, until, with_timeout};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use swarm_agent::session::{OverTls, Session, SessionState, Tasks};
@@ -18,7 +18,7 @@ struct Inner {
     generation: Mutex<Generation>,
     unreported: Mutex<Vec<StatusReport>>,
     changed: watch::Sender<u64>,
-    told_again: Mutex<u32>,
+    full_reports: Mutex<u32>,
 }
 
 impl FakeTasks {
@@ -27,7 +27,7 @@ impl FakeTasks {
             generation: Mutex::default(),
             unreported: Mutex::default(),
             changed: watch::channel(0).0,
-            told_again: Mutex::default(),
+            full_reports: Mutex::default(),
         }))
     }
 
@@ -60,12 +60,12 @@ impl Tasks for FakeTasks {
         self.0.unreported.lock().expect("not poisoned").retain(|report| !reports.contains(report));
     }
     async fn report_all_again(&self) {
-        *self.0.told_again.lock().expect("not poisoned") += 1;
+        *self.0.full_reports.lock().expect("not poisoned") += 1;
     }
 }
 
 /// A session's surroundings.
-struct Bench {
+struct Fixture {
     tasks: FakeTasks,
     managers: watch::Sender<Vec<RemoteManager>>,
     description: watch::Sender<Option<NodeDescription>>,
@@ -75,7 +75,7 @@ struct Bench {
     session: tokio::task::JoinHandle<()>,
 }
 
-impl Bench {
+impl Fixture {
     /// A session of a worker of this cluster.
     fn new(cluster: &FakeCluster, managers: Vec<RemoteManager>, own: Vec<String>) -> Self {
         let node_id = own_node();
@@ -141,102 +141,102 @@ fn assign(from: Option<u64>, generation: u64) -> FromManager {
 #[tokio::test]
 async fn a_session_is_welcome_beats_reports_and_says_goodbye() {
     let mut cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
-    bench.tasks.report(1);
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
+    fixture.tasks.report(1);
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    let first = peer.hear().await;
+    let first = peer.receive().await;
     assert!(matches!(&first, FromAgent::Statuses { seq: 1, reports } if reports.len() == 1), "{first:?}");
     // What changes while a batch is under way goes with the next one.
-    bench.tasks.report(2);
-    bench.tasks.report(3);
-    peer.say(&FromManager::StatusesTaken { seq: 1 }).await;
-    let second = peer.hear().await;
+    fixture.tasks.report(2);
+    fixture.tasks.report(3);
+    peer.send(&FromManager::StatusesTaken { seq: 1 }).await;
+    let second = peer.receive().await;
     assert!(matches!(&second, FromAgent::Statuses { seq: 2, reports } if reports.len() == 2), "{second:?}");
-    peer.say(&FromManager::StatusesTaken { seq: 2 }).await;
-    assert_eq!(peer.hear().await, FromAgent::Heartbeat);
-    assert_eq!(peer.hear().await, FromAgent::Heartbeat);
+    peer.send(&FromManager::StatusesTaken { seq: 2 }).await;
+    assert_eq!(peer.receive().await, FromAgent::Heartbeat);
+    assert_eq!(peer.receive().await, FromAgent::Heartbeat);
 
     let changed = NodeDescription { hostname: "other".into(), ..NodeDescription::default() };
-    bench.description.send_replace(Some(changed.clone()));
-    assert_eq!(peer.hear().await, FromAgent::Description(Box::new(changed)));
+    fixture.description.send_replace(Some(changed.clone()));
+    assert_eq!(peer.receive().await, FromAgent::Description(Box::new(changed)));
 
-    let state = bench.state.borrow().clone();
+    let state = fixture.state.borrow().clone();
     assert_eq!((state.manager, state.was_welcome), (Some(cluster.addr.to_string()), true));
-    assert_eq!(*bench.tasks.0.told_again.lock().expect("not poisoned"), 1);
-    bench.stop.cancel();
+    assert_eq!(*fixture.tasks.0.full_reports.lock().expect("not poisoned"), 1);
+    fixture.stop.cancel();
     loop {
-        match peer.hear().await {
+        match peer.receive().await {
             FromAgent::Heartbeat => {}
             other => break assert!(matches!(other, FromAgent::Goodbye { .. }), "{other:?}"),
         }
     }
-    soon("the end", bench.session).await.expect("no panic");
+    with_timeout("the end", fixture.session).await.expect("no panic");
 }
 
 #[tokio::test]
 async fn a_clock_that_the_manager_contradicts_is_reported() {
     let mut cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     let two_hours_ago = std::time::SystemTime::now() - std::time::Duration::from_secs(7200);
     let mut peer = cluster.session().await;
-    peer.welcome_by(Some(swarm_types::Timestamp::from_system(two_hours_ago))).await;
+    peer.welcome_with_clock(Some(swarm_types::Timestamp::from_system(two_hours_ago))).await;
     let problems = loop {
-        match peer.hear().await {
+        match peer.receive().await {
             FromAgent::Heartbeat => {}
             other => break other,
         }
     };
-    let fault = bench.state.borrow().clock_fault.expect("the clocks differ").to_string();
+    let fault = fixture.state.borrow().clock_fault.expect("the clocks differ").to_string();
     assert!(fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"), "{fault}");
     assert_eq!(problems, FromAgent::Problems(vec![fault]));
-    bench.stop.cancel();
+    fixture.stop.cancel();
 }
 
 #[tokio::test]
 async fn without_an_engine_there_is_no_session() {
     let mut cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    until("the session", || bench.state.borrow().manager.is_some()).await;
-    bench.description.send_replace(None);
-    until("its end", || bench.state.borrow().manager.is_none()).await;
-    assert!(bench.state.borrow().error.contains("engine is away"));
-    bench.description.send_replace(Some(NodeDescription::default()));
+    until("the session", || fixture.state.borrow().manager.is_some()).await;
+    fixture.description.send_replace(None);
+    until("its end", || fixture.state.borrow().manager.is_none()).await;
+    assert!(fixture.state.borrow().error.contains("engine is away"));
+    fixture.description.send_replace(Some(NodeDescription::default()));
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    until("the next session", || bench.state.borrow().manager.is_some()).await;
+    until("the next session", || fixture.state.borrow().manager.is_some()).await;
 }
 
 #[tokio::test]
 async fn a_gap_in_assignments_brings_a_new_session() {
     let mut cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    peer.say(&assign(None, 7)).await;
-    until("the assignment is taken", || bench.tasks.generation() == Generation::of(7)).await;
-    peer.say(&assign(Some(8), 9)).await;
+    peer.send(&assign(None, 7)).await;
+    until("the assignment is taken", || fixture.tasks.generation() == Generation::of(7)).await;
+    peer.send(&assign(Some(8), 9)).await;
     let mut peer = cluster.session().await;
-    let FromAgent::Hello(hello) = peer.hear().await else { panic!("a session begins with a Hello") };
+    let FromAgent::Hello(hello) = peer.receive().await else { panic!("a session begins with a Hello") };
     assert_eq!(hello.generation, Generation::of(7));
-    bench.stop.cancel();
+    fixture.stop.cancel();
 }
 
 #[tokio::test]
 async fn orders_come_through_and_old_ones_do_not() {
     let mut cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
-    let mut orders = bench.orders.subscribe();
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
+    let mut orders = fixture.orders.subscribe();
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    peer.say(&FromManager::Node(cluster.orders(9, swarm_types::Role::Manager))).await;
-    soon("orders", orders.changed()).await.expect("the session runs");
-    peer.say(&FromManager::Node(cluster.orders(8, swarm_types::Role::Worker))).await;
-    peer.say(&FromManager::Node(cluster.orders(10, swarm_types::Role::Manager))).await;
+    peer.send(&FromManager::Node(cluster.orders(9, swarm_types::Role::Manager))).await;
+    with_timeout("orders", orders.changed()).await.expect("the session runs");
+    peer.send(&FromManager::Node(cluster.orders(8, swarm_types::Role::Worker))).await;
+    peer.send(&FromManager::Node(cluster.orders(10, swarm_types::Role::Manager))).await;
     until("the newest orders come", || orders.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))).await;
-    bench.stop.cancel();
+    fixture.stop.cancel();
 }
 
 #[tokio::test]
@@ -245,32 +245,32 @@ async fn the_next_manager_is_tried_when_one_is_gone_or_silent() {
     // A port that accepts and never answers.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let own = silent.local_addr().expect("is bound").to_string();
-    let begun = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     let managers = vec![cluster.remote(), RemoteManager { node_id: own_node(), addr: own.clone() }];
-    let bench = Bench::new(&cluster, managers, vec![own]);
+    let fixture = Fixture::new(&cluster, managers, vec![own]);
     let mut peer = cluster.session().await;
-    assert!(begun.elapsed() >= Duration::from_secs(4), "the own manager comes first");
+    assert!(started_at.elapsed() >= Duration::from_secs(4), "the own manager comes first");
     peer.welcome().await;
-    peer.say(&FromManager::Close(CloseReason::Elsewhere("stopping".into()))).await;
-    until("the end is told", || bench.state.borrow().error.contains("stopping")).await;
-    assert_eq!(bench.state.borrow().manager, None);
-    bench.stop.cancel();
+    peer.send(&FromManager::Close(CloseReason::Elsewhere("stopping".into()))).await;
+    until("the end is told", || fixture.state.borrow().error.contains("stopping")).await;
+    assert_eq!(fixture.state.borrow().manager, None);
+    fixture.stop.cancel();
 }
 
 #[tokio::test]
 async fn a_removed_node_is_told_and_asks_no_more() {
     let mut cluster = FakeCluster::start().await;
-    let bench = Bench::new(&cluster, vec![cluster.remote()], vec![]);
+    let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    peer.say(&FromManager::Close(CloseReason::Removed)).await;
-    until("the removal is known", || bench.state.borrow().is_removed).await;
+    peer.send(&FromManager::Close(CloseReason::Removed)).await;
+    until("the removal is known", || fixture.state.borrow().is_removed).await;
     let words = "rpc error: code = PermissionDenied desc = Permission denied: node 02cpx0h9c3gfeb4vd5oj7n5y9 was removed from swarm";
-    let error = bench.state.borrow().error.clone();
+    let error = fixture.state.borrow().error.clone();
     assert_eq!(error.split(" node ").next(), words.split(" node ").next());
     assert!(tokio::time::timeout(Duration::from_secs(2), cluster.session_or_never()).await.is_err());
     // News of managers change nothing about a removal.
-    bench.managers.send_replace(vec![]);
-    bench.stop.cancel();
-    soon("the end", bench.session).await.expect("no panic");
+    fixture.managers.send_replace(vec![]);
+    fixture.stop.cancel();
+    with_timeout("the end", fixture.session).await.expect("no panic");
 }

@@ -6,7 +6,7 @@ use crate::{
         address::{self, Interface},
         record::{NodeRecord, Phase},
     },
-    supervisor::{self, ManagerCommand, ManagerState, Start, Stop, Supervisor, Unit},
+    supervisor::{self, ManagerCommand, ManagerState, StartMode, StopMode, Supervisor, Unit},
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use swarm_pki::CertStore;
@@ -18,20 +18,20 @@ use tokio::{sync::watch, task::JoinHandle};
 #[derive(Debug)]
 pub(crate) struct RunningManager {
     pub(crate) state: watch::Receiver<ManagerState>,
-    stop: watch::Sender<Option<Stop>>,
+    stop: watch::Sender<Option<StopMode>>,
     supervisor: JoinHandle<()>,
 }
 
 impl RunningManager {
     pub(crate) fn start(command: ManagerCommand) -> Self {
-        let (state, told) = watch::channel(ManagerState::Starting);
+        let (state, state_rx) = watch::channel(ManagerState::Starting);
         let (stop, stopped) = watch::channel(None);
         let supervisor = tokio::spawn(Supervisor { command, state, stop: stopped }.run());
-        Self { state: told, stop, supervisor }
+        Self { state: state_rx, stop, supervisor }
     }
 
-    pub(crate) async fn stop(self, how: Stop) {
-        self.stop.send_replace(Some(how));
+    pub(crate) async fn stop(self, mode: StopMode) {
+        self.stop.send_replace(Some(mode));
         if let Err(error) = self.supervisor.await {
             tracing::error!(%error, "the supervisor broke");
         }
@@ -39,7 +39,7 @@ impl RunningManager {
 }
 
 /// How to run this host's manager.
-pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: Start) -> ManagerCommand {
+pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: StartMode) -> ManagerCommand {
     let paths = &host.paths;
     ManagerCommand {
         unit: host.config.manager_unit.as_ref().map(|name| Unit::new(name, &host.config.runtime_dir)),
@@ -60,12 +60,12 @@ pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: St
 /// Runs the manager of a node that is in a cluster. It has state, or joins the others.
 pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, own: NodeId) -> RunningManager {
     let others = record.managers.iter().filter(|manager| manager.node_id != own);
-    let start = Start::Join(others.map(|manager| manager.addr.clone()).collect());
+    let start = StartMode::Join(others.map(|manager| manager.addr.clone()).collect());
     RunningManager::start(manager_command(host, record, start))
 }
 
 /// Stops what an earlier agent left running of a membership that is over.
-pub(crate) async fn stop_left_over_manager(host: &HostContext) {
+pub(crate) async fn stop_orphaned_manager(host: &HostContext) {
     let record = NodeRecord {
         phase: Phase::Leaving,
         node_id: None,
@@ -77,12 +77,12 @@ pub(crate) async fn stop_left_over_manager(host: &HostContext) {
         stand_ins: vec![],
         orders_generation: Generation::default(),
     };
-    supervisor::stop_left_over(&manager_command(host, &record, Start::Join(vec![]))).await;
+    supervisor::stop_orphan(&manager_command(host, &record, StartMode::Join(vec![]))).await;
 }
 
 /// Where this host's own manager can be reached, the address others know first if it is of this host: the manager then
 /// sees the node under that address.
-pub(crate) fn own_addresses(record: &NodeRecord, interfaces: &[Interface]) -> Vec<String> {
+pub(crate) fn local_manager_addresses(record: &NodeRecord, interfaces: &[Interface]) -> Vec<String> {
     let mut addresses = Vec::new();
     if let Ok(advertise) = record.advertise_addr.parse::<SocketAddr>()
         && address::is_local(advertise.ip(), interfaces)
@@ -106,10 +106,10 @@ pub(crate) fn own_addresses(record: &NodeRecord, interfaces: &[Interface]) -> Ve
 /// Where this host takes packets of cluster networks: what the operator said, else the address told to other nodes. A worker's may have
 /// changed since it joined, say by DHCP; managers then take the one that it comes from. Those of managers stay.
 pub(crate) fn data_path_addr(record: &NodeRecord, role: Role, interfaces: Option<&[Interface]>) -> Option<IpAddr> {
-    let said = record.data_path_addr.parse().ok();
-    let told = || record.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-    let is_here = |ip: &IpAddr| role == Role::Manager || interfaces.is_none_or(|interfaces| address::is_local(*ip, interfaces));
-    said.or_else(|| told().filter(is_here))
+    let configured = record.data_path_addr.parse().ok();
+    let advertised = || record.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
+    let is_usable = |ip: &IpAddr| role == Role::Manager || interfaces.is_none_or(|interfaces| address::is_local(*ip, interfaces));
+    configured.or_else(|| advertised().filter(is_usable))
 }
 
 #[cfg(test)]
@@ -129,8 +129,8 @@ mod tests {
         assert_eq!(at(&joined, Role::Worker, here), Some(here));
         assert_eq!(at(&joined, Role::Worker, moved), None);
         assert_eq!(at(&joined, Role::Manager, moved), Some(here));
-        let said = NodeRecord { data_path_addr: "192.0.2.1".into(), ..joined.clone() };
-        assert_eq!(at(&said, Role::Worker, moved), Some("192.0.2.1".parse().expect("an address")));
+        let configured = NodeRecord { data_path_addr: "192.0.2.1".into(), ..joined.clone() };
+        assert_eq!(at(&configured, Role::Worker, moved), Some("192.0.2.1".parse().expect("an address")));
         assert_eq!(data_path_addr(&joined, Role::Worker, None), Some(here));
     }
 
@@ -157,7 +157,7 @@ mod tests {
             kind: None,
             addresses: vec!["10.0.0.5".parse().expect("an address")],
         };
-        let own = |listen, advertise| own_addresses(&record(listen, advertise), std::slice::from_ref(&eth0));
+        let own = |listen, advertise| local_manager_addresses(&record(listen, advertise), std::slice::from_ref(&eth0));
         assert_eq!(own("0.0.0.0:2377", "10.0.0.5:2377"), ["10.0.0.5:2377", "127.0.0.1:2377"]);
         assert_eq!(own("0.0.0.0:2377", "192.0.2.1:2377"), ["127.0.0.1:2377"]);
         assert_eq!(own("10.0.0.5:2377", "10.0.0.5:2377"), ["10.0.0.5:2377"]);

@@ -1,15 +1,15 @@
 //! A membership: the loops of a node that is in a swarm, and what they tell one another.
 //!
-//! The loops publish what they know in watches; [`Member::react`] looks at all of it and does what is needed, as often as
+//! The loops publish what they know in watches; [`Member::reconcile`] looks at all of it and does what is needed, as often as
 //! it is called.
 
-mod agent_side;
-mod container_calls;
+mod attachment_client;
 mod lifecycle;
 mod manager;
+mod session_runner;
 
-pub(crate) use agent_side::open_worker;
-pub(crate) use manager::{RunningManager, manager_command, start_manager, stop_left_over_manager};
+pub(crate) use manager::{RunningManager, manager_command, start_manager, stop_orphaned_manager};
+pub(crate) use session_runner::open_worker;
 
 use super::host::HostContext;
 use crate::{
@@ -23,13 +23,13 @@ use crate::{
     },
     membership::{InitError, ManagerView, NodeView},
     session::SessionState,
-    supervisor::{self, ManagerState, Stop},
+    supervisor::{self, ManagerState, StopMode},
     watch_ext::send_if_changed,
     worker::WorkerHandle,
 };
-use agent_side::AgentSide;
 use lifecycle::ManagerLifecycle;
-use manager::{data_path_addr, own_addresses};
+use manager::{data_path_addr, local_manager_addresses};
+use session_runner::SessionRunner;
 use std::{
     net::SocketAddr,
     sync::Arc,
@@ -42,7 +42,7 @@ use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How long the session may take to say goodbye.
-const SESSION_STOP: Duration = Duration::from_secs(3);
+const SESSION_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A node that is in a swarm.
 pub(crate) struct Member {
@@ -56,13 +56,13 @@ pub(crate) struct Member {
     managers: watch::Sender<Vec<RemoteManager>>,
     own: watch::Sender<Vec<String>>,
     /// What managers are told of this host.
-    told: watch::Sender<Option<NodeDescription>>,
+    description: watch::Sender<Option<NodeDescription>>,
     orders: Arc<watch::Sender<Option<NodeOrders>>>,
     session_state: Arc<watch::Sender<SessionState>>,
     renewal_state: Arc<watch::Sender<RenewalState>>,
     wish: watch::Sender<Wish>,
     worker: Arc<watch::Sender<Option<WorkerHandle>>>,
-    news: News,
+    subscriptions: Subscriptions,
     manager: ManagerLifecycle,
     /// The certificate that was looked at last.
     chain: String,
@@ -78,10 +78,10 @@ pub(crate) struct Member {
 /// A loop of the member ended without having been told to.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} ended unexpectedly")]
-pub(crate) struct LoopEnded(&'static str);
+pub(crate) struct LoopExit(&'static str);
 
 /// Receivers of what the loops publish.
-struct News {
+struct Subscriptions {
     orders: watch::Receiver<Option<NodeOrders>>,
     session: watch::Receiver<SessionState>,
     renewal: watch::Receiver<RenewalState>,
@@ -102,20 +102,20 @@ impl Member {
         let seal = seal_of(&certificates);
         let chain = stored.credentials.chain_pem().to_owned();
         let identity = Arc::new(LiveIdentity::new(stored.credentials));
-        let (roots, roots_news) = watch::channel(stored.roots);
+        let (roots, roots_rx) = watch::channel(stored.roots);
         let roots = Arc::new(roots);
-        let (managers, managers_known) = watch::channel(record.managers.clone());
-        let (orders, orders_news) = watch::channel(None);
-        let (session_state, session_news) = watch::channel(SessionState::default());
-        let (renewal_state, renewal_news) = watch::channel(RenewalState::default());
+        let (managers, managers_rx) = watch::channel(record.managers.clone());
+        let (orders, node_config_rx) = watch::channel(None);
+        let (session_state, session_rx) = watch::channel(SessionState::default());
+        let (renewal_state, renewal_rx) = watch::channel(RenewalState::default());
         let renewal_state = Arc::new(renewal_state);
-        let (worker, worker_news) = watch::channel(None);
+        let (worker, worker_rx) = watch::channel(None);
         let (wish, wished) = watch::channel(Wish::default());
         let renewal = Renewal {
             certificates: certificates.clone(),
             identity: Arc::clone(&identity),
             roots: Arc::clone(&roots),
-            managers: managers_known,
+            managers: managers_rx,
             own_manager: host.paths.manager_socket.clone(),
             wish: wished,
             state: Arc::clone(&renewal_state),
@@ -129,19 +129,19 @@ impl Member {
             roots,
             managers,
             own: watch::channel(Vec::new()).0,
-            told: watch::channel(None).0,
+            description: watch::channel(None).0,
             orders: Arc::new(orders),
             session_state: Arc::new(session_state),
             renewal_state,
             wish,
             worker: Arc::new(worker),
-            news: News {
-                orders: orders_news,
-                session: session_news,
-                renewal: renewal_news,
-                worker: worker_news,
+            subscriptions: Subscriptions {
+                orders: node_config_rx,
+                session: session_rx,
+                renewal: renewal_rx,
+                worker: worker_rx,
                 description,
-                roots: roots_news,
+                roots: roots_rx,
             },
             manager,
             chain,
@@ -160,9 +160,9 @@ impl Member {
     /// Waits until one of the loops has news. Cancel-safe.
     ///
     /// # Errors
-    /// [`LoopEnded`] when a loop ended without having been told to. The member cannot be used any more then.
-    pub(crate) async fn changed(&mut self) -> Result<(), LoopEnded> {
-        let news = &mut self.news;
+    /// [`LoopExit`] when a loop ended without having been told to. The member cannot be used any more then.
+    pub(crate) async fn changed(&mut self) -> Result<(), LoopExit> {
+        let subscriptions = &mut self.subscriptions;
         let manager = async {
             let ManagerLifecycle::Running(manager) = &mut self.manager else { return std::future::pending().await };
             if manager.state.changed().await.is_ok() {
@@ -172,9 +172,9 @@ impl Member {
             if *manager.state.borrow() == ManagerState::NotMember {
                 std::future::pending::<()>().await;
             }
-            Err(LoopEnded("the manager's supervisor"))
+            Err(LoopExit("the manager's supervisor"))
         };
-        let opened = news.worker.borrow().clone();
+        let opened = subscriptions.worker.borrow().clone();
         let worker = async {
             match opened {
                 Some(worker) => worker.ended().await,
@@ -188,31 +188,31 @@ impl Member {
             }
         };
         tokio::select! {
-            _ = &mut self.renewal => return Err(LoopEnded("the certificate renewal")),
-            () = session => return Err(LoopEnded("the manager session")),
-            () = worker => return Err(LoopEnded("the worker")),
-            Ok(()) = news.orders.changed() => {}
-            Ok(()) = news.session.changed() => {}
-            Ok(()) = news.renewal.changed() => {}
+            _ = &mut self.renewal => return Err(LoopExit("the certificate renewal")),
+            () = session => return Err(LoopExit("the manager session")),
+            () = worker => return Err(LoopExit("the worker")),
+            Ok(()) = subscriptions.orders.changed() => {}
+            Ok(()) = subscriptions.session.changed() => {}
+            Ok(()) = subscriptions.renewal.changed() => {}
             // Still news for whoever looks at them.
-            Ok(()) = news.worker.changed() => news.worker.mark_changed(),
-            Ok(()) = news.description.changed() => {}
-            Ok(()) = news.roots.changed() => {}
-            told = manager => return told,
+            Ok(()) = subscriptions.worker.changed() => subscriptions.worker.mark_changed(),
+            Ok(()) = subscriptions.description.changed() => {}
+            Ok(()) = subscriptions.roots.changed() => {}
+            result = manager => return result,
         }
         Ok(())
     }
 
     /// Does what the loops' news ask for.
-    pub(crate) async fn react(&mut self) {
-        self.take_orders().await;
-        self.take_renewal().await;
-        self.follow_seal();
+    pub(crate) async fn reconcile(&mut self) {
+        self.apply_node_config().await;
+        self.apply_renewed_certificate().await;
+        self.renew_if_seal_changed();
         self.ensure_manager().await;
-        self.tell_description().await;
+        self.publish_description().await;
         // Last: it takes seconds, and the session needs all of the above.
         if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
-            stop_left_over_manager(&self.host).await;
+            stop_orphaned_manager(&self.host).await;
             self.stop_sealing();
             self.manager = ManagerLifecycle::PendingWipe { then_await_role: false };
             self.wipe_manager();
@@ -265,7 +265,7 @@ impl Member {
     }
 
     /// Why the node is not ready yet, for a caller that does not wait any longer.
-    pub(crate) fn hindrance(&self) -> String {
+    pub(crate) fn session_error(&self) -> String {
         self.session_state.borrow().error.clone()
     }
 
@@ -277,8 +277,8 @@ impl Member {
         }
     }
 
-    /// Ends everything; the manager as `how` says. Containers go on.
-    pub(crate) async fn stop(mut self, how: Stop) {
+    /// Ends everything; the manager as `mode` says. Containers go on.
+    pub(crate) async fn stop(mut self, mode: StopMode) {
         self.stop_session().await;
         self.renewal.abort();
         let worker = self.worker.borrow().clone();
@@ -286,7 +286,7 @@ impl Member {
             worker.shutdown().await;
         }
         if let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) {
-            manager.stop(how).await;
+            manager.stop(mode).await;
         }
     }
 
@@ -296,7 +296,7 @@ impl Member {
             return Err(InitError::Locked);
         }
         let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) else { return Err(InitError::NotManager) };
-        manager.stop(Stop::WithManager).await;
+        manager.stop(StopMode::StopManager).await;
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
         marked.map_err(|error| InitError::State(error.to_string()))?;
@@ -350,8 +350,8 @@ impl Member {
         is_in_session && self.is_manager_ready()
     }
 
-    async fn take_orders(&mut self) {
-        let Some(orders) = self.news.orders.borrow_and_update().clone() else {
+    async fn apply_node_config(&mut self) {
+        let Some(orders) = self.subscriptions.orders.borrow_and_update().clone() else {
             return;
         };
         let is_new = orders.generation != self.record.orders_generation || orders.managers != self.record.managers;
@@ -364,7 +364,7 @@ impl Member {
             }
             send_if_changed(&self.managers, orders.managers.clone());
         }
-        if self.take_roots(&orders.root_ca) && self.manager.is_running() {
+        if self.adopt_roots(&orders.root_ca) && self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
         self.wish.send_if_modified(|wish| {
@@ -375,23 +375,23 @@ impl Member {
         });
         if self.task_defaults != orders.task_defaults {
             self.task_defaults = orders.task_defaults;
-            self.tell_worker().await;
+            self.send_node_context().await;
         }
     }
 
     /// Trusts a new root bundle, if our own certificate holds under it: else the next connection would be our last. Whether
     /// there was one and it is trusted now.
-    fn take_roots(&self, pem: &str) -> bool {
+    fn adopt_roots(&self, pem: &str) -> bool {
         if pem.is_empty() || self.roots.borrow().pem() == pem {
             return false;
         }
-        let taken = RootBundle::from_pem(pem).map_err(|error| chain(&error)).and_then(|roots| {
+        let verified = RootBundle::from_pem(pem).map_err(|error| chain(&error)).and_then(|roots| {
             let now = SystemTime::now();
             roots.check_chain(self.identity.current().chain(), now).map_err(|error| chain(&error))?;
             self.certificates.save_roots(&roots).map_err(|error| chain(&error))?;
             Ok(roots)
         });
-        match taken {
+        match verified {
             Ok(roots) => {
                 tracing::info!(digest = %roots.digest(), "the root certificates of the swarm changed");
                 self.roots.send_replace(roots);
@@ -404,7 +404,7 @@ impl Member {
         }
     }
 
-    async fn take_renewal(&mut self) {
+    async fn apply_renewed_certificate(&mut self) {
         // By the certificate itself: whoever waited for the news has taken note of them already.
         let current = self.identity.current();
         if current.chain_pem() == self.chain {
@@ -421,7 +421,7 @@ impl Member {
 
     /// Where managers are locked, the node's key is sealed on the disk by what the manager says. The key that lay there open is not
     /// used any more.
-    fn follow_seal(&mut self) {
+    fn renew_if_seal_changed(&mut self) {
         let ManagerLifecycle::Running(manager) = &self.manager else { return };
         if let ManagerState::Ready(status) = &*manager.state.borrow()
             && status.certificate_seal != self.seal
@@ -440,24 +440,24 @@ impl Member {
 
     /// A manager runs exactly if the certificate says that this node is one.
     async fn ensure_manager(&mut self) {
-        let is_refused = self.manager.state() == Some(ManagerState::NotMember);
-        let is_wanted = self.role() == Role::Manager;
-        if (is_refused || !is_wanted)
-            && let Some(manager) = self.manager.take_running(ManagerLifecycle::PendingWipe { then_await_role: is_refused })
+        let is_removed = self.manager.state() == Some(ManagerState::NotMember);
+        let should_run = self.role() == Role::Manager;
+        if (is_removed || !should_run)
+            && let Some(manager) = self.manager.take_running(ManagerLifecycle::PendingWipe { then_await_role: is_removed })
         {
-            manager.stop(Stop::WithManager).await;
+            manager.stop(StopMode::StopManager).await;
             self.stop_sealing();
             self.own.send_replace(Vec::new());
-            if is_refused {
+            if is_removed {
                 self.wish.send_modify(|wish| wish.forced += 1);
             }
         }
         self.wipe_manager();
-        if is_wanted && matches!(self.manager, ManagerLifecycle::Stopped) {
+        if should_run && matches!(self.manager, ManagerLifecycle::Stopped) {
             self.manager = ManagerLifecycle::Running(start_manager(&self.host, &self.record, self.node_id));
         }
         if self.manager.is_running() && self.own.borrow().is_empty() {
-            self.own.send_replace(own_addresses(&self.record, &interfaces().unwrap_or_default()));
+            self.own.send_replace(local_manager_addresses(&self.record, &interfaces().unwrap_or_default()));
         }
     }
 
@@ -474,14 +474,14 @@ impl Member {
         }
     }
 
-    async fn tell_description(&mut self) {
-        let base = self.news.description.borrow_and_update().clone();
-        let roots = self.news.roots.borrow_and_update().clone();
-        let is_other_worker = self.news.worker.has_changed().unwrap_or(false);
-        self.news.worker.mark_unchanged();
+    async fn publish_description(&mut self) {
+        let base = self.subscriptions.description.borrow_and_update().clone();
+        let roots = self.subscriptions.roots.borrow_and_update().clone();
+        let is_new_worker = self.subscriptions.worker.has_changed().unwrap_or(false);
+        self.subscriptions.worker.mark_unchanged();
         let Some(mut description) = base else {
             // Without an engine there is no session either.
-            self.told.send_if_modified(|told| told.take().is_some());
+            self.description.send_if_modified(|current| current.take().is_some());
             return;
         };
         match roots.tls_info_of(self.identity.current().chain()) {
@@ -496,16 +496,16 @@ impl Member {
                 tracing::warn!(%error, "the issuer of this node's certificate is not known")
             }
         }
-        let is_new = send_if_changed(&self.told, Some(description));
+        let is_new = send_if_changed(&self.description, Some(description));
         // A worker that was just opened has to be told too.
-        if is_new || is_other_worker {
-            self.tell_worker().await;
+        if is_new || is_new_worker {
+            self.send_node_context().await;
         }
     }
 
-    async fn tell_worker(&mut self) {
-        let worker = self.news.worker.borrow_and_update().clone();
-        let description = self.told.borrow().clone();
+    async fn send_node_context(&mut self) {
+        let worker = self.subscriptions.worker.borrow_and_update().clone();
+        let description = self.description.borrow().clone();
         if let (Some(worker), Some(description)) = (worker, description) {
             let context =
                 NodeContext { hostname: description.hostname, platform: description.platform, task_defaults: self.task_defaults.clone() };
@@ -515,7 +515,7 @@ impl Member {
 
     fn start_session(&mut self) {
         let stop = CancellationToken::new();
-        let run = AgentSide {
+        let run = SessionRunner {
             host: self.host.clone(),
             node_id: self.node_id,
             data_path_addr: data_path_addr(&self.record, self.role(), interfaces().ok().as_deref()),
@@ -523,7 +523,7 @@ impl Member {
             roots: self.roots.subscribe(),
             managers: self.managers.subscribe(),
             own: self.own.subscribe(),
-            told: self.told.subscribe(),
+            description: self.description.subscribe(),
             orders: Arc::clone(&self.orders),
             stand_ins_known: self.record.stand_ins.clone(),
             orders_known: self.record.orders_generation,
@@ -539,7 +539,7 @@ impl Member {
             return;
         };
         stop.cancel();
-        if timeout(SESSION_STOP, &mut session).await.is_err() {
+        if timeout(SESSION_STOP_TIMEOUT, &mut session).await.is_err() {
             tracing::debug!("the session did not end in time");
             session.abort();
         }

@@ -9,7 +9,7 @@ use crate::{
     },
     identity::record::NodeRecord,
     membership::{ManagerView, NodeView},
-    supervisor::{ManagerState, Stop},
+    supervisor::{ManagerState, StopMode},
 };
 use std::time::Duration;
 use swarm_pki::{CertStore, StoreError, Stored};
@@ -18,16 +18,16 @@ use tokio::time::sleep;
 
 /// Between two looks at the key while the manager starts: it says what opens the key long before it has news, if most managers are
 /// still locked. This host's tasks need not wait for them.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What there is of the member.
-pub(crate) struct LockedOut {
+pub(crate) struct LockedMember {
     pub(super) record: NodeRecord,
     pub(super) node_id: NodeId,
     pub(super) manager: RunningManager,
 }
 
-impl LockedOut {
+impl LockedMember {
     /// Starts the manager.
     pub(super) fn start(host: &HostContext, record: NodeRecord, node_id: NodeId) -> Self {
         tracing::warn!(node = %node_id, "this node's key is sealed; it takes part in its swarm when its manager is unlocked");
@@ -41,7 +41,7 @@ impl LockedOut {
         // Both are cancel-safe.
         tokio::select! {
             Ok(()) = self.manager.state.changed() => {}
-            () = sleep(LOOK_AGAIN), if is_starting => {}
+            () = sleep(KEY_POLL_INTERVAL), if is_starting => {}
             // A supervisor ends when told to, and with nothing to come any more.
             else => std::future::pending().await,
         }
@@ -82,8 +82,8 @@ impl LockedOut {
     }
 
     /// Ends the manager's run, or leaves it to the next agent.
-    pub(super) async fn stop(self, how: Stop) -> NodeRecord {
-        self.manager.stop(how).await;
+    pub(super) async fn stop(self, mode: StopMode) -> NodeRecord {
+        self.manager.stop(mode).await;
         self.record
     }
 }

@@ -3,8 +3,8 @@
 //! One loop owns the membership ([`node_loop`]). Calls come in as commands and are answered when what they asked for has
 //! come about; what takes long runs beside the loop and is waited for there.
 
-mod entering;
-mod leaving;
+mod init_and_join;
+mod leave;
 mod locked;
 mod node_loop;
 mod restore;
@@ -13,7 +13,7 @@ pub use restore::NodeStartError;
 
 use super::{host::HostContext, paths::Paths};
 use crate::{
-    membership::{InitError, JoinError, LeaveError, ManagerStatus, ManagerView, Membership, NodeView, Pending, UnlockError},
+    membership::{InitError, JoinError, LeaveError, ManagerStatus, ManagerView, Membership, MembershipFuture, NodeView, UnlockError},
     supervisor,
 };
 use node_loop::{Command, NodeLoop, STOPPING};
@@ -25,7 +25,7 @@ use tokio::{
 };
 
 /// Commands that wait at most; more callers wait to put theirs in.
-const COMMANDS: usize = 16;
+const QUEUED_COMMANDS_MAX: usize = 16;
 
 /// How long an unlocked manager is waited for. Docker's number.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,12 +41,12 @@ pub(crate) struct Node {
 impl Node {
     /// Reads what is on disk and gives the loop, to be spawned.
     pub(crate) async fn start(host: HostContext) -> Result<(Self, impl Future<Output = ()> + Send), NodeStartError> {
-        let (commands, received) = mpsc::channel(COMMANDS);
-        let (view, seen) = watch::channel(NodeView::default());
+        let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
+        let (view, view_rx) = watch::channel(NodeView::default());
         let paths = host.paths.clone();
         let state = restore::restore(&host).await?;
-        let node_loop = NodeLoop::new(host, received, view, state);
-        Ok((Self { commands, view: seen, paths }, node_loop.run()))
+        let node_loop = NodeLoop::new(host, commands_rx, view, state);
+        Ok((Self { commands, view: view_rx, paths }, node_loop.run()))
     }
 
     /// Ends the membership's loops; containers go on.
@@ -58,9 +58,9 @@ impl Node {
         }
     }
 
-    async fn ask<T>(&self, command: Command, answer: oneshot::Receiver<T>) -> Option<T> {
+    async fn send_command<T>(&self, command: Command, response: oneshot::Receiver<T>) -> Option<T> {
         self.commands.send(command).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 }
 
@@ -69,37 +69,37 @@ impl Membership for Node {
         self.view.borrow().clone()
     }
 
-    fn manager_status(&self) -> Pending<'_, Option<ManagerStatus>> {
+    fn manager_status(&self) -> MembershipFuture<'_, Option<ManagerStatus>> {
         Box::pin(supervisor::status(&self.paths.manager_socket))
     }
 
-    fn init(&self, request: InitRequest) -> Pending<'_, Result<NodeId, InitError>> {
-        let (reply, answer) = oneshot::channel();
-        let asked = self.ask(Command::Init(Box::new(request), reply), answer);
-        Box::pin(async { asked.await.unwrap_or(Err(InitError::BrokenOff(STOPPING))) })
+    fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>> {
+        let (reply, response) = oneshot::channel();
+        let call = self.send_command(Command::Init(Box::new(request), reply), response);
+        Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
     }
 
-    fn join(&self, request: JoinRequest) -> Pending<'_, Result<(), JoinError>> {
-        let (reply, answer) = oneshot::channel();
-        let asked = self.ask(Command::Join(request, reply), answer);
-        Box::pin(async { asked.await.unwrap_or(Err(JoinError::BrokenOff(STOPPING))) })
+    fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>> {
+        let (reply, response) = oneshot::channel();
+        let call = self.send_command(Command::Join(request, reply), response);
+        Box::pin(async { call.await.unwrap_or(Err(JoinError::Interrupted(STOPPING))) })
     }
 
-    fn unlock(&self, key: String) -> Pending<'_, Result<(), UnlockError>> {
+    fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>> {
         Box::pin(async move {
             supervisor::unlock(&self.paths.manager_socket, &key).await?;
             let mut view = self.view.clone();
-            let answers = view.wait_for(|view| matches!(view.manager, ManagerView::Ready | ManagerView::None));
-            if timeout(UNLOCK_TIMEOUT, answers).await.is_err() {
+            let ready = view.wait_for(|view| matches!(view.manager, ManagerView::Ready | ManagerView::None));
+            if timeout(UNLOCK_TIMEOUT, ready).await.is_err() {
                 tracing::info!("the manager was unlocked and does not answer calls yet");
             }
             Ok(())
         })
     }
 
-    fn leave(&self, force: bool) -> Pending<'_, Result<(), LeaveError>> {
-        let (reply, answer) = oneshot::channel();
-        let asked = self.ask(Command::Leave { force, reply }, answer);
-        Box::pin(async { asked.await.unwrap_or(Err(LeaveError::Stopping)) })
+    fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>> {
+        let (reply, response) = oneshot::channel();
+        let call = self.send_command(Command::Leave { force, reply }, response);
+        Box::pin(async { call.await.unwrap_or(Err(LeaveError::Stopping)) })
     }
 }

@@ -1,14 +1,14 @@
 //! The loop that owns this host's membership.
 
-use super::locked::LockedOut;
+use super::locked::LockedMember;
 use crate::{
     daemon::{
         host::HostContext,
-        member::{LoopEnded, Member, RunningManager},
+        member::{LoopExit, Member, RunningManager},
     },
     identity::record::NodeRecord,
     membership::{InitError, JoinError, LeaveError, ManagerView, NodeView},
-    supervisor::{ManagerState, Stop},
+    supervisor::{ManagerState, StopMode},
     watch_ext::send_if_changed,
 };
 use std::time::Duration;
@@ -33,29 +33,29 @@ pub(super) enum Command {
 /// What the host is to a swarm.
 pub(crate) enum State {
     /// In none. `error` tells why the last attempt in the background failed.
-    Outside { error: String },
+    Inactive { error: String },
     /// The first manager is being made.
-    Initializing(Box<Initializing>),
+    Initializing(Box<InitAttempt>),
     /// A certificate is being asked for.
     Joining(JoinHandle<Result<NodeRecord, JoinError>>),
     /// In one.
     Member(Box<Member>),
     /// In one, but its key is sealed.
-    Locked(Box<LockedOut>),
+    Locked(Box<LockedMember>),
     /// It was in one and cannot go on; only leaving helps, which is tried by itself at `retry_at`.
-    Stuck { record: Box<NodeRecord>, error: String, retry_at: Option<Instant> },
+    Failed { record: Box<NodeRecord>, error: String, retry_at: Option<Instant> },
 }
 
-pub(crate) struct Initializing {
+pub(crate) struct InitAttempt {
     pub(crate) record: NodeRecord,
     pub(crate) node_id: NodeId,
     pub(crate) manager: RunningManager,
-    pub(crate) give_up_at: Instant,
+    pub(crate) deadline: Instant,
 }
 
 /// Who waits for the state to come about.
-pub(crate) enum Waiting {
-    Nobody,
+pub(crate) enum PendingRequest {
+    None,
     Init {
         node_id: NodeId,
         until: Instant,
@@ -79,7 +79,7 @@ pub(crate) struct NodeLoop {
     commands: mpsc::Receiver<Command>,
     pub(crate) view: watch::Sender<NodeView>,
     pub(crate) state: State,
-    pub(crate) waiting: Waiting,
+    pub(crate) pending: PendingRequest,
     /// Answers to give once the view shows what they tell.
     replies: Vec<Reply>,
 }
@@ -88,143 +88,145 @@ pub(crate) struct NodeLoop {
 type Reply = Box<dyn FnOnce() + Send>;
 
 /// What ended the loop's wait.
-enum Wake {
+enum Event {
     Command(Option<Command>),
     /// The task of a join has ended.
     Joined(Result<NodeRecord, JoinError>),
     /// A loop of the member ended unexpectedly.
-    Broken(LoopEnded),
+    Broken(LoopExit),
     /// Something else to look at.
-    News,
+    Changed,
 }
 
 impl NodeLoop {
     /// In this state, with these ends of channels.
     pub(super) fn new(host: HostContext, commands: mpsc::Receiver<Command>, view: watch::Sender<NodeView>, state: State) -> Self {
-        Self { host, commands, view, state, waiting: Waiting::Nobody, replies: Vec::new() }
+        Self { host, commands, view, state, pending: PendingRequest::None, replies: Vec::new() }
     }
 
     /// Answers a caller once the view shows what the answer tells. A caller that is gone needs no answer.
-    pub(crate) fn reply<T: Send + 'static>(&mut self, to: oneshot::Sender<T>, answer: T) {
-        self.replies.push(Box::new(move || drop(to.send(answer))));
+    pub(crate) fn reply<T: Send + 'static>(&mut self, to: oneshot::Sender<T>, response: T) {
+        self.replies.push(Box::new(move || drop(to.send(response))));
     }
 
     /// Runs until told to stop, until every handle is gone, or until a loop of the member has ended.
     pub(crate) async fn run(mut self) {
         loop {
-            self.settle().await;
+            self.advance().await;
             self.publish();
             self.replies.drain(..).for_each(|reply| reply());
-            self.answer();
-            match self.wake().await {
-                Wake::News => {}
+            self.complete_pending_request();
+            match self.next_event().await {
+                Event::Changed => {}
                 // systemd restarts the agent, which finds the manager and all containers again.
-                Wake::Broken(ended) => {
+                Event::Broken(ended) => {
                     tracing::error!(%ended, "the agent stops because it cannot work without this loop");
                     return;
                 }
-                Wake::Joined(result) => self.joined(result),
-                Wake::Command(Some(Command::Init(request, reply))) if request.force_new_cluster => self.force_new_cluster(reply).await,
-                Wake::Command(Some(Command::Init(request, reply))) => self.init(*request, reply),
-                Wake::Command(Some(Command::Join(request, reply))) => self.join(&request, reply),
-                Wake::Command(Some(Command::Leave { force, reply })) => {
+                Event::Joined(result) => self.finish_join(result),
+                Event::Command(Some(Command::Init(request, reply))) if request.force_new_cluster => self.force_new_cluster(reply).await,
+                Event::Command(Some(Command::Init(request, reply))) => self.init(*request, reply),
+                Event::Command(Some(Command::Join(request, reply))) => self.join(&request, reply),
+                Event::Command(Some(Command::Leave { force, reply })) => {
                     let result = self.leave(force).await;
                     self.reply(reply, result);
                 }
-                Wake::Command(Some(Command::Stop { reply })) => {
+                Event::Command(Some(Command::Stop { reply })) => {
                     self.stop().await;
                     reply.send(()).ok();
                     return;
                 }
                 // Every handle is gone: nobody can ask for anything any more.
-                Wake::Command(None) => return self.stop().await,
+                Event::Command(None) => return self.stop().await,
             }
         }
     }
 
     /// All branches are cancel-safe.
-    async fn wake(&mut self) -> Wake {
-        let waiting_until = match &self.waiting {
-            Waiting::Nobody => None,
-            Waiting::Init { until, .. } | Waiting::Join { until, .. } | Waiting::NewCluster { until, .. } => Some(*until),
+    async fn next_event(&mut self) -> Event {
+        let request_deadline = match &self.pending {
+            PendingRequest::None => None,
+            PendingRequest::Init { until, .. } | PendingRequest::Join { until, .. } | PendingRequest::NewCluster { until, .. } => {
+                Some(*until)
+            }
         };
         let due = match &self.state {
-            State::Initializing(init) => Some(init.give_up_at),
-            State::Stuck { retry_at, .. } => *retry_at,
-            State::Outside { .. } | State::Joining(_) | State::Member(_) | State::Locked(_) => None,
+            State::Initializing(init) => Some(init.deadline),
+            State::Failed { retry_at, .. } => *retry_at,
+            State::Inactive { .. } | State::Joining(_) | State::Member(_) | State::Locked(_) => None,
         };
         let alarm = async |at: Option<Instant>| match at {
             Some(at) => sleep_until(at).await,
             None => std::future::pending().await,
         };
-        let news = async {
+        let change = async {
             match &mut self.state {
-                State::Outside { .. } | State::Stuck { .. } => std::future::pending().await,
+                State::Inactive { .. } | State::Failed { .. } => std::future::pending().await,
                 State::Initializing(init) => {
                     // A supervisor that broke is found by the time that is given up at.
                     if init.manager.state.changed().await.is_err() {
                         std::future::pending::<()>().await;
                     }
-                    Wake::News
+                    Event::Changed
                 }
-                State::Joining(task) => Wake::Joined(task.await.unwrap_or_else(|error| Err(JoinError::State(error.to_string())))),
+                State::Joining(task) => Event::Joined(task.await.unwrap_or_else(|error| Err(JoinError::State(error.to_string())))),
                 State::Member(member) => match member.changed().await {
-                    Ok(()) => Wake::News,
-                    Err(ended) => Wake::Broken(ended),
+                    Ok(()) => Event::Changed,
+                    Err(ended) => Event::Broken(ended),
                 },
                 State::Locked(locked) => {
                     locked.changed().await;
-                    Wake::News
+                    Event::Changed
                 }
             }
         };
         tokio::select! {
-            command = self.commands.recv() => Wake::Command(command),
-            wake = news => wake,
-            () = alarm(waiting_until) => Wake::News,
-            () = alarm(due) => Wake::News,
+            command = self.commands.recv() => Event::Command(command),
+            event = change => event,
+            () = alarm(request_deadline) => Event::Changed,
+            () = alarm(due) => Event::Changed,
         }
     }
 
     /// Moves the state on as far as its parts have come.
-    async fn settle(&mut self) {
+    async fn advance(&mut self) {
         match &mut self.state {
-            State::Outside { .. } | State::Joining(_) => {}
+            State::Inactive { .. } | State::Joining(_) => {}
             State::Initializing(init) => {
                 let state = init.manager.state.borrow_and_update().clone();
                 match state {
-                    ManagerState::Ready(status) => self.initialized(&status).await,
-                    ManagerState::Failed(error) => self.init_failed(InitError::Manager(error)).await,
+                    ManagerState::Ready(status) => self.finish_init(&status).await,
+                    ManagerState::Failed(error) => self.roll_back_init(InitError::Manager(error)).await,
                     ManagerState::NotMember => {
-                        self.init_failed(InitError::Manager("the manager took itself for no member".to_owned())).await;
+                        self.roll_back_init(InitError::Manager("the manager took itself for no member".to_owned())).await;
                     }
-                    ManagerState::Starting if init.give_up_at <= Instant::now() => {
+                    ManagerState::Starting if init.deadline <= Instant::now() => {
                         let error = format!("the manager did not become ready within {} s", INIT_TIMEOUT.as_secs());
-                        self.init_failed(InitError::Manager(error)).await;
+                        self.roll_back_init(InitError::Manager(error)).await;
                     }
                     // A manager that is just being made is not locked.
                     ManagerState::Starting | ManagerState::Locked => {}
                 }
             }
             State::Member(_) => {}
-            State::Locked(_) => self.try_unlocked(),
-            State::Stuck { retry_at, .. } => {
+            State::Locked(_) => self.resume_if_unlocked(),
+            State::Failed { retry_at, .. } => {
                 if retry_at.is_some_and(|at| at <= Instant::now()) {
                     // It says itself what went wrong, in the state.
-                    drop(self.leave_stuck(false).await);
+                    drop(self.leave_failed(false).await);
                 }
             }
         }
         // Also a fresh one, which has things to do at once.
         if let State::Member(member) = &mut self.state {
-            member.react().await;
+            member.reconcile().await;
         }
     }
 
     fn publish(&self) {
         let view = match &self.state {
-            State::Outside { error } if error.is_empty() => NodeView::default(),
-            State::Outside { error } => NodeView { state: LocalNodeState::Error, error: error.clone(), ..NodeView::default() },
+            State::Inactive { error } if error.is_empty() => NodeView::default(),
+            State::Inactive { error } => NodeView { state: LocalNodeState::Error, error: error.clone(), ..NodeView::default() },
             State::Initializing(init) => NodeView {
                 state: LocalNodeState::Pending,
                 manager: ManagerView::NotReady,
@@ -234,7 +236,7 @@ impl NodeLoop {
             State::Joining(_) => NodeView { state: LocalNodeState::Pending, ..NodeView::default() },
             State::Member(member) => member.view(),
             State::Locked(locked) => locked.view(),
-            State::Stuck { record, error, .. } => NodeView {
+            State::Failed { record, error, .. } => NodeView {
                 state: LocalNodeState::Error,
                 error: error.clone(),
                 node_id: record.node_id,
@@ -246,54 +248,56 @@ impl NodeLoop {
     }
 
     /// Answers whoever waits, if there is something to say.
-    fn answer(&mut self) {
+    fn complete_pending_request(&mut self) {
         let is_active = self.view.borrow().state == LocalNodeState::Active;
         let now = Instant::now();
-        match std::mem::replace(&mut self.waiting, Waiting::Nobody) {
-            Waiting::Nobody => {}
-            Waiting::Init { node_id, until, reply } => match &self.state {
+        match std::mem::replace(&mut self.pending, PendingRequest::None) {
+            PendingRequest::None => {}
+            PendingRequest::Init { node_id, until, reply } => match &self.state {
                 State::Member(member) if is_active || (until <= now && member.is_manager_ready()) => {
                     if !is_active {
-                        tracing::warn!(reason = member.hindrance(), "the swarm was made, but this node has no session yet");
+                        tracing::warn!(reason = member.session_error(), "the swarm was made, but this node has no session yet");
                     }
                     drop(reply.send(Ok(node_id)));
                 }
                 State::Member(_) if until <= now => {
                     drop(reply.send(Err(InitError::Manager("the manager became ready and failed then".to_owned()))));
                 }
-                _ => self.waiting = Waiting::Init { node_id, until, reply },
+                _ => self.pending = PendingRequest::Init { node_id, until, reply },
             },
-            Waiting::Join { until, reply } => match &self.state {
+            PendingRequest::Join { until, reply } => match &self.state {
                 State::Member(_) if is_active => drop(reply.send(Ok(()))),
                 _ if until <= now => drop(reply.send(Err(JoinError::Timeout))),
-                _ => self.waiting = Waiting::Join { until, reply },
+                _ => self.pending = PendingRequest::Join { until, reply },
             },
-            Waiting::NewCluster { node_id, until, reply } => match &self.state {
+            PendingRequest::NewCluster { node_id, until, reply } => match &self.state {
                 State::Member(member) if member.is_manager_ready() => drop(reply.send(Ok(node_id))),
                 _ if until <= now => {
                     let error = self.view.borrow().error.clone();
                     let reason = if error.is_empty() { "the manager does not answer yet".to_owned() } else { error };
                     drop(reply.send(Err(InitError::Manager(reason))));
                 }
-                _ => self.waiting = Waiting::NewCluster { node_id, until, reply },
+                _ => self.pending = PendingRequest::NewCluster { node_id, until, reply },
             },
         }
     }
 
     /// Stops all loops of the node. The manager runs on; the next agent finds it.
     async fn stop(&mut self) {
-        match std::mem::replace(&mut self.waiting, Waiting::Nobody) {
-            Waiting::Nobody => {}
-            Waiting::Init { reply, .. } | Waiting::NewCluster { reply, .. } => drop(reply.send(Err(InitError::BrokenOff(STOPPING)))),
-            Waiting::Join { reply, .. } => drop(reply.send(Err(JoinError::BrokenOff(STOPPING)))),
+        match std::mem::replace(&mut self.pending, PendingRequest::None) {
+            PendingRequest::None => {}
+            PendingRequest::Init { reply, .. } | PendingRequest::NewCluster { reply, .. } => {
+                drop(reply.send(Err(InitError::Interrupted(STOPPING))))
+            }
+            PendingRequest::Join { reply, .. } => drop(reply.send(Err(JoinError::Interrupted(STOPPING)))),
         }
-        match std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
-            State::Outside { .. } | State::Stuck { .. } => {}
+        match std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
+            State::Inactive { .. } | State::Failed { .. } => {}
             // What an unfinished attempt left is removed when the agent starts again.
-            State::Initializing(init) => init.manager.stop(Stop::WithManager).await,
+            State::Initializing(init) => init.manager.stop(StopMode::StopManager).await,
             State::Joining(task) => task.abort(),
-            State::Member(member) => member.stop(Stop::KeepManager).await,
-            State::Locked(locked) => drop(locked.stop(Stop::KeepManager).await),
+            State::Member(member) => member.stop(StopMode::KeepManager).await,
+            State::Locked(locked) => drop(locked.stop(StopMode::KeepManager).await),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! What a starting agent makes of what an earlier one left.
 
-use super::{leaving::release_files, locked::LockedOut, node_loop::State};
+use super::{leave::remove_task_files, locked::LockedMember, node_loop::State};
 use crate::{
     chain,
     daemon::{
         host::HostContext,
-        member::{Member, stop_left_over_manager},
+        member::{Member, stop_orphaned_manager},
         paths::wipe,
     },
     identity::{
@@ -50,16 +50,16 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
     let certificate_of = stored.as_ref().and_then(|stored| NodeId::parse(&stored.credentials.identity().node_id).ok()).or(locked);
     match (settle(record, certificate_of), stored, certificate_of) {
         (Found::Member(record), Some(stored), Some(node_id)) => {
-            save_settled(&file, on_disk.as_ref(), &record);
+            save_recovered(&file, on_disk.as_ref(), &record);
             tracing::info!(node = %node_id, "this host is in a swarm");
             Ok(State::Member(Box::new(Member::start(host.clone(), record, node_id, stored, None))))
         }
-        (Found::Member(record), None, Some(node_id)) => Ok(State::Locked(Box::new(LockedOut::start(host, record, node_id)))),
+        (Found::Member(record), None, Some(node_id)) => Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id)))),
         (Found::Member(record) | Found::Broken(record), ..) => {
             let error = format!("this node cannot take part in its swarm: {damage}. Leave the swarm and join again.");
             tracing::error!(error, "this host is a broken member of a swarm");
-            stop_left_over_manager(host).await;
-            Ok(State::Stuck { record: Box::new(record), error, retry_at: None })
+            stop_orphaned_manager(host).await;
+            Ok(State::Failed { record: Box::new(record), error, retry_at: None })
         }
         (Found::Leaving(record), stored, _) => {
             tracing::info!("leaving the swarm was interrupted and goes on");
@@ -67,28 +67,28 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
             if stored.as_ref().is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager) {
                 supervisor::leave_group(&host.paths.manager_socket).await;
             }
-            stop_left_over_manager(host).await;
+            stop_orphaned_manager(host).await;
             leave_group(&record, stored).await;
             let error = "this node is leaving its swarm".to_owned();
-            Ok(State::Stuck { record: Box::new(record), error, retry_at: Some(Instant::now()) })
+            Ok(State::Failed { record: Box::new(record), error, retry_at: Some(Instant::now()) })
         }
         (Found::Nothing, ..) => {
-            stop_left_over_manager(host).await;
+            stop_orphaned_manager(host).await;
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
-            release_files(host).await;
+            remove_task_files(host).await;
             host.networks.outside();
-            Ok(State::Outside { error: String::new() })
+            Ok(State::Inactive { error: String::new() })
         }
     }
 }
 
 /// Notes what was settled, if that is anything new. A disk that is full keeps no member from its work: the next start settles the
 /// same again.
-fn save_settled(file: &RecordFile, on_disk: Option<&NodeRecord>, settled: &NodeRecord) {
-    if on_disk == Some(settled) {
+fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &NodeRecord) {
+    if on_disk == Some(recovered) {
         return;
     }
-    if let Err(error) = file.save(settled) {
+    if let Err(error) = file.save(recovered) {
         tracing::error!(error = %chain(&error), "could not note that this host is in its swarm");
     }
 }
@@ -103,7 +103,7 @@ async fn leave_group(record: &NodeRecord, stored: Option<Stored>) {
         return;
     }
     let identity = Arc::new(LiveIdentity::new(credentials));
-    let asked = async {
+    let call = async {
         for manager in record.managers.iter().filter(|manager| manager.node_id != own) {
             match ca_calls::leave_group(&manager.addr, Arc::clone(&identity), &roots, own).await {
                 Ok(()) => return,
@@ -111,7 +111,7 @@ async fn leave_group(record: &NodeRecord, stored: Option<Stored>) {
             }
         }
     };
-    if timeout(LEAVE_GROUP_TIMEOUT, asked).await.is_err() {
+    if timeout(LEAVE_GROUP_TIMEOUT, call).await.is_err() {
         tracing::warn!("the other managers did not let this one out of their group in time");
     }
 }
@@ -128,11 +128,11 @@ mod tests {
         let text = r#"{"phase": "joining", "listenAddr": "0.0.0.0:2377"}"#;
         let joining: NodeRecord = serde_json::from_str(text).expect("a record");
         let active = NodeRecord { phase: Phase::Active, ..joining.clone() };
-        save_settled(&file, Some(&active), &active);
+        save_recovered(&file, Some(&active), &active);
         assert_eq!(file.load().expect("loads"), None, "what is on the disk is not written again");
-        save_settled(&file, Some(&joining), &active);
+        save_recovered(&file, Some(&joining), &active);
         assert_eq!(file.load().expect("loads"), Some(active.clone()));
         drop(dir);
-        save_settled(&file, Some(&joining), &active);
+        save_recovered(&file, Some(&joining), &active);
     }
 }

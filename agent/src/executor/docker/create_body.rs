@@ -1,8 +1,8 @@
 //! A container order in the engine's words. Pure, and the whole of what a service's template does to its containers.
 
-use super::super::{Attachment, ContainerOrder, ExecutorError, order::stop_grace};
-use super::image::familiar;
-use super::view::{self, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID};
+use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
+use super::container_state::{self, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID};
+use super::image::familiar_reference;
 use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bollard::models::{
@@ -17,11 +17,11 @@ use std::{
 use swarm_types::{ApiVersion, DnsConfig, PortConfig, Privileges};
 
 /// Engines from this version on take all networks of a container when it is made; older ones take one.
-pub(super) const ALL_AT_ONCE: ApiVersion = ApiVersion::new(1, 44);
+pub(super) const MULTI_NETWORK_CREATE_API: ApiVersion = ApiVersion::new(1, 44);
 
 /// How the order's container is on cluster networks.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct NetworkSetup {
     /// The engine's networks, in the order of the attachments.
     pub(super) names: Vec<String>,
     /// What the container's resolver is told; `None` off cluster networks.
@@ -33,42 +33,45 @@ pub(super) struct Places {
 /// What to send for making the order's container in these places on an engine with this API.
 ///
 /// # Errors
-/// [`ExecutorError::Refused`]: the order needs what the engine cannot do, and would silently do otherwise.
-pub(super) fn create_body(order: &ContainerOrder, places: &Places, api: ApiVersion) -> Result<ContainerCreateBody, ExecutorError> {
-    let spec = &order.spec;
+/// [`ExecutorError::Rejected`]: the order needs what the engine cannot do, and would silently do otherwise.
+pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) -> Result<ContainerCreateBody, ExecutorError> {
+    let spec = &config.spec;
     Ok(ContainerCreateBody {
         hostname: text(&spec.hostname),
         user: text(&spec.user),
-        exposed_ports: list(order.host_ports.iter().chain(&order.mesh_ports).map(port_name).collect()),
+        exposed_ports: list(config.host_ports.iter().chain(&config.mesh_ports).map(port_name).collect()),
         tty: flag(spec.tty),
         open_stdin: flag(spec.open_stdin),
         env: list(spec.env.clone()),
         cmd: list(spec.args.clone()),
         entrypoint: list(spec.command.clone()),
         healthcheck: spec.healthcheck.as_ref().map(health_config),
-        image: Some(familiar(&spec.image)),
+        image: Some(familiar_reference(&spec.image)),
         working_dir: text(&spec.dir),
-        labels: Some(labels(order)),
+        labels: Some(labels(config)),
         stop_signal: text(&spec.stop_signal),
         stop_timeout: spec.stop_grace_period.map(|_| i64::try_from(stop_grace(spec).as_secs()).unwrap_or(i64::MAX)),
-        host_config: Some(host_config(order, places, api)?),
-        networking_config: networking(order, &places.names, api),
+        host_config: Some(host_config(config, setup, api)?),
+        networking_config: networking(config, &setup.names, api),
         ..ContainerCreateBody::default()
     })
 }
 
 /// The places that the engine takes now; older engines are told the others before the start.
-fn networking(order: &ContainerOrder, networks: &[String], api: ApiVersion) -> Option<NetworkingConfig> {
-    let places = at_once(order, api).iter().zip(networks);
-    let beside = order.network_beside().filter(|_| api >= ALL_AT_ONCE).map(|name| (name.to_owned(), EndpointSettings::default()));
-    let endpoints: HashMap<_, _> = places.map(|(attachment, name)| (name.clone(), endpoint(attachment))).chain(beside).collect();
+fn networking(config: &ContainerConfig, networks: &[String], api: ApiVersion) -> Option<NetworkingConfig> {
+    let initial = initial_attachments(config, api).iter().zip(networks);
+    let extra = config
+        .extra_engine_network()
+        .filter(|_| api >= MULTI_NETWORK_CREATE_API)
+        .map(|name| (name.to_owned(), EndpointSettings::default()));
+    let endpoints: HashMap<_, _> = initial.map(|(attachment, name)| (name.clone(), endpoint(attachment))).chain(extra).collect();
     (!endpoints.is_empty()).then_some(NetworkingConfig { endpoints_config: Some(endpoints) })
 }
 
 /// The attachments that the engine takes when it makes the container.
-fn at_once(order: &ContainerOrder, api: ApiVersion) -> &[Attachment] {
-    let count = if api < ALL_AT_ONCE { 1 } else { order.attachments.len() };
-    &order.attachments[..count.min(order.attachments.len())]
+fn initial_attachments(config: &ContainerConfig, api: ApiVersion) -> &[Attachment] {
+    let count = if api < MULTI_NETWORK_CREATE_API { 1 } else { config.attachments.len() };
+    &config.attachments[..count.min(config.attachments.len())]
 }
 
 /// A container's place on a network, for our driver. Names are not for the engine: it would answer them itself.
@@ -81,35 +84,35 @@ pub(super) fn endpoint(attachment: &Attachment) -> EndpointSettings {
 }
 
 /// The user's labels, then the system's, which win.
-fn labels(order: &ContainerOrder) -> HashMap<String, String> {
-    let service_id = order.service_id.map(|id| id.to_string()).unwrap_or_default();
+fn labels(config: &ContainerConfig) -> HashMap<String, String> {
+    let service_id = config.service_id.map(|id| id.to_string()).unwrap_or_default();
     let system = [
         ("com.docker.swarm.task", String::new()),
-        (LABEL_TASK_ID, order.task_id.to_string()),
-        ("com.docker.swarm.task.name", order.name.clone()),
-        (LABEL_NODE_ID, order.node_id.to_string()),
+        (LABEL_TASK_ID, config.task_id.to_string()),
+        ("com.docker.swarm.task.name", config.name.clone()),
+        (LABEL_NODE_ID, config.node_id.to_string()),
         ("com.docker.swarm.service.id", service_id),
-        ("com.docker.swarm.service.name", order.service_name.clone()),
+        ("com.docker.swarm.service.name", config.service_name.clone()),
     ];
-    let several = (order.network_count() > 1).then(|| (LABEL_NETWORKS, order.network_count().to_string()));
-    let ports = (!order.mesh_ports.is_empty()).then(|| (LABEL_PORTS, view::ports_text(&order.mesh_ports)));
-    let system = system.into_iter().chain(several).chain(ports).map(|(key, value)| (key.to_owned(), value));
-    order.spec.labels.clone().into_iter().chain(system).collect()
+    let network_count = (config.network_count() > 1).then(|| (LABEL_NETWORKS, config.network_count().to_string()));
+    let ports = (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, container_state::ports_text(&config.mesh_ports)));
+    let system = system.into_iter().chain(network_count).chain(ports).map(|(key, value)| (key.to_owned(), value));
+    config.spec.labels.clone().into_iter().chain(system).collect()
 }
 
-fn host_config(order: &ContainerOrder, places: &Places, api: ApiVersion) -> Result<HostConfig, ExecutorError> {
-    let spec = &order.spec;
+fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) -> Result<HostConfig, ExecutorError> {
+    let spec = &config.spec;
     let mut dns = spec.dns_config.clone().unwrap_or_default();
-    if let Some(resolver) = &places.resolver {
+    if let Some(resolver) = &setup.resolver {
         dns = DnsConfig { nameservers: resolver.servers.clone(), search: resolver.search.clone(), options: resolver.options.clone() };
     }
     let mounts: Result<Vec<Mount>, _> = spec.mounts.iter().map(|m| mount(m, api)).collect();
     let mut mounts = mounts?;
-    mounts.extend(places.resolv_conf.as_deref().filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF)).map(resolv_conf));
-    let mut config = HostConfig {
-        port_bindings: port_bindings(&order.host_ports),
-        network_mode: places.names.first().or(order.network.as_ref()).cloned(),
-        log_config: order
+    mounts.extend(setup.resolv_conf.as_deref().filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF)).map(resolv_conf));
+    let mut host = HostConfig {
+        port_bindings: port_bindings(&config.host_ports),
+        network_mode: setup.names.first().or(config.network.as_ref()).cloned(),
+        log_config: config
             .log_driver
             .as_ref()
             .map(|driver| HostConfigLogConfig { typ: Some(driver.name.clone()), config: map(&driver.options) }),
@@ -130,27 +133,27 @@ fn host_config(order: &ContainerOrder, places: &Places, api: ApiVersion) -> Resu
         security_opt: list(security_options(spec.privileges.as_ref())?),
         ..HostConfig::default()
     };
-    limits(order, &mut config);
-    Ok(config)
+    limits(config, &mut host);
+    Ok(host)
 }
 
 /// Limits only: reservations are the scheduler's, and the engine never hears of them.
-fn limits(order: &ContainerOrder, config: &mut HostConfig) {
-    let Some(resources) = &order.resources else {
+fn limits(config: &ContainerConfig, host: &mut HostConfig) {
+    let Some(resources) = &config.resources else {
         return;
     };
     if let Some(limits) = &resources.limits {
-        config.nano_cpus = number(limits.nano_cpus);
-        config.memory = number(limits.memory_bytes);
-        config.pids_limit = number(limits.pids);
+        host.nano_cpus = number(limits.nano_cpus);
+        host.memory = number(limits.memory_bytes);
+        host.pids_limit = number(limits.pids);
     }
     // The engine's number is memory and swap together, and means nothing without a memory limit.
-    config.memory_swap = match (config.memory, resources.swap_bytes) {
+    host.memory_swap = match (host.memory, resources.swap_bytes) {
         (Some(_), Some(-1)) => Some(-1),
         (Some(memory), Some(swap)) => Some(memory.saturating_add(swap)),
         _ => None,
     };
-    config.memory_swappiness = resources.memory_swappiness.filter(|percent| *percent >= 0);
+    host.memory_swappiness = resources.memory_swappiness.filter(|percent| *percent >= 0);
 }
 
 fn port_name(port: &PortConfig) -> String {
@@ -173,12 +176,12 @@ fn port_bindings(ports: &[PortConfig]) -> Option<PortMap> {
 
 fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorError> {
     let target = &mount.target;
-    let needs = |wanted: bool, minor: u16, what: &str| {
-        let least = ApiVersion::new(1, minor);
-        if !wanted || api >= least {
+    let needs = |is_used: bool, minor: u16, what: &str| {
+        let required = ApiVersion::new(1, minor);
+        if !is_used || api >= required {
             return Ok(());
         }
-        Err(ExecutorError::Refused(format!("mount {target}: {what} needs Docker API {least}, the engine of this node has {api}")))
+        Err(ExecutorError::Rejected(format!("mount {target}: {what} needs Docker API {required}, the engine of this node has {api}")))
     };
     if let Some(bind) = &mount.bind_options {
         needs(bind.create_mountpoint, 42, "creating the source")?;
@@ -228,7 +231,7 @@ fn mount_type(kind: swarm_types::MountType) -> MountType {
 
 fn bind_options(options: &swarm_types::BindOptions) -> Result<MountBindOptions, ExecutorError> {
     let propagation: MountBindOptionsPropagationEnum =
-        options.propagation.parse().map_err(|_| ExecutorError::Refused(format!("invalid propagation mode: {}", options.propagation)))?;
+        options.propagation.parse().map_err(|_| ExecutorError::Rejected(format!("invalid propagation mode: {}", options.propagation)))?;
     Ok(MountBindOptions {
         propagation: (!options.propagation.is_empty()).then_some(propagation),
         non_recursive: flag(options.non_recursive),
@@ -295,9 +298,9 @@ fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, Exec
         return Ok(options);
     };
     if let Some(credentials) = &privileges.credential_spec {
-        let places = [("file", &credentials.file), ("registry", &credentials.registry), ("config", &credentials.config)];
-        let named = places.iter().find(|(_, name)| !name.is_empty());
-        options.extend(named.map(|(place, name)| format!("credentialspec={place}://{name}")));
+        let sources = [("file", &credentials.file), ("registry", &credentials.registry), ("config", &credentials.config)];
+        let named = sources.iter().find(|(_, name)| !name.is_empty());
+        options.extend(named.map(|(scheme, name)| format!("credentialspec={scheme}://{name}")));
     }
     if let Some(labels) = &privileges.selinux_context {
         options.extend(labels.disable.then(|| "label=disable".to_owned()));
@@ -325,7 +328,7 @@ fn seccomp_profile(base64: &str) -> Result<String, ExecutorError> {
     let bytes = BASE64.decode(base64).ok();
     bytes
         .and_then(|bytes| String::from_utf8(bytes).ok())
-        .ok_or_else(|| ExecutorError::Refused("the seccomp profile is not text in base64".into()))
+        .ok_or_else(|| ExecutorError::Rejected("the seccomp profile is not text in base64".into()))
 }
 
 fn text(text: &str) -> Option<String> {

@@ -1,6 +1,6 @@
 //! The host as its engine describes it.
 
-use super::link::{ANSWER_MAX, Engine, EngineLink};
+use super::client::{Engine, EngineClient, RESPONSE_TIMEOUT};
 use crate::{backend, error_chain::chain};
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use http::Method;
@@ -56,14 +56,14 @@ impl ManagedPlugin {
 
 /// The plugins that the engine manages, which its `/info` leaves out. None where they cannot be had: the host is described all
 /// the same, and asked again soon.
-pub(super) async fn managed_plugins(link: &EngineLink, engine: &Engine) -> Vec<ManagedPlugin> {
-    let asked = async {
+pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> Vec<ManagedPlugin> {
+    let request = async {
         let path = format!("/v{}/plugins", engine.api);
-        let answer = backend::ask(&link.endpoint()?, Method::GET, &path, ANSWER_MAX, PLUGINS_BYTES_MAX).await?;
-        let plugins: Option<Vec<ManagedPlugin>> = serde_json::from_slice(&answer.body)?;
+        let response = backend::fetch(&client.endpoint()?, Method::GET, &path, RESPONSE_TIMEOUT, PLUGINS_BYTES_MAX).await?;
+        let plugins: Option<Vec<ManagedPlugin>> = serde_json::from_slice(&response.body)?;
         Ok::<_, Box<dyn Error + Send + Sync>>(plugins.unwrap_or_default())
     };
-    asked.await.unwrap_or_else(|error| {
+    request.await.unwrap_or_else(|error| {
         tracing::debug!(error = %chain(&*error), "the engine does not tell the plugins that it manages");
         Vec::new()
     })

@@ -17,7 +17,7 @@ use swarm_pki::in_memory;
 use swarm_types::TaskId;
 
 /// Ending of a folder whose files are being written.
-const UNFINISHED: &str = "new";
+const TEMP_EXTENSION: &str = "new";
 
 /// The folder of the files of all tasks. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -40,53 +40,53 @@ impl TaskFiles {
             written.insert(task);
             write_all(root, task, &files)
         };
-        self.locked("the files of secrets and configs cannot be written", writing).await
+        self.with_lock("the files of secrets and configs cannot be written", writing).await
     }
 
     /// Whether the files of a task are there.
     pub(super) async fn has(&self, task: TaskId) -> Result<bool, ExecutorError> {
-        let looking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
-        self.locked("the files of a task cannot be looked for", looking).await
+        let checking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
+        self.with_lock("the files of a task cannot be looked for", checking).await
     }
 
     /// Removes the files of a task. None is no error.
     pub(super) async fn remove(&self, task: TaskId) -> Result<(), ExecutorError> {
         let removing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
-            remove_folder(&root.join(task.as_str()))?;
+            remove_directory(&root.join(task.as_str()))?;
             written.remove(&task);
             Ok(())
         };
-        self.locked("the files of a task cannot be removed", removing).await
+        self.with_lock("the files of a task cannot be removed", removing).await
     }
 
     /// Removes what an earlier life of the agent left of all tasks but these.
     pub(super) async fn retain(&self, tasks: &BTreeSet<TaskId>) -> Result<(), ExecutorError> {
         let tasks = tasks.clone();
         let removing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
-            for (task, folder) in folders(root)? {
+            for (task, directory) in task_directories(root)? {
                 if !tasks.contains(&task) && !written.contains(&task) {
-                    remove_folder(&folder)?;
+                    remove_directory(&directory)?;
                 }
             }
             Ok(())
         };
-        self.locked("files of tasks that are gone cannot be removed", removing).await
+        self.with_lock("files of tasks that are gone cannot be removed", removing).await
     }
 
     /// Removes the files of all tasks, and the file system that they were in.
     pub(super) async fn clear(&self) -> Result<(), ExecutorError> {
         let clearing = |root: &Path, written: &mut BTreeSet<TaskId>| {
-            for (_, folder) in folders(root)? {
-                remove_folder(&folder)?;
+            for (_, directory) in task_directories(root)? {
+                remove_directory(&directory)?;
             }
             written.clear();
             in_memory::uncover(root)
         };
-        self.locked("the files of secrets and configs cannot be taken away", clearing).await
+        self.with_lock("the files of secrets and configs cannot be taken away", clearing).await
     }
 
     /// Does something with the folder that nothing else touches meanwhile. Goes on to its end when dropped.
-    async fn locked<T: Send + 'static>(
+    async fn with_lock<T: Send + 'static>(
         &self,
         what: &'static str,
         act: impl FnOnce(&Path, &mut BTreeSet<TaskId>) -> io::Result<T> + Send + 'static,
@@ -94,12 +94,12 @@ impl TaskFiles {
         let Self { root, written } = self.clone();
         let acting = tokio::task::spawn_blocking(move || act(&root, &mut written.lock().expect("nothing panics while holding it")));
         let done = acting.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        done.map_err(|source| ExecutorError::Unready { what: format!("{what}: {source}"), source: Some(source.into()) })
+        done.map_err(|source| ExecutorError::Transient { what: format!("{what}: {source}"), source: Some(source.into()) })
     }
 }
 
 /// The folders of tasks that are there, unfinished ones too.
-fn folders(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
+fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
     let entries = match fs::read_dir(root) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -113,8 +113,8 @@ fn folders(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
     Ok(found)
 }
 
-fn remove_folder(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove_directory(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -125,16 +125,16 @@ fn write_all(root: &Path, task: TaskId, files: &[TaskFile]) -> io::Result<Vec<Mo
         tracing::info!(path = %root.display(), "mounted a file system in memory for secrets and configs");
     }
     // In another place first: a folder in its place is whole, also after a crash.
-    let folder = root.join(task.as_str());
-    let unfinished = folder.with_extension(UNFINISHED);
-    remove_folder(&unfinished)?;
+    let directory = root.join(task.as_str());
+    let unfinished = directory.with_extension(TEMP_EXTENSION);
+    remove_directory(&unfinished)?;
     fs::DirBuilder::new().mode(0o700).create(&unfinished)?;
     for (number, file) in files.iter().enumerate() {
         write_one(&unfinished.join(number.to_string()), file)?;
     }
-    remove_folder(&folder)?;
-    fs::rename(&unfinished, &folder)?;
-    Ok(files.iter().enumerate().map(|(number, file)| mount(&folder.join(number.to_string()), file)).collect())
+    remove_directory(&directory)?;
+    fs::rename(&unfinished, &directory)?;
+    Ok(files.iter().enumerate().map(|(number, file)| mount(&directory.join(number.to_string()), file)).collect())
 }
 
 fn write_one(path: &Path, file: &TaskFile) -> io::Result<()> {
@@ -168,7 +168,7 @@ mod tests {
         TaskFile { target: target.into(), uid, gid: 7, mode, contents: b"hidden".to_vec().into() }
     }
 
-    fn has_folder(files: &TaskFiles, task: TaskId) -> bool {
+    fn has_directory(files: &TaskFiles, task: TaskId) -> bool {
         files.root.join(task.as_str()).exists()
     }
 
@@ -182,8 +182,8 @@ mod tests {
         files.clear().await.expect("nothing to clear");
         let mounts = files.write(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)]).await.expect("written");
         let source = PathBuf::from(mounts[0].source.as_deref().expect("a source"));
-        let made = fs::metadata(&source).expect("a file");
-        assert_eq!((made.uid(), made.gid(), made.mode() & 0o7777), (5, 7, 0o400));
+        let metadata = fs::metadata(&source).expect("a file");
+        assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (5, 7, 0o400));
         assert_eq!(fs::metadata(mounts[1].source.as_deref().expect("a source")).expect("a file").mode() & 0o7777, 0o4755);
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert_eq!(fs::read(&source).expect("readable"), b"hidden");
@@ -193,12 +193,12 @@ mod tests {
         later.write(task(2), &[file("/a", 0, 0o444)]).await.expect("written");
         later.write(task(3), &[file("/a", 0, 0o444)]).await.expect("written");
         later.remove(task(3)).await.expect("removed");
-        assert!(has_folder(&later, task(1)) && !has_folder(&later, task(3)));
+        assert!(has_directory(&later, task(1)) && !has_directory(&later, task(3)));
         assert!(later.has(task(1)).await.expect("readable") && !later.has(task(3)).await.expect("readable"));
-        fs::create_dir(later.root.join(task(3).as_str()).with_extension(UNFINISHED)).expect("a folder, as a crash leaves it");
+        fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION)).expect("a folder, as a crash leaves it");
         assert!(!later.has(task(3)).await.expect("readable"), "what is not finished does not count");
         later.retain(&BTreeSet::new()).await.expect("cleaned");
-        assert_eq!(folders(&later.root).expect("readable"), [(task(2), later.root.join(task(2).as_str()))]);
+        assert_eq!(task_directories(&later.root).expect("readable"), [(task(2), later.root.join(task(2).as_str()))]);
         later.clear().await.expect("cleared");
         assert!(!files.root.exists());
     }

@@ -4,10 +4,10 @@
 //! that fails or stalls never stops a task whose image is on the host. Tasks that want the same image at the same time
 //! share one look-up.
 
-use super::super::{ContainerOrder, ExecutorError};
+use super::super::{ContainerConfig, ExecutorError};
 use super::{
-    link::{Engine, EngineLink, status_of},
-    private,
+    authenticated_pull,
+    client::{Engine, EngineClient, status_of},
 };
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::{
@@ -23,17 +23,17 @@ use swarm_types::RegistryAuth;
 use tokio::time::Instant;
 
 /// Longest silence of a look-up while the host has a copy to go on with. An unreachable registry costs this once.
-const IDLE_WITH_COPY_MAX: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(5);
 
 /// Longest silence of a download that the task cannot do without. The engine writes its progress several times a second,
 /// except while a big layer is unpacked by an old engine.
-const IDLE_WITHOUT_COPY_MAX: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
 
 /// How long a failed look-up is not repeated: the tasks of one scale-up come within seconds of each other.
-const FAILURE_REMEMBERED: Duration = Duration::from_secs(10);
+const FAILURE_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// The image as the engine prints it: without the default registry, with `latest` where neither tag nor digest is given.
-pub(super) fn familiar(image: &str) -> String {
+pub(super) fn familiar_reference(image: &str) -> String {
     if is_image_id(image) {
         return image.to_owned();
     }
@@ -66,7 +66,7 @@ fn is_image_id(image: &str) -> bool {
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum PullError {
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     #[error("no progress for {} s", .0.as_secs())]
     Stalled(Duration),
     #[error("{0}")]
@@ -76,9 +76,9 @@ pub(super) enum PullError {
 pub(super) type PullResult = Result<(), PullError>;
 type Pull = Shared<BoxFuture<'static, PullResult>>;
 
-enum LookUp {
+enum PullState {
     /// Ends when the last task that waits for it gives up.
-    UnderWay(WeakShared<BoxFuture<'static, PullResult>>),
+    InProgress(WeakShared<BoxFuture<'static, PullResult>>),
     Failed {
         at: Instant,
         error: PullError,
@@ -86,38 +86,38 @@ enum LookUp {
 }
 
 /// An image and what it is pulled with: whoever has no credentials learns nothing from the look-up of those who have.
-type Wanted = (String, Option<Arc<RegistryAuth>>);
+type PullKey = (String, Option<Arc<RegistryAuth>>);
 
 /// Look-ups under way, and failed ones for a moment; by image.
 #[derive(Default)]
-pub(super) struct Images {
-    look_ups: Mutex<HashMap<Wanted, LookUp>>,
+pub(super) struct ImagePuller {
+    pulls: Mutex<HashMap<PullKey, PullState>>,
 }
 
-impl Images {
+impl ImagePuller {
     /// Makes sure that the order's image is on the host, as far as that is possible.
     ///
     /// # Errors
     /// Only temporary ones, of the engine. A failed look-up is logged; creating the container tells the rest.
-    pub(super) async fn ensure(&self, link: &EngineLink, order: &ContainerOrder) -> Result<(), ExecutorError> {
-        let image = familiar(&order.spec.image);
+    pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
+        let image = familiar_reference(&config.spec.image);
         if is_image_id(&image) {
             return Ok(()); // No registry knows an id.
         }
-        let engine = link.engine().await?;
-        let has_copy = has_copy(link, &engine, &image).await?;
-        if has_copy && (image.contains('@') || order.prefer_offline_image) {
+        let engine = client.engine().await?;
+        let has_copy = has_copy(client, &engine, &image).await?;
+        if has_copy && (image.contains('@') || config.prefer_offline_image) {
             return Ok(());
         }
-        let error = match self.pull(link, &engine, (image.clone(), order.registry_auth.clone()), has_copy).await {
+        let error = match self.pull(client, &engine, (image.clone(), config.registry_auth.clone()), has_copy).await {
             Ok(()) => return Ok(()),
             Err(PullError::EngineLost(error)) => {
                 let what = "the container engine was lost while it looked up the image";
-                return Err(ExecutorError::Unready { what: what.into(), source: Some(Box::new(error)) });
+                return Err(ExecutorError::Transient { what: what.into(), source: Some(Box::new(error)) });
             }
             Err(error) => error,
         };
-        let task = order.task_id;
+        let task = config.task_id;
         if has_copy {
             tracing::warn!(%task, %image, %error, "image look-up failed, going on with the copy of this host");
         } else {
@@ -126,68 +126,68 @@ impl Images {
         Ok(())
     }
 
-    async fn pull(&self, link: &EngineLink, engine: &Engine, wanted: Wanted, has_copy: bool) -> PullResult {
+    async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {
         let pull = {
-            let mut look_ups = self.look_ups.lock().unwrap_or_else(PoisonError::into_inner);
-            look_ups.retain(|_, look_up| match look_up {
-                LookUp::UnderWay(pull) => pull.upgrade().is_some_and(|p| p.peek().is_none()),
-                LookUp::Failed { at, .. } => at.elapsed() < FAILURE_REMEMBERED,
+            let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
+            pulls.retain(|_, state| match state {
+                PullState::InProgress(pull) => pull.upgrade().is_some_and(|p| p.peek().is_none()),
+                PullState::Failed { at, .. } => at.elapsed() < FAILURE_CACHE_TTL,
             });
-            match look_ups.get(&wanted) {
-                Some(LookUp::Failed { error, .. }) => return Err(error.clone()),
-                Some(LookUp::UnderWay(pull)) => pull.upgrade(),
+            match pulls.get(&key) {
+                Some(PullState::Failed { error, .. }) => return Err(error.clone()),
+                Some(PullState::InProgress(pull)) => pull.upgrade(),
                 None => None,
             }
             .unwrap_or_else(|| {
-                let idle_max = if has_copy { IDLE_WITH_COPY_MAX } else { IDLE_WITHOUT_COPY_MAX };
-                let (link, engine) = (link.clone(), engine.clone());
-                let pull: Pull = pull(link, engine, wanted.clone(), idle_max).boxed().shared();
+                let idle_timeout = if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
+                let (client, engine) = (client.clone(), engine.clone());
+                let pull: Pull = pull(client, engine, key.clone(), idle_timeout).boxed().shared();
                 if let Some(weak) = pull.downgrade() {
-                    look_ups.insert(wanted.clone(), LookUp::UnderWay(weak));
+                    pulls.insert(key.clone(), PullState::InProgress(weak));
                 }
                 pull
             })
         };
         let result = pull.await;
-        if let Err(error @ (PullError::Refused(_) | PullError::Stalled(_))) = &result {
-            let failed = LookUp::Failed { at: Instant::now(), error: error.clone() };
-            let mut look_ups = self.look_ups.lock().unwrap_or_else(PoisonError::into_inner);
-            if !matches!(look_ups.get(&wanted), Some(LookUp::Failed { .. })) {
-                look_ups.insert(wanted, failed);
+        if let Err(error @ (PullError::Rejected(_) | PullError::Stalled(_))) = &result {
+            let failed = PullState::Failed { at: Instant::now(), error: error.clone() };
+            let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
+            if !matches!(pulls.get(&key), Some(PullState::Failed { .. })) {
+                pulls.insert(key, failed);
             }
         }
         result
     }
 }
 
-async fn has_copy(link: &EngineLink, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
+async fn has_copy(client: &EngineClient, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
     match engine.docker().inspect_image(image).await {
         Ok(_) => Ok(true),
         // Not there, or no name at all: creating the container gives the engine's text.
         Err(error) if matches!(status_of(&error), Some(400 | 404)) => Ok(false),
-        Err(error) => Err(link.judge(engine, error)),
+        Err(error) => Err(client.classify_error(engine, error)),
     }
 }
 
-async fn pull(link: EngineLink, engine: Engine, (image, auth): Wanted, idle_max: Duration) -> PullResult {
+async fn pull(client: EngineClient, engine: Engine, (image, auth): PullKey, idle_timeout: Duration) -> PullResult {
     if let Some(auth) = auth {
-        return private::pull(&link, &engine, &image, &auth, idle_max).await;
+        return authenticated_pull::pull(&client, &engine, &image, &auth, idle_timeout).await;
     }
-    let docker = engine.patient(idle_max);
+    let docker = engine.slow_client(idle_timeout);
     let options = CreateImageOptionsBuilder::new().from_image(&image).build();
     let mut progress = std::pin::pin!(docker.create_image(Some(options), None, None));
     loop {
-        match tokio::time::timeout(idle_max, progress.next()).await {
-            Err(_) => return Err(PullError::Stalled(idle_max)),
+        match tokio::time::timeout(idle_timeout, progress.next()).await {
+            Err(_) => return Err(PullError::Stalled(idle_timeout)),
             Ok(None) => return Ok(()),
             Ok(Some(Ok(_))) => {}
             // The engine's own account of a failed download comes inside the stream of its progress.
             Ok(Some(Err(bollard::errors::Error::DockerStreamError { error }))) => {
-                return Err(PullError::Refused(error));
+                return Err(PullError::Rejected(error));
             }
             Ok(Some(Err(error))) => {
-                return Err(match link.judge(&engine, error) {
-                    ExecutorError::Refused(text) => PullError::Refused(text),
+                return Err(match client.classify_error(&engine, error) {
+                    ExecutorError::Rejected(text) => PullError::Rejected(text),
                     lost => PullError::EngineLost(Arc::new(lost)),
                 });
             }
@@ -212,12 +212,12 @@ mod tests {
             ("localhost:5000/app", "localhost:5000/app:latest"),
             ("localhost:5000/app:2", "localhost:5000/app:2"),
         ] {
-            assert_eq!(familiar(given), familiar_name);
+            assert_eq!(familiar_reference(given), familiar_name);
         }
         let pinned = format!("nginx:1.27@sha256:{hex}");
-        assert_eq!(familiar(&pinned), pinned);
-        assert_eq!(familiar(&format!("docker.io/library/nginx@sha256:{hex}")), format!("nginx@sha256:{hex}"));
-        assert_eq!(familiar(&hex), hex);
+        assert_eq!(familiar_reference(&pinned), pinned);
+        assert_eq!(familiar_reference(&format!("docker.io/library/nginx@sha256:{hex}")), format!("nginx@sha256:{hex}"));
+        assert_eq!(familiar_reference(&hex), hex);
         assert!(is_image_id(&format!("sha256:{hex}")) && !is_image_id(&pinned));
     }
 }

@@ -6,11 +6,11 @@
 //! asked at the end whether it is there, and whether the container has ended where its log was followed.
 
 use super::{
-    super::{ContainerId, ExecutorError, LogPieces, Phase},
-    link::{ANSWER_MAX, EngineLink},
-    view,
+    super::{ContainerId, ExecutorError, LogChunks, Phase},
+    client::{EngineClient, RESPONSE_TIMEOUT},
+    container_state,
 };
-use crate::backend::{self, Wire};
+use crate::backend::{self, ByteStream};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
@@ -32,60 +32,61 @@ use tokio::{
 /// Bytes of the head of an answer, or of a refusal, at most.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Entries wait for further ones so long, lest each makes its way through the cluster alone.
-const GATHER_MAX: Duration = Duration::from_millis(2);
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Where a container has a terminal, the engine cuts what it writes without a line feed after so many bytes, and frames nothing.
 const TTY_CUT_BYTES: usize = 16 << 10;
 /// Between two looks at a container that was not started yet, should somebody else than this agent start or remove it.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const INSPECT_INTERVAL: Duration = Duration::from_secs(30);
 /// How entries of the engine's own errors begin.
-const FAILURE: &str = "Error grabbing logs: ";
+const ENGINE_ERROR_PREFIX: &str = "Error grabbing logs: ";
 
 /// Waits until a container was started, or will not be: the engine ends the log of one that never ran at once, followed or not.
-/// `touched` tells of containers whose start or removal has ended.
+/// `started_or_removed` tells of containers whose start or removal has ended.
 pub(super) async fn until_started(
-    link: &EngineLink,
-    touched: &broadcast::Sender<ContainerId>,
+    client: &EngineClient,
+    started_or_removed: &broadcast::Sender<ContainerId>,
     id: &ContainerId,
 ) -> Result<(), ExecutorError> {
     // Before the engine is asked, so that no start falls between.
-    let mut touched = touched.subscribe();
+    let mut started_or_removed = started_or_removed.subscribe();
     loop {
-        let engine = link.engine().await?;
-        if !link.inspect_container(&engine, id.as_str()).await?.is_some_and(|container| view::is_to_start(&container)) {
+        let engine = client.engine().await?;
+        if !client.inspect_container(&engine, id.as_str()).await?.is_some_and(|container| container_state::awaits_start(&container)) {
             return Ok(());
         }
         // Who lags behind may have missed it, and looks again.
-        let this_one = async { while touched.recv().await.is_ok_and(|touched| touched != *id) {} };
-        let _ = timeout(LOOK_EVERY, this_one).await;
+        let this_one = async { while started_or_removed.recv().await.is_ok_and(|started_or_removed| started_or_removed != *id) {} };
+        let _ = timeout(INSPECT_INTERVAL, this_one).await;
     }
 }
 
 /// Reads a container's log.
-pub(super) async fn read(link: &EngineLink, id: &ContainerId, options: &LogOptions) -> Result<LogPieces, ExecutorError> {
-    let engine = link.engine().await?;
-    let lost = |error: io::Error| link.lost(&engine, Box::new(error));
-    let endpoint = link.endpoint().map_err(|error| ExecutorError::Refused(error.to_string()))?;
-    let mut wire = backend::connect(&endpoint).await.map_err(|error| link.lost(&engine, Box::new(error)))?;
+pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+    let engine = client.engine().await?;
+    let lost = |error: io::Error| client.lost(&engine, Box::new(error));
+    let endpoint = client.endpoint().map_err(|error| ExecutorError::Rejected(error.to_string()))?;
+    let mut socket = backend::connect(&endpoint).await.map_err(|error| client.lost(&engine, Box::new(error)))?;
     let request = format!("GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n", engine.api, query(options));
-    wire.write_all(request.as_bytes()).await.map_err(lost)?;
+    socket.write_all(request.as_bytes()).await.map_err(lost)?;
     let mut raw = BytesMut::new();
-    let head = timeout(ANSWER_MAX, head(&mut wire, &mut raw)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let head = timeout(RESPONSE_TIMEOUT, head(&mut socket, &mut raw)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     match head.map_err(lost)? {
         200 => {}
         // It is gone, or just going.
         404 | 409 => return Ok(stream::empty().boxed()),
-        status => return Err(refusal(status, &mut wire, raw).await),
+        status => return Err(read_error(status, &mut socket, raw).await),
     }
-    let log = Log { link: link.clone(), id: id.clone(), options: options.clone(), wire, raw, piece: BytesMut::new(), is_over: false };
-    let pieces = stream::unfold(Some(log), |log| async {
+    let log =
+        LogStream { client: client.clone(), id: id.clone(), options: options.clone(), socket, raw, chunk: BytesMut::new(), is_eof: false };
+    let chunks = stream::unfold(Some(log), |log| async {
         let mut log = log?;
         match log.next().await {
-            Ok(Some(piece)) => Some((Ok(piece), Some(log))),
+            Ok(Some(chunk)) => Some((Ok(chunk), Some(log))),
             Ok(None) => None,
             Err(error) => Some((Err(error), None)),
         }
     });
-    Ok(pieces.boxed())
+    Ok(chunks.boxed())
 }
 
 fn query(options: &LogOptions) -> String {
@@ -99,7 +100,7 @@ fn query(options: &LogOptions) -> String {
 }
 
 /// The status of an answer. What comes after the head stays in `raw`.
-async fn head(wire: &mut Box<dyn Wire>, raw: &mut BytesMut) -> io::Result<u16> {
+async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Result<u16> {
     loop {
         if let Some(end) = raw.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
             let head = raw.split_to(end + 4);
@@ -109,67 +110,67 @@ async fn head(wire: &mut Box<dyn Wire>, raw: &mut BytesMut) -> io::Result<u16> {
         if raw.len() > HEAD_BYTES_MAX {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        if wire.read_buf(raw).await? == 0 {
+        if socket.read_buf(raw).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
 }
 
-async fn refusal(status: u16, wire: &mut Box<dyn Wire>, mut text: BytesMut) -> ExecutorError {
+async fn read_error(status: u16, socket: &mut Box<dyn ByteStream>, mut text: BytesMut) -> ExecutorError {
     #[derive(Deserialize)]
-    struct Refusal {
+    struct ErrorBody {
         message: String,
     }
     // What has come by then is what there is to tell.
-    let rest = async { while text.len() < HEAD_BYTES_MAX && wire.read_buf(&mut text).await.is_ok_and(|read| read > 0) {} };
-    let _ = timeout(ANSWER_MAX, rest).await;
-    let message = serde_json::from_slice::<Refusal>(&text).map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
+    let rest = async { while text.len() < HEAD_BYTES_MAX && socket.read_buf(&mut text).await.is_ok_and(|read| read > 0) {} };
+    let _ = timeout(RESPONSE_TIMEOUT, rest).await;
+    let message = serde_json::from_slice::<ErrorBody>(&text).map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
     match status {
-        502..=504 => ExecutorError::Unready { what: message, source: None },
-        _ => ExecutorError::Refused(message),
+        502..=504 => ExecutorError::Transient { what: message, source: None },
+        _ => ExecutorError::Rejected(message),
     }
 }
 
 /// A log that is being read.
-struct Log {
-    link: EngineLink,
+struct LogStream {
+    client: EngineClient,
     id: ContainerId,
     options: LogOptions,
-    wire: Box<dyn Wire>,
+    socket: Box<dyn ByteStream>,
     /// Came and not looked at.
     raw: BytesMut,
     /// Whole entries to be handed on.
-    piece: BytesMut,
+    chunk: BytesMut,
     /// Nothing more comes.
-    is_over: bool,
+    is_eof: bool,
 }
 
-impl Log {
+impl LogStream {
     /// The next piece; `None` at the end. Not cancel-safe: dropped with the log only.
     async fn next(&mut self) -> Result<Option<Bytes>, ExecutorError> {
         let mut until: Option<tokio::time::Instant> = None;
         loop {
             let is_full = self.fill()?;
-            if is_full || (self.is_over && !self.piece.is_empty()) {
-                return Ok(Some(self.piece.split().freeze()));
+            if is_full || (self.is_eof && !self.chunk.is_empty()) {
+                return Ok(Some(self.chunk.split().freeze()));
             }
-            if self.is_over {
+            if self.is_eof {
                 return self.check_end().await.map(|()| None);
             }
             self.raw.reserve(PIECE_BYTES);
-            let mut room = (&mut self.raw).limit(PIECE_BYTES);
-            let read = self.wire.read_buf(&mut room);
-            let read = if self.piece.is_empty() {
+            let mut spare = (&mut self.raw).limit(PIECE_BYTES);
+            let read = self.socket.read_buf(&mut spare);
+            let read = if self.chunk.is_empty() {
                 read.await
             } else {
-                let until = *until.get_or_insert_with(|| (Instant::now() + GATHER_MAX).into());
+                let until = *until.get_or_insert_with(|| (Instant::now() + BATCH_DELAY_MAX).into());
                 match timeout_at(until, read).await {
                     Ok(read) => read,
-                    Err(_) => return Ok(Some(self.piece.split().freeze())),
+                    Err(_) => return Ok(Some(self.chunk.split().freeze())),
                 }
             };
             match read {
-                Ok(0) => self.is_over = true,
+                Ok(0) => self.is_eof = true,
                 Ok(_) => {}
                 Err(error) => return Err(self.lost(error).await),
             }
@@ -178,31 +179,31 @@ impl Log {
 
     /// Moves whole entries to the piece. Whether it is full.
     fn fill(&mut self) -> Result<bool, ExecutorError> {
-        while let Some((output, text)) = self.first()? {
+        while let Some((output, text)) = self.peek_entry()? {
             if output == 0 || output > 2 {
-                if !self.piece.is_empty() {
+                if !self.chunk.is_empty() {
                     return Ok(true); // What came before goes first.
                 }
                 let text = String::from_utf8_lossy(&self.raw[text]);
-                return Err(ExecutorError::Refused(text.trim_start_matches(FAILURE).trim_end().to_owned()));
+                return Err(ExecutorError::Rejected(text.trim_start_matches(ENGINE_ERROR_PREFIX).trim_end().to_owned()));
             }
-            if !self.piece.is_empty() && self.piece.len() + text.end > PIECE_BYTES {
+            if !self.chunk.is_empty() && self.chunk.len() + text.end > PIECE_BYTES {
                 return Ok(true);
             }
             let end = text.end;
-            put_entry(output, &[&self.raw[text]], &mut self.piece);
+            put_entry(output, &[&self.raw[text]], &mut self.chunk);
             self.raw.advance(end);
         }
         Ok(false)
     }
 
     /// The output and the text of the first entry that came; `None` as long as it is not there whole.
-    fn first(&self) -> Result<Option<(u8, Range<usize>)>, ExecutorError> {
-        let unreadable = || ExecutorError::Refused("the engine's answer is not readable".to_owned());
+    fn peek_entry(&self) -> Result<Option<(u8, Range<usize>)>, ExecutorError> {
+        let unreadable = || ExecutorError::Rejected("the engine's answer is not readable".to_owned());
         if self.options.tty {
-            let end = tty_entry(&self.raw, self.options.details, self.is_over).map_err(|_| unreadable())?;
+            let end = tty_entry(&self.raw, self.options.details, self.is_eof).map_err(|_| unreadable())?;
             // An error of the engine's own has no time before it.
-            let is_failure = self.raw.starts_with(FAILURE.as_bytes());
+            let is_failure = self.raw.starts_with(ENGINE_ERROR_PREFIX.as_bytes());
             return Ok(end.map(|end| (if is_failure { 3 } else { 1 }, 0..end)));
         }
         let mut rest = &self.raw[..];
@@ -215,29 +216,30 @@ impl Log {
 
     /// Whether the answer ended because the log did.
     async fn check_end(&mut self) -> Result<(), ExecutorError> {
-        let cut_off = |what: &str| ExecutorError::Unready { what: what.to_owned(), source: None };
+        let truncated = |what: &str| ExecutorError::Transient { what: what.to_owned(), source: None };
         if !self.raw.is_empty() {
-            return Err(cut_off("the engine broke off in the middle of a log"));
+            return Err(truncated("the engine broke off in the middle of a log"));
         }
-        let engine = self.link.engine().await?;
-        let container = self.link.inspect_container(&engine, self.id.as_str()).await?;
-        let runs = container.as_ref().and_then(view::container).is_some_and(|container| matches!(container.phase, Phase::Running(_)));
-        if self.options.follow && runs { Err(cut_off("the engine ended the log of a container that runs")) } else { Ok(()) }
+        let engine = self.client.engine().await?;
+        let container = self.client.inspect_container(&engine, self.id.as_str()).await?;
+        let runs =
+            container.as_ref().and_then(container_state::container).is_some_and(|container| matches!(container.phase, Phase::Running(_)));
+        if self.options.follow && runs { Err(truncated("the engine ended the log of a container that runs")) } else { Ok(()) }
     }
 
     async fn lost(&mut self, error: io::Error) -> ExecutorError {
-        match self.link.engine().await {
-            Ok(engine) => self.link.lost(&engine, Box::new(error)),
+        match self.client.engine().await {
+            Ok(engine) => self.client.lost(&engine, Box::new(error)),
             Err(error) => error,
         }
     }
 }
 
 /// Too long for an entry.
-struct TooLong;
+struct EntryTooLong;
 
 /// Bytes of the first entry of a container with a terminal: a line, or a part of a long one. Each begins with its time.
-fn tty_entry(raw: &[u8], details: bool, is_over: bool) -> Result<Option<usize>, TooLong> {
+fn tty_entry(raw: &[u8], details: bool, is_eof: bool) -> Result<Option<usize>, EntryTooLong> {
     let mut text = 0;
     for _ in 0..if details { 2 } else { 1 } {
         text += raw[text..].iter().position(|byte| *byte == b' ').map_or(0, |space| space + 1);
@@ -248,8 +250,8 @@ fn tty_entry(raw: &[u8], details: bool, is_over: bool) -> Result<Option<usize>, 
         Some(end) if end <= cut => Ok(Some(end)),
         _ if raw.get(cut..).is_some_and(is_time) => Ok(Some(cut)),
         Some(end) => Ok(Some(end)),
-        None if raw.len() > ENTRY_BYTES_MAX => Err(TooLong),
-        None => Ok((is_over && !raw.is_empty()).then_some(raw.len())),
+        None if raw.len() > ENTRY_BYTES_MAX => Err(EntryTooLong),
+        None => Ok((is_eof && !raw.is_empty()).then_some(raw.len())),
     }
 }
 
@@ -262,7 +264,7 @@ fn is_time(text: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{super::Executor as _, DockerExecutor, fake::engine},
+        super::{super::Executor as _, DockerExecutor, stub_dockerd::engine},
         *,
     };
     use swarm_types::Timestamp;
@@ -274,11 +276,11 @@ mod tests {
         LogOptions { stdout: true, stderr: true, tty, ..LogOptions::default() }
     }
 
-    fn log(options: LogOptions) -> (DuplexStream, Log) {
-        let (engine, wire) = tokio::io::duplex(1 << 20);
-        let link = EngineLink::new("unix:///nonexistent/docker.sock").expect("an address");
-        let (raw, piece) = (BytesMut::new(), BytesMut::new());
-        (engine, Log { link, id: ContainerId::new("c"), options, wire: Box::new(wire), raw, piece, is_over: false })
+    fn log(options: LogOptions) -> (DuplexStream, LogStream) {
+        let (engine, socket) = tokio::io::duplex(1 << 20);
+        let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("an address");
+        let (raw, chunk) = (BytesMut::new(), BytesMut::new());
+        (engine, LogStream { client, id: ContainerId::new("c"), options, socket: Box::new(socket), raw, chunk, is_eof: false })
     }
 
     fn entry(output: u8, text: &str) -> BytesMut {
@@ -306,11 +308,11 @@ mod tests {
         assert_eq!(log.next().await.unwrap().unwrap(), [&second[..], &first[..]].concat());
         let long = entry(1, &"x".repeat(3 * PIECE_BYTES));
         engine.write_all(&[&first[..], &long[..], &first[..]].concat()).await.unwrap();
-        for piece in [&first, &long, &first] {
-            assert_eq!(log.next().await.unwrap().unwrap().len(), piece.len());
+        for chunk in [&first, &long, &first] {
+            assert_eq!(log.next().await.unwrap().unwrap().len(), chunk.len());
         }
         engine.write_all(&entry(3, "Error grabbing logs: unexpected EOF\n")).await.unwrap();
-        assert!(matches!(log.next().await, Err(ExecutorError::Refused(text)) if text == "unexpected EOF"));
+        assert!(matches!(log.next().await, Err(ExecutorError::Rejected(text)) if text == "unexpected EOF"));
     }
 
     #[tokio::test]
@@ -330,8 +332,8 @@ mod tests {
         let (long, line) = (format!("{TIME} {}", "x".repeat(TTY_CUT_BYTES)), format!("{TIME} a b\r\n"));
         engine.write_all([&line[..], &long, &line, &long[..200]].concat().as_bytes()).await.unwrap();
         drop(engine);
-        let piece = log.next().await.unwrap().unwrap();
-        let mut rest = &piece[..];
+        let chunk = log.next().await.unwrap().unwrap();
+        let mut rest = &chunk[..];
         let lengths: Vec<usize> = std::iter::from_fn(|| Entry::take(&mut rest).unwrap().map(|entry| entry.text.len())).collect();
         assert_eq!(lengths, [line.len(), long.len(), line.len(), 200]);
     }
@@ -339,7 +341,7 @@ mod tests {
     /// The manager asks as soon as there is a container, and that one may wait for its turn.
     #[tokio::test]
     async fn a_log_that_is_followed_is_read_from_the_container_s_start_on() {
-        let (asked, mut was_asked) = tokio::sync::watch::channel(false);
+        let (requested_tx, mut requested_rx) = tokio::sync::watch::channel(false);
         let mut status = "created";
         let (dir, address) = engine(move |request| match request {
             text if text.contains("/containers/c/start") => {
@@ -347,10 +349,10 @@ mod tests {
                 (204, String::new())
             }
             text if text.contains("/containers/c/") => {
-                asked.send_replace(true);
+                requested_tx.send_replace(true);
                 let wrote = if status == "created" { String::new() } else { String::from_utf8(entry(1, "a\n").to_vec()).unwrap() };
-                let shown = format!(r#"{{"Id":"c","State":{{"Status":"{status}","Running":false,"Error":""}}}}"#);
-                (200, if text.contains("/logs?") { wrote } else { shown })
+                let inspected = format!(r#"{{"Id":"c","State":{{"Status":"{status}","Running":false,"Error":""}}}}"#);
+                (200, if text.contains("/logs?") { wrote } else { inspected })
             }
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
@@ -358,7 +360,7 @@ mod tests {
         let (id, follow) = (ContainerId::new("c"), LogOptions { follow: true, ..options(false) });
         let read = async { executor.logs(&id, &follow).await.unwrap().count().await };
         let start = async {
-            was_asked.wait_for(|asked| *asked).await.unwrap();
+            requested_rx.wait_for(|requested| *requested).await.unwrap();
             executor.start(&id).await.unwrap();
         };
         assert_eq!(tokio::join!(read, start).0, 1);
@@ -371,9 +373,9 @@ mod tests {
             text if text.contains("/containers/gone/") => (404, r#"{"message":"no container"}"#.to_owned()),
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
-        let link = EngineLink::new(&address).unwrap();
-        let refused = read(&link, &ContainerId::new("none"), &options(false)).await.err().unwrap();
-        assert!(matches!(refused, ExecutorError::Refused(text) if text == "no reading"));
-        assert_eq!(read(&link, &ContainerId::new("gone"), &options(false)).await.unwrap().count().await, 0);
+        let client = EngineClient::new(&address).unwrap();
+        let refused = read(&client, &ContainerId::new("none"), &options(false)).await.err().unwrap();
+        assert!(matches!(refused, ExecutorError::Rejected(text) if text == "no reading"));
+        assert_eq!(read(&client, &ContainerId::new("gone"), &options(false)).await.unwrap().count().await, 0);
     }
 }

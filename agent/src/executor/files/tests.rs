@@ -16,7 +16,7 @@ fn at(name: &str) -> FileTarget {
 }
 
 /// A secret `key` and a config `settings`, at these places; the config is a template if it says so.
-fn made(secret: FileTarget, config: FileTarget, text: &str, golang: bool) -> Result<Vec<TaskFile>, FilesError> {
+fn build_files(secret: FileTarget, config: FileTarget, text: &str, golang: bool) -> Result<Vec<TaskFile>, FilesError> {
     let (secret_id, config_id) = (SecretId::from_random([5; 16]), ConfigId::from_random([6; 16]));
     let spec = ContainerSpec {
         image: "busybox".into(),
@@ -34,12 +34,12 @@ fn made(secret: FileTarget, config: FileTarget, text: &str, golang: bool) -> Res
         ..ContainerSpec::default()
     };
     let shared = SharedSpec { service_id: Some(ServiceId::from_random([3; 16])), ..swarm_fixtures::spec(SpecId::from_random([2; 16])) };
-    let held = HeldPayloads {
+    let received = HeldPayloads {
         secrets: [(secret_id, payload(secret_id, b"hidden", false))].into(),
         configs: [(config_id, payload(config_id, text.as_bytes(), golang))].into(),
         ..HeldPayloads::default()
     };
-    task_files(&task(), &shared, &spec, (NodeId::from_random([4; 16]), &NodeContext::default()), &held)
+    task_files(&task(), &shared, &spec, (NodeId::from_random([4; 16]), &NodeContext::default()), &received)
 }
 
 fn file(target: &str, contents: &str) -> TaskFile {
@@ -50,19 +50,19 @@ fn file(target: &str, contents: &str) -> TaskFile {
 fn files_go_where_docker_puts_them() {
     let plain = "{{not expanded}}";
     assert_eq!(
-        made(at("key"), at("etc/settings"), plain, false),
+        build_files(at("key"), at("etc/settings"), plain, false),
         Ok(vec![file("/run/secrets/key", "hidden"), file("/etc/settings", plain)])
     );
-    let files = made(at("/key"), at("/etc/settings"), plain, false).expect("made");
+    let files = build_files(at("/key"), at("/etc/settings"), plain, false).expect("made");
     assert_eq!(files.iter().map(|file| file.target.as_str()).collect::<Vec<_>>(), ["/key", "/etc/settings"]);
 }
 
 #[test]
 fn templates_see_the_task_its_environment_and_its_other_files() {
     let text = "{{.Service.Name}}.{{.Task.Slot}} {{env \"COLOUR\"}}{{env \"NONE\"}} {{secret \"key\"}}";
-    assert_eq!(made(at("key"), at("/s"), text, true).expect("made")[1], file("/s", "web.3 red hidden"));
+    assert_eq!(build_files(at("key"), at("/s"), text, true).expect("made")[1], file("/s", "web.3 red hidden"));
     for (text, reason) in [("{{secret \"other\"}}", "secret target other not found"), ("{{", "unclosed action")] {
-        let error = made(at("key"), at("/s"), text, true).expect_err("refused").to_string();
+        let error = build_files(at("key"), at("/s"), text, true).expect_err("refused").to_string();
         assert!(error.starts_with("expanding config settings failed: ") && error.contains(reason), "{error}");
     }
 }
@@ -70,17 +70,17 @@ fn templates_see_the_task_its_environment_and_its_other_files() {
 #[test]
 fn faults_are_told_apart_from_what_has_not_arrived() {
     let odd = FileTarget { uid: "root".into(), ..at("key") };
-    assert_eq!(made(odd, at("/s"), "", false).expect_err("refused").to_string(), "secret key: UID \"root\" is not a number");
+    assert_eq!(build_files(odd, at("/s"), "", false).expect_err("refused").to_string(), "secret key: UID \"root\" is not a number");
     let spec = ContainerSpec {
         secrets: vec![SecretReference { secret_id: SecretId::from_random([9; 16]).to_string(), secret_name: "late".into(), file: None }],
         ..ContainerSpec::default()
     };
     let awaited = references(&spec, &HeldPayloads::default()).err();
-    assert_eq!(awaited, Some(FilesError::Awaited { kind: "secret", name: "late".into() }));
+    assert_eq!(awaited, Some(FilesError::NotReceived { kind: "secret", name: "late".into() }));
 }
 
 #[test]
 fn contents_are_not_shown() {
-    let files = made(at("key"), at("/s"), "open", false).expect("made");
+    let files = build_files(at("key"), at("/s"), "open", false).expect("made");
     assert!(!format!("{files:?}").contains("hidden"));
 }

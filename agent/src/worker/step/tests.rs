@@ -1,5 +1,5 @@
 use super::*;
-use crate::executor::{ContainerId, Ended, Running};
+use crate::executor::{ContainerId, ExitStatus, RunningStatus};
 use std::time::Duration;
 use swarm_types::{ContainerStatus, PortProtocol, TaskStatus, Timestamp};
 
@@ -15,119 +15,119 @@ fn record(state: TaskState) -> TaskRecord {
     }
 }
 
-fn present(phase: Phase) -> Seen {
-    Seen::Present(Container { id: ContainerId::new("c0ffee"), phase })
+fn present(phase: Phase) -> Observation {
+    Observation::Present(Container { id: ContainerId::new("c0ffee"), phase })
 }
 
-fn running(health: Health) -> Seen {
-    present(Phase::Running(Running { health, pid: 7, ports: vec![] }))
+fn running(health: Health) -> Observation {
+    present(Phase::Running(RunningStatus { health, pid: 7, ports: vec![] }))
 }
 
-fn ended(exit_code: i64) -> Seen {
-    present(Phase::Ended(Ended { exit_code, error: String::new() }))
+fn ended(exit_code: i64) -> Observation {
+    present(Phase::Exited(ExitStatus { exit_code, error: String::new() }))
 }
 
-fn facts(wanted: Wanted, seen: &Seen) -> Facts<'_> {
-    Facts { wanted, seen, died: None, image_ready: false, port_held: false }
+fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
+    StepInput { goal, observed, reported_exit_code: None, image_ready: false, port_held: false }
 }
 
-fn next(state: TaskState, wanted: Wanted, seen: &Seen) -> Action {
-    step(&record(state), &facts(wanted, seen))
+fn next(state: TaskState, goal: TaskGoal, observed: &Observation) -> Action {
+    step(&record(state), &input(goal, observed))
 }
 
 fn moves(state: TaskState, message: &'static str) -> Action {
-    Action::Move(Move::on(state, message))
+    Action::Transition(Transition::to(state, message))
 }
 
 fn fails_after_start(err: &str) -> Action {
-    Action::Move(Move { state: TaskState::Failed, message: Some("started"), err: err.into() })
+    Action::Transition(Transition { state: TaskState::Failed, message: Some("started"), err: err.into() })
 }
 
 fn fails(err: &str) -> Action {
-    Action::Move(Move { state: TaskState::Failed, message: None, err: err.into() })
+    Action::Transition(Transition { state: TaskState::Failed, message: None, err: err.into() })
 }
 
 #[test]
 fn the_way_of_a_task_from_assigned_to_complete() {
     use TaskState::{Accepted, Assigned, Complete, Preparing, Ready, Running as Up, Starting};
-    let wanted = Wanted::Running;
-    assert_eq!(next(Assigned, wanted, &Seen::Missing), moves(Accepted, "accepted"));
-    assert_eq!(next(Accepted, wanted, &Seen::Missing), moves(Preparing, "preparing"));
-    assert_eq!(next(Preparing, wanted, &Seen::Missing), Action::EnsureImage);
-    let with_image = Facts { image_ready: true, ..facts(wanted, &Seen::Missing) };
+    let goal = TaskGoal::Running;
+    assert_eq!(next(Assigned, goal, &Observation::Missing), moves(Accepted, "accepted"));
+    assert_eq!(next(Accepted, goal, &Observation::Missing), moves(Preparing, "preparing"));
+    assert_eq!(next(Preparing, goal, &Observation::Missing), Action::EnsureImage);
+    let with_image = StepInput { image_ready: true, ..input(goal, &Observation::Missing) };
     assert_eq!(step(&record(Preparing), &with_image), Action::Create);
     let created = present(Phase::Created);
-    assert_eq!(next(Preparing, wanted, &created), moves(Ready, "prepared"));
-    assert_eq!(next(Ready, wanted, &created), moves(Starting, "starting"));
-    assert_eq!(next(Starting, wanted, &created), Action::Start);
-    assert_eq!(next(Starting, wanted, &Seen::Stale), Action::Look);
-    assert_eq!(next(Starting, wanted, &running(Health::Unchecked)), moves(Up, "started"));
-    assert_eq!(next(Up, wanted, &running(Health::Unchecked)), Action::Rest);
-    assert_eq!(next(Up, wanted, &ended(0)), moves(Complete, "finished"));
-    assert_eq!(next(Complete, wanted, &ended(0)), Action::Rest);
+    assert_eq!(next(Preparing, goal, &created), moves(Ready, "prepared"));
+    assert_eq!(next(Ready, goal, &created), moves(Starting, "starting"));
+    assert_eq!(next(Starting, goal, &created), Action::Start);
+    assert_eq!(next(Starting, goal, &Observation::Stale), Action::Inspect);
+    assert_eq!(next(Starting, goal, &running(Health::Unchecked)), moves(Up, "started"));
+    assert_eq!(next(Up, goal, &running(Health::Unchecked)), Action::Wait);
+    assert_eq!(next(Up, goal, &ended(0)), moves(Complete, "finished"));
+    assert_eq!(next(Complete, goal, &ended(0)), Action::Wait);
 }
 
 #[test]
 fn a_prepared_task_waits_until_it_is_wanted_running() {
     let created = present(Phase::Created);
-    assert_eq!(next(TaskState::Ready, Wanted::Ready, &created), Action::Rest);
-    assert_eq!(next(TaskState::Preparing, Wanted::Ready, &created), moves(TaskState::Ready, "prepared"));
+    assert_eq!(next(TaskState::Ready, TaskGoal::Ready, &created), Action::Wait);
+    assert_eq!(next(TaskState::Preparing, TaskGoal::Ready, &created), moves(TaskState::Ready, "prepared"));
 }
 
 #[test]
 fn nothing_starts_while_a_task_that_stops_holds_the_port() {
     let created = present(Phase::Created);
     for state in [TaskState::Ready, TaskState::Starting] {
-        let held = Facts { port_held: true, ..facts(Wanted::Running, &created) };
-        assert_eq!(step(&record(state), &held), Action::Rest);
+        let held = StepInput { port_held: true, ..input(TaskGoal::Running, &created) };
+        assert_eq!(step(&record(state), &held), Action::Wait);
     }
 }
 
 #[test]
 fn a_health_check_has_to_pass_before_a_task_runs() {
     let starting = TaskState::Starting;
-    assert_eq!(next(starting, Wanted::Running, &running(Health::Starting)), Action::Rest);
-    assert_eq!(next(starting, Wanted::Running, &running(Health::Healthy)), moves(TaskState::Running, "started"));
+    assert_eq!(next(starting, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
+    assert_eq!(next(starting, TaskGoal::Running, &running(Health::Healthy)), moves(TaskState::Running, "started"));
     // A running task whose container was restarted by somebody keeps its state.
-    assert_eq!(next(TaskState::Running, Wanted::Running, &running(Health::Starting)), Action::Rest);
+    assert_eq!(next(TaskState::Running, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
 }
 
 #[test]
 fn an_unhealthy_container_is_put_down_and_its_task_fails() {
     for state in [TaskState::Starting, TaskState::Running] {
         let mut record = record(state);
-        assert_eq!(step(&record, &facts(Wanted::Running, &running(Health::Unhealthy))), Action::Condemn);
+        assert_eq!(step(&record, &input(TaskGoal::Running, &running(Health::Unhealthy))), Action::MarkUnhealthy);
         record.unhealthy = true;
         for health in [Health::Unhealthy, Health::Healthy, Health::Starting] {
-            assert_eq!(step(&record, &facts(Wanted::Running, &running(health))), Action::Stop);
+            assert_eq!(step(&record, &input(TaskGoal::Running, &running(health))), Action::Stop);
         }
         let text = "task: non-zero exit (137): dockerexec: unhealthy container";
-        assert_eq!(step(&record, &facts(Wanted::Running, &ended(137))), fails_after_start(text));
+        assert_eq!(step(&record, &input(TaskGoal::Running, &ended(137))), fails_after_start(text));
         // Docker calls this one complete, and does not replace it where only failures are replaced.
-        assert_eq!(step(&record, &facts(Wanted::Running, &ended(0))), fails_after_start("dockerexec: unhealthy container"));
+        assert_eq!(step(&record, &input(TaskGoal::Running, &ended(0))), fails_after_start("dockerexec: unhealthy container"));
     }
 }
 
 #[test]
 fn a_container_that_ended_or_vanished_fails_its_task() {
     for state in [TaskState::Starting, TaskState::Running] {
-        assert_eq!(next(state, Wanted::Running, &ended(3)), fails_after_start("task: non-zero exit (3)"));
-        assert_eq!(next(state, Wanted::Running, &Seen::Missing), fails("No such container: web.1.id"));
-        let died = Facts { died: Some(137), ..facts(Wanted::Running, &Seen::Missing) };
-        assert_eq!(step(&record(state), &died), fails("task: non-zero exit (137)"));
-        let end = Ended { exit_code: 128, error: "no space left".into() };
-        let seen = present(Phase::Ended(end));
-        assert_eq!(next(state, Wanted::Running, &seen), fails_after_start("task: non-zero exit (128): no space left"));
+        assert_eq!(next(state, TaskGoal::Running, &ended(3)), fails_after_start("task: non-zero exit (3)"));
+        assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), fails("No such container: web.1.id"));
+        let reported_exit_code = StepInput { reported_exit_code: Some(137), ..input(TaskGoal::Running, &Observation::Missing) };
+        assert_eq!(step(&record(state), &reported_exit_code), fails("task: non-zero exit (137)"));
+        let end = ExitStatus { exit_code: 128, error: "no space left".into() };
+        let observed = present(Phase::Exited(end));
+        assert_eq!(next(state, TaskGoal::Running, &observed), fails_after_start("task: non-zero exit (128): no space left"));
     }
 }
 
 #[test]
 fn a_task_that_is_not_wanted_stops_and_keeps_its_container() {
     for state in [TaskState::Assigned, TaskState::Preparing, TaskState::Ready, TaskState::Starting, TaskState::Running] {
-        assert_eq!(next(state, Wanted::Stopped, &Seen::Unknown), Action::Look);
-        assert_eq!(next(state, Wanted::Stopped, &running(Health::Healthy)), Action::Stop);
-        for over in [Seen::Missing, present(Phase::Created), ended(143)] {
-            assert_eq!(next(state, Wanted::Stopped, &over), moves(TaskState::Shutdown, "shutdown"));
+        assert_eq!(next(state, TaskGoal::Stopped, &Observation::Unknown), Action::Inspect);
+        assert_eq!(next(state, TaskGoal::Stopped, &running(Health::Healthy)), Action::Stop);
+        for over in [Observation::Missing, present(Phase::Created), ended(143)] {
+            assert_eq!(next(state, TaskGoal::Stopped, &over), moves(TaskState::Shutdown, "shutdown"));
         }
     }
 }
@@ -135,21 +135,21 @@ fn a_task_that_is_not_wanted_stops_and_keeps_its_container() {
 #[test]
 fn a_forgotten_task_leaves_nothing() {
     for state in [TaskState::Assigned, TaskState::Running, TaskState::Failed, TaskState::Orphaned] {
-        assert_eq!(next(state, Wanted::Gone, &Seen::Unknown), Action::Look);
-        assert_eq!(next(state, Wanted::Gone, &running(Health::Healthy)), Action::Stop);
-        assert_eq!(next(state, Wanted::Gone, &ended(0)), Action::Remove);
-        assert_eq!(next(state, Wanted::Gone, &present(Phase::Created)), Action::Remove);
-        assert_eq!(next(state, Wanted::Gone, &Seen::Missing), Action::Forget);
+        assert_eq!(next(state, TaskGoal::Removed, &Observation::Unknown), Action::Inspect);
+        assert_eq!(next(state, TaskGoal::Removed, &running(Health::Healthy)), Action::Stop);
+        assert_eq!(next(state, TaskGoal::Removed, &ended(0)), Action::Remove);
+        assert_eq!(next(state, TaskGoal::Removed, &present(Phase::Created)), Action::Remove);
+        assert_eq!(next(state, TaskGoal::Removed, &Observation::Missing), Action::Forget);
     }
 }
 
 #[test]
 fn a_task_that_is_over_is_left_alone_unless_its_container_runs() {
     for state in [TaskState::Complete, TaskState::Failed, TaskState::Rejected, TaskState::Orphaned] {
-        assert_eq!(next(state, Wanted::Running, &Seen::Unknown), Action::Rest);
-        assert_eq!(next(state, Wanted::Running, &Seen::Stale), Action::Look);
-        assert_eq!(next(state, Wanted::Running, &Seen::Missing), Action::Rest);
-        assert_eq!(next(state, Wanted::Running, &running(Health::Unchecked)), Action::Stop);
+        assert_eq!(next(state, TaskGoal::Running, &Observation::Unknown), Action::Wait);
+        assert_eq!(next(state, TaskGoal::Running, &Observation::Stale), Action::Inspect);
+        assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), Action::Wait);
+        assert_eq!(next(state, TaskGoal::Running, &running(Health::Unchecked)), Action::Stop);
     }
 }
 
@@ -158,40 +158,40 @@ fn an_agent_without_records_adopts_what_it_finds() {
     // The managers know the task as running, the agent knows nothing but that.
     let mut lost = record(TaskState::Running);
     lost.status.container_status = None;
-    let seen = running(Health::Unchecked);
-    assert_eq!(step(&lost, &facts(Wanted::Running, &seen)), moves(TaskState::Running, "started"));
+    let observed = running(Health::Unchecked);
+    assert_eq!(step(&lost, &input(TaskGoal::Running, &observed)), moves(TaskState::Running, "started"));
     // Neither do the managers: the container was found when it was to be created.
-    for (state, seen) in [(TaskState::Preparing, running(Health::Unchecked)), (TaskState::Ready, ended(1))] {
-        assert_eq!(next(state, Wanted::Running, &seen), moves(TaskState::Starting, "starting"));
+    for (state, observed) in [(TaskState::Preparing, running(Health::Unchecked)), (TaskState::Ready, ended(1))] {
+        assert_eq!(next(state, TaskGoal::Running, &observed), moves(TaskState::Starting, "starting"));
     }
     // It cannot have been started twice: the task has had its run.
-    assert_eq!(next(TaskState::Running, Wanted::Running, &present(Phase::Created)), fails("No such container: web.1.id"));
+    assert_eq!(next(TaskState::Running, TaskGoal::Running, &present(Phase::Created)), fails("No such container: web.1.id"));
 }
 
 #[test]
 fn refusals_reject_before_the_start_and_fail_after() {
     let text = || "No such image: x:latest".to_owned();
-    assert_eq!(refused(&record(TaskState::Preparing), None, text()).state, TaskState::Rejected);
-    assert_eq!(refused(&record(TaskState::Starting), None, text()).state, TaskState::Failed);
+    assert_eq!(after_fatal_error(&record(TaskState::Preparing), None, text()).state, TaskState::Rejected);
+    assert_eq!(after_fatal_error(&record(TaskState::Starting), None, text()).state, TaskState::Failed);
 }
 
 #[test]
 fn desired_states_of_the_managers() {
     for state in TaskState::ALL {
-        let wanted = match state {
-            state if *state <= TaskState::Ready => Wanted::Ready,
-            state if *state <= TaskState::Complete => Wanted::Running,
-            _ => Wanted::Stopped,
+        let goal = match state {
+            state if *state <= TaskState::Ready => TaskGoal::Ready,
+            state if *state <= TaskState::Complete => TaskGoal::Running,
+            _ => TaskGoal::Stopped,
         };
-        assert_eq!(Wanted::from_desired(*state), wanted, "{state}");
+        assert_eq!(TaskGoal::from_desired(*state), goal, "{state}");
     }
 }
 
 /// A world with one task, in which anything may happen at any time. See `any_history_ends_well`.
 struct World {
     record: TaskRecord,
-    wanted: Wanted,
-    seen: Seen,
+    goal: TaskGoal,
+    observed: Observation,
     image_ready: bool,
     /// What the engine really has.
     truth: Option<Phase>,
@@ -208,25 +208,25 @@ impl World {
     fn disturb(&mut self) {
         if self.chance(6) {
             self.truth = match self.truth.take() {
-                Some(Phase::Running(_)) if self.chance(2) => Some(Phase::Ended(Ended { exit_code: 1, error: String::new() })),
+                Some(Phase::Running(_)) if self.chance(2) => Some(Phase::Exited(ExitStatus { exit_code: 1, error: String::new() })),
                 Some(Phase::Running(running)) => {
                     let health = if self.chance(3) { Health::Unhealthy } else { Health::Healthy };
-                    Some(Phase::Running(Running { health, ..running }))
+                    Some(Phase::Running(RunningStatus { health, ..running }))
                 }
                 Some(_) if self.chance(4) => None,
                 other => other,
             };
-            self.seen = Seen::Stale;
+            self.observed = Observation::Stale;
         }
         if self.chance(10) {
-            self.wanted = match self.wanted {
-                Wanted::Ready => Wanted::Running,
-                Wanted::Running => Wanted::Stopped,
-                Wanted::Stopped | Wanted::Gone => Wanted::Gone,
+            self.goal = match self.goal {
+                TaskGoal::Ready => TaskGoal::Running,
+                TaskGoal::Running => TaskGoal::Stopped,
+                TaskGoal::Stopped | TaskGoal::Removed => TaskGoal::Removed,
             };
         }
         if self.chance(15) {
-            (self.seen, self.image_ready) = (Seen::Unknown, false); // The agent was restarted.
+            (self.observed, self.image_ready) = (Observation::Unknown, false); // The agent was restarted.
         }
     }
 
@@ -234,45 +234,45 @@ impl World {
     fn advance(&mut self) -> bool {
         let before = self.record.status.state;
         let fails = self.chance(8); // The engine does not answer.
-        let facts = Facts { image_ready: self.image_ready, ..facts(self.wanted, &self.seen) };
-        match step(&self.record, &facts) {
-            Action::Move(step) => {
+        let input = StepInput { image_ready: self.image_ready, ..input(self.goal, &self.observed) };
+        match step(&self.record, &input) {
+            Action::Transition(step) => {
                 assert!(step.state >= before, "{before} -> {}", step.state);
                 assert!(!before.is_terminal(), "{before} is an end");
-                self.record.apply(step, self.seen.container(), Timestamp::from_nanos(1));
+                self.record.apply(step, self.observed.container(), Timestamp::from_nanos(1));
             }
-            Action::Condemn => self.record.unhealthy = true,
+            Action::MarkUnhealthy => self.record.unhealthy = true,
             Action::Forget => return false,
-            Action::Rest => {}
-            _ if fails => self.seen = Seen::Stale,
-            Action::Look => {
-                self.seen = self.truth.clone().map_or(Seen::Missing, present);
-                self.record.note_container(self.seen.container());
+            Action::Wait => {}
+            _ if fails => self.observed = Observation::Stale,
+            Action::Inspect => {
+                self.observed = self.truth.clone().map_or(Observation::Missing, present);
+                self.record.set_container(self.observed.container());
             }
             Action::EnsureImage => self.image_ready = true,
             Action::Create => {
                 assert!(before < TaskState::Starting, "a task that ran gets no second container");
                 let phase = self.truth.get_or_insert(Phase::Created).clone();
-                self.seen = present(phase);
-                self.record.note_container(self.seen.container());
+                self.observed = present(phase);
+                self.record.set_container(self.observed.container());
             }
             Action::Start => {
                 assert_eq!(before, TaskState::Starting);
                 if self.truth == Some(Phase::Created) {
                     self.starts += 1;
-                    self.truth = Some(Phase::Running(Running { pid: 7, ..Running::default() }));
+                    self.truth = Some(Phase::Running(RunningStatus { pid: 7, ..RunningStatus::default() }));
                 }
-                self.seen = Seen::Stale;
+                self.observed = Observation::Stale;
             }
             Action::Stop => {
                 if matches!(self.truth, Some(Phase::Running(_))) {
-                    self.truth = Some(Phase::Ended(Ended { exit_code: 143, error: String::new() }));
+                    self.truth = Some(Phase::Exited(ExitStatus { exit_code: 143, error: String::new() }));
                 }
-                self.seen = Seen::Stale;
+                self.observed = Observation::Stale;
             }
             Action::Remove => {
-                assert_eq!(self.wanted, Wanted::Gone);
-                (self.truth, self.seen) = (None, Seen::Missing);
+                assert_eq!(self.goal, TaskGoal::Removed);
+                (self.truth, self.observed) = (None, Observation::Missing);
             }
         }
         true
@@ -284,8 +284,8 @@ fn any_history_ends_well() {
     for seed in 0..3_000 {
         let mut world = World {
             record: record(TaskState::Assigned),
-            wanted: if seed % 2 == 0 { Wanted::Ready } else { Wanted::Running },
-            seen: Seen::Missing,
+            goal: if seed % 2 == 0 { TaskGoal::Ready } else { TaskGoal::Running },
+            observed: Observation::Missing,
             image_ready: false,
             truth: None,
             starts: 0,
@@ -298,7 +298,7 @@ fn any_history_ends_well() {
         }
         assert!(world.starts <= 1, "seed {seed}: started {} times", world.starts);
         // Then it is quiet, and the task is to go.
-        world.wanted = Wanted::Gone;
+        world.goal = TaskGoal::Removed;
         for _ in 0..60 {
             known = known && world.advance();
         }

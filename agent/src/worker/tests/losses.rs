@@ -22,50 +22,50 @@ pub(super) fn spec_with_secret() -> SharedSpec {
 
 #[tokio::test(start_paused = true)]
 async fn a_private_image_waits_for_the_credentials_that_a_restart_took() {
-    let mut bed = Bed::new().await;
-    bed.engine.state().images_need_credentials = true;
-    bed.engine.set_down(true);
-    bed.assign(&[task(1)]).await;
-    bed.reaches(task(1).id, TaskState::Preparing).await;
-    bed.restart(true).await;
-    bed.engine.set_down(false);
-    bed.settle().await;
-    let waiting = bed.reaches(task(1).id, TaskState::Preparing).await;
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().images_need_credentials = true;
+    fixture.engine.set_down(true);
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Preparing).await;
+    fixture.restart(true).await;
+    fixture.engine.set_down(false);
+    fixture.settle().await;
+    let waiting = fixture.reaches(task(1).id, TaskState::Preparing).await;
     assert!(waiting.err.starts_with("No such image: busybox (waiting for a manager"), "{}", waiting.err);
     let auth = RegistryAuth::parse("eyJ1c2VybmFtZSI6ImEifQ==").expect("is JSON").expect("has a name");
     let payloads = PayloadOrders { registry_auths: vec![(task(1).spec, Arc::new(auth))], ..PayloadOrders::default() };
-    bed.assign_with(&[task(1)], payloads).await;
-    bed.reaches(task(1).id, TaskState::Running).await;
+    fixture.assign_with(&[task(1)], payloads).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_image_without_credentials_is_final_once_the_managers_have_spoken() {
-    let mut bed = Bed::new().await;
-    bed.engine.state().images_need_credentials = true;
-    bed.assign(&[task(1)]).await;
-    assert_eq!(bed.reaches(task(1).id, TaskState::Rejected).await.err, "No such image: busybox");
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().images_need_credentials = true;
+    fixture.assign(&[task(1)]).await;
+    assert_eq!(fixture.reaches(task(1).id, TaskState::Rejected).await.err, "No such image: busybox");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_prepared_container_gets_the_files_back_that_a_reboot_took() {
     for reboots in [false, true] {
-        let mut bed = Bed::new().await;
+        let mut fixture = Fixture::new().await;
         let with_secret = AssignedTask { spec: spec_with_secret().id, ..task(1) };
         let payloads = PayloadOrders { secrets: vec![secret()], ..PayloadOrders::default() };
-        bed.assign_with(&[desired(TaskState::Ready, &with_secret)], payloads.clone()).await;
-        bed.reaches(task(1).id, TaskState::Ready).await;
-        bed.restart(true).await;
+        fixture.assign_with(&[desired(TaskState::Ready, &with_secret)], payloads.clone()).await;
+        fixture.reaches(task(1).id, TaskState::Ready).await;
+        fixture.restart(true).await;
         if reboots {
-            bed.engine.state().lost_files.insert(task(1).id);
+            fixture.engine.state().lost_files.insert(task(1).id);
         }
         // What a restarted agent hears first may leave the secret for the next message.
-        bed.assign(std::slice::from_ref(&with_secret)).await;
+        fixture.assign(std::slice::from_ref(&with_secret)).await;
         if reboots {
-            bed.settle().await;
-            assert_eq!(bed.reaches(task(1).id, TaskState::Starting).await.err, "secret key has not arrived yet");
-            bed.assign_with(&[with_secret], payloads).await;
+            fixture.settle().await;
+            assert_eq!(fixture.reaches(task(1).id, TaskState::Starting).await.err, "secret key has not arrived yet");
+            fixture.assign_with(&[with_secret], payloads).await;
         }
-        bed.reaches(task(1).id, TaskState::Running).await;
+        fixture.reaches(task(1).id, TaskState::Running).await;
     }
 }
 
@@ -84,7 +84,7 @@ impl SmallDisk {
         while file.write_all(&[1; 4096]).is_ok() {}
     }
 
-    fn clear_up(&self) {
+    fn free_space(&self) {
         std::fs::remove_file(self.0.path().join("filler")).expect("was filled");
     }
 }
@@ -102,35 +102,35 @@ async fn a_full_disk_costs_the_records_only_as_long_as_it_is_full() {
     }
     for full_at_start in [false, true] {
         let disk = SmallDisk::new();
-        let folder = tempfile::tempdir_in(disk.0.path()).expect("a folder");
+        let directory = tempfile::tempdir_in(disk.0.path()).expect("a folder");
         if full_at_start {
             disk.fill();
         }
-        let mut bed = Bed::in_folder(folder).await;
-        bed.assign(&[task(1)]).await;
-        bed.reaches(task(1).id, TaskState::Running).await;
-        bed.settle().await;
+        let mut fixture = Fixture::in_directory(directory).await;
+        fixture.assign(&[task(1)]).await;
+        fixture.reaches(task(1).id, TaskState::Running).await;
+        fixture.settle().await;
         if !full_at_start {
             disk.fill();
         }
-        bed.write_much().await;
-        disk.clear_up();
-        bed.settle().await;
-        let newest = bed.worker.generation();
-        bed.restart(true).await;
-        assert_eq!(bed.worker.generation(), newest, "all is written again");
-        bed.reaches(task(1).id, TaskState::Running).await;
+        fixture.write_much().await;
+        disk.free_space();
+        fixture.settle().await;
+        let newest = fixture.worker.generation();
+        fixture.restart(true).await;
+        assert_eq!(fixture.worker.generation(), newest, "all is written again");
+        fixture.reaches(task(1).id, TaskState::Running).await;
         disk.fill();
-        bed.write_much().await;
-        let newest = bed.worker.generation();
-        bed.restart(true).await;
+        fixture.write_much().await;
+        let newest = fixture.worker.generation();
+        fixture.restart(true).await;
         // Without the old records there may be room for new ones.
-        let found = bed.worker.generation();
+        let found = fixture.worker.generation();
         assert!(found == newest || found == Generation::default(), "old records are found: {found:?}");
     }
 }
 
-impl Bed {
+impl Fixture {
     /// More than what is left of the pages that the database has already.
     async fn write_much(&mut self) {
         let many: Vec<AssignedTask> = (1..200).map(task).collect();

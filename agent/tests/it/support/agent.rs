@@ -24,14 +24,14 @@ use swarm_types::{ClusterId, NodeId};
 pub(crate) const MANAGER_TEST: &str = "node::the_manager_process";
 
 /// A folder with an agent in it.
-pub(crate) struct AgentBench {
+pub(crate) struct AgentFixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) socket: PathBuf,
     pub(crate) state: PathBuf,
     child: Option<Child>,
 }
 
-impl AgentBench {
+impl AgentFixture {
     /// Prepares a folder; nothing runs yet.
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
@@ -77,14 +77,14 @@ impl AgentBench {
         self.start_with(&[]).await;
     }
 
-    /// As [`AgentBench::start`], with these environment variables.
+    /// As [`AgentFixture::start`], with these environment variables.
     pub(crate) async fn start_with(&mut self, variables: &[(&str, &str)]) {
         let mut command = self.command();
         command.envs(variables.iter().copied());
         self.start_command(command).await;
     }
 
-    /// As [`AgentBench::start_with`], with a unit that runs the manager.
+    /// As [`AgentFixture::start_with`], with a unit that runs the manager.
     pub(crate) async fn start_with_unit(&mut self, unit: &str, variables: &[(&str, &str)]) {
         let mut command = self.command();
         command.envs(variables.iter().copied()).args(["--manager-unit", unit]);
@@ -97,7 +97,7 @@ impl AgentBench {
         until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok()).await;
     }
 
-    /// As [`AgentBench::start`], with a socket that a service manager made before.
+    /// As [`AgentFixture::start`], with a socket that a service manager made before.
     pub(crate) async fn start_on(&mut self, socket: std::os::unix::net::UnixListener) {
         let agent = self.command();
         let script = "exec 3<&0 </dev/null; export LISTEN_FDS=1 LISTEN_PID=$$; exec \"$0\" \"$@\"";
@@ -118,7 +118,7 @@ impl AgentBench {
         nix::sys::signal::kill(self.pid(), signal).expect("the agent runs");
         let mut child = self.child.take().expect("the agent runs");
         let waited = tokio::task::spawn_blocking(move || child.wait().expect("waits"));
-        super::soon("the agent's end", waited).await.expect("no panic").code()
+        super::with_timeout("the agent's end", waited).await.expect("no panic").code()
     }
 
     pub(crate) async fn post(&self, path: &str, body: &str) -> (u16, String) {
@@ -175,7 +175,7 @@ impl AgentBench {
     }
 
     /// Names in the state folder, without the lock and the manager's log.
-    pub(crate) fn left_over(&self) -> Vec<String> {
+    pub(crate) fn leftover_files(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.state).expect("a state folder");
         let names = entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
         let mut names: Vec<String> = names.filter(|name| name != "agent.lock" && name != "manager.log").collect();
@@ -184,7 +184,7 @@ impl AgentBench {
     }
 }
 
-impl Drop for AgentBench {
+impl Drop for AgentFixture {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             drop(child.kill());
@@ -203,7 +203,7 @@ pub(crate) fn free_port() -> u16 {
 }
 
 /// The manager process: what the agent started with its usual flags.
-pub(crate) async fn be_manager() {
+pub(crate) async fn run_fake_manager() {
     let Some(dir) = std::env::var_os("FAKE_MANAGER_DIR") else {
         return;
     };
@@ -223,7 +223,7 @@ pub(crate) async fn be_manager() {
     fs::create_dir_all(&state).expect("makes its folder");
     let certificates = CertStore::new(Path::new(&flag("--certs").expect("certificates")).parent().expect("a folder"));
     if let Some(file) = flag("--init").filter(|_| !state.join("ca.pem").exists()) {
-        make_cluster(&state, &certificates, &file);
+        create_cluster(&state, &certificates, &file);
     }
     let socket = PathBuf::from(flag("--socket").expect("a socket"));
     // As the manager does, for as long as it runs.
@@ -243,13 +243,13 @@ pub(crate) async fn be_manager() {
         status["remote_managers"] = serde_json::json!([{"NodeID": node, "Addr": flag("--advertise-addr")}]);
         if is_ready {
             let fake = FakeCluster::with(ca, cluster, node, &listen).await;
-            tokio::spawn(fake.be_polite(swarm_types::Role::Manager));
+            tokio::spawn(fake.accept_all_sessions(swarm_types::Role::Manager));
         }
     }
     serve_status(&socket, status).await;
 }
 
-fn make_cluster(state: &Path, certificates: &CertStore, file: &str) {
+fn create_cluster(state: &Path, certificates: &CertStore, file: &str) {
     let init: serde_json::Value = serde_json::from_slice(&fs::read(file).expect("reads")).expect("JSON");
     assert_eq!(init["hostname"], "test-host");
     let ca = RootCa::create(SystemTime::now()).expect("a root");

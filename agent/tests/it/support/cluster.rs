@@ -31,13 +31,13 @@ pub(crate) const VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 /// A cluster with one manager.
 pub(crate) struct FakeCluster {
     pub(crate) addr: SocketAddr,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ServerState>,
     sessions: mpsc::UnboundedReceiver<SessionPeer>,
     stop: CancellationToken,
 }
 
 /// What the cluster is, and what it was asked.
-pub(crate) struct Shared {
+pub(crate) struct ServerState {
     pub(crate) ca: RootCa,
     pub(crate) cluster_id: ClusterId,
     pub(crate) manager_id: NodeId,
@@ -49,36 +49,36 @@ pub(crate) struct Shared {
     pub(crate) refusal: Mutex<Option<(StatusCode, String)>>,
     /// How far the manager's clock is behind that of this host.
     pub(crate) behind: Mutex<Duration>,
-    asked: Mutex<Vec<String>>,
+    requests: Mutex<Vec<String>>,
     new_sessions: mpsc::UnboundedSender<SessionPeer>,
 }
 
 /// The manager's end of a session.
 pub(crate) struct SessionPeer {
-    pub(crate) said: mpsc::UnboundedReceiver<FromAgent>,
+    pub(crate) messages_rx: mpsc::UnboundedReceiver<FromAgent>,
     outgoing: mpsc::Sender<Result<Frame<Bytes>, Infallible>>,
 }
 
 impl SessionPeer {
-    pub(crate) async fn say(&self, message: &FromManager) {
+    pub(crate) async fn send(&self, message: &FromManager) {
         let frame = encode(message).expect("encodes");
         drop(self.outgoing.send(Ok(Frame::data(frame))).await);
     }
 
-    pub(crate) async fn hear(&mut self) -> FromAgent {
-        super::soon("a message of the agent", self.said.recv()).await.expect("the session is open")
+    pub(crate) async fn receive(&mut self) -> FromAgent {
+        super::with_timeout("a message of the agent", self.messages_rx.recv()).await.expect("the session is open")
     }
 
     pub(crate) async fn welcome(&mut self) {
-        self.welcome_by(None).await;
+        self.welcome_with_clock(None).await;
     }
 
     /// Accepts the session as a manager whose clock says this.
-    pub(crate) async fn welcome_by(&mut self, clock: Option<Timestamp>) {
-        let hello = self.hear().await;
+    pub(crate) async fn welcome_with_clock(&mut self, clock: Option<Timestamp>) {
+        let hello = self.receive().await;
         assert!(matches!(hello, FromAgent::Hello(_)), "{hello:?}");
         let session_id = SessionId::from_random([5; 16]);
-        self.say(&FromManager::Welcome { session_id, heartbeat_period: 1_000_000_000, clock }).await;
+        self.send(&FromManager::Welcome { session_id, heartbeat_period: 1_000_000_000, clock }).await;
     }
 }
 
@@ -97,7 +97,7 @@ impl FakeCluster {
     pub(crate) async fn with(ca: RootCa, cluster_id: ClusterId, manager_id: NodeId, listen: &str) -> Self {
         let digest = ca.roots().digest();
         let (new_sessions, sessions) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ServerState {
             cluster_id,
             manager_id,
             worker_token: JoinToken::generate(digest).expect("randomness"),
@@ -105,7 +105,7 @@ impl FakeCluster {
             renew_as: Mutex::new(Role::Worker),
             refusal: Mutex::new(None),
             behind: Mutex::default(),
-            asked: Mutex::default(),
+            requests: Mutex::default(),
             new_sessions,
             ca,
         });
@@ -121,13 +121,13 @@ impl FakeCluster {
         Self { addr, shared, sessions, stop }
     }
 
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.shared.asked()
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.shared.requests()
     }
 
     /// The next session that an agent opens.
     pub(crate) async fn session(&mut self) -> SessionPeer {
-        super::soon("a session", self.sessions.recv()).await.expect("the cluster runs")
+        super::with_timeout("a session", self.sessions.recv()).await.expect("the cluster runs")
     }
 
     /// As [`FakeCluster::session`], for tests that expect none.
@@ -140,15 +140,15 @@ impl FakeCluster {
     }
 
     /// Accepts every session and gives orders with this role, as long as the cluster lives.
-    pub(crate) async fn be_polite(mut self, role: swarm_types::Role) {
+    pub(crate) async fn accept_all_sessions(mut self, role: swarm_types::Role) {
         while let Some(mut peer) = self.sessions.recv().await {
             let orders = self.orders(1, role);
             tokio::spawn(async move {
                 peer.welcome().await;
-                peer.say(&FromManager::Node(orders)).await;
-                while let Some(message) = peer.said.recv().await {
+                peer.send(&FromManager::Node(orders)).await;
+                while let Some(message) = peer.messages_rx.recv().await {
                     if let FromAgent::Statuses { seq, .. } = message {
-                        peer.say(&FromManager::StatusesTaken { seq }).await;
+                        peer.send(&FromManager::StatusesTaken { seq }).await;
                     }
                 }
             });
@@ -174,7 +174,7 @@ impl Drop for FakeCluster {
     }
 }
 
-async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Shared>, addr: SocketAddr, stop: CancellationToken) {
+async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<ServerState>, addr: SocketAddr, stop: CancellationToken) {
     while let Ok((stream, _)) = listener.accept().await {
         let (acceptor, shared) = (acceptor.clone(), Arc::clone(&shared));
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
@@ -185,7 +185,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Shared
             let peer = Peer::from_chain(chain.as_deref()).expect("a node's certificate or none");
             let service = service_fn(move |request| {
                 let (shared, peer) = (Arc::clone(&shared), peer.clone());
-                async move { Ok::<_, Infallible>(shared.answer(request, &peer, addr).await) }
+                async move { Ok::<_, Infallible>(shared.handle(request, &peer, addr).await) }
             });
             drop(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(tls), service).await);
         }));
@@ -198,9 +198,9 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
     response
 }
 
-impl Shared {
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.asked.lock().expect("not poisoned").clone()
+impl ServerState {
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.requests.lock().expect("not poisoned").clone()
     }
 
     fn sign(&self, csr: &str, node: NodeId, role: Role) -> String {
@@ -209,10 +209,10 @@ impl Shared {
         self.ca.sign_csr(csr, subject, VALIDITY, SystemTime::now() - behind).expect("signs")
     }
 
-    async fn answer(&self, request: Request<Incoming>, peer: &Peer, addr: SocketAddr) -> Response<Body> {
+    async fn handle(&self, request: Request<Incoming>, peer: &Peer, addr: SocketAddr) -> Response<Body> {
         let path = request.uri().path().to_owned();
-        let who = peer.identity().map_or("nobody".to_owned(), |identity| format!("{} {}", identity.role, identity.node_id));
-        self.asked.lock().expect("not poisoned").push(format!("{} {path} by {who}", request.method()));
+        let caller = peer.identity().map_or("nobody".to_owned(), |identity| format!("{} {}", identity.role, identity.node_id));
+        self.requests.lock().expect("not poisoned").push(format!("{} {path} by {caller}", request.method()));
         match path.as_str() {
             "/ca/root" => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),
             "/ca/issue" => self.issue(request, addr).await,
@@ -245,11 +245,11 @@ impl Shared {
         };
         let node_id = NodeId::from_random(random());
         let certificate = self.sign(body["csr"].as_str().expect("a request"), node_id, role);
-        let answer = serde_json::json!({
+        let response = serde_json::json!({
             "node_id": node_id, "cluster_id": self.cluster_id, "role": role.to_string(), "certificate": certificate,
             "root_ca": self.ca.cert_pem(), "managers": [{"NodeID": self.manager_id, "Addr": addr.to_string()}],
         });
-        reply(StatusCode::OK, answer.to_string())
+        reply(StatusCode::OK, response.to_string())
     }
 
     async fn renew(&self, request: Request<Incoming>, peer: &Peer) -> Response<Body> {
@@ -264,10 +264,10 @@ impl Shared {
         let role = *self.renew_as.lock().expect("not poisoned");
         let node_id = NodeId::parse(&identity.node_id).expect("an id");
         let certificate = self.sign(body["csr"].as_str().expect("a request"), node_id, role);
-        let answer = serde_json::json!({
+        let response = serde_json::json!({
             "role": role.to_string(), "certificate": certificate, "root_ca": self.ca.cert_pem(),
         });
-        reply(StatusCode::OK, answer.to_string())
+        reply(StatusCode::OK, response.to_string())
     }
 
     fn session(&self, request: Request<Incoming>) -> Response<Body> {
@@ -275,18 +275,18 @@ impl Shared {
             return refusal;
         }
         let (outgoing, queue) = mpsc::channel(16);
-        let (heard, said) = mpsc::unbounded_channel();
+        let (messages_tx, messages_rx) = mpsc::unbounded_channel();
         let mut body = request.into_body();
         tokio::spawn(async move {
             let mut decoder = FrameDecoder::default();
             while let Some(Ok(frame)) = body.frame().await {
                 decoder.extend(frame.data_ref().map_or(&[], |data| &data[..]));
                 while let Some(message) = decoder.next_value().expect("frames") {
-                    drop(heard.send(message));
+                    drop(messages_tx.send(message));
                 }
             }
         });
-        drop(self.new_sessions.send(SessionPeer { said, outgoing }));
+        drop(self.new_sessions.send(SessionPeer { messages_rx, outgoing }));
         Response::new(StreamBody::new(ReceiverStream::new(queue)).boxed_unsync())
     }
 }

@@ -28,36 +28,42 @@ use tokio_util::sync::CancellationToken;
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// What it says of itself, and what it was asked.
-pub(crate) struct FakeEngine {
+pub(crate) struct FakeDockerd {
     pub(crate) socket: PathBuf,
     stop: CancellationToken,
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
 }
 
-struct Shared {
+struct ServerState {
     api: &'static str,
     min_api: &'static str,
     version: &'static str,
-    asked: Mutex<Vec<String>>,
+    requests: Mutex<Vec<String>>,
     open_streams: AtomicUsize,
     stop: CancellationToken,
 }
 
-impl FakeEngine {
+impl FakeDockerd {
     /// Serves on this socket until dropped.
     pub(crate) fn start(socket: &Path, version: &'static str, api: &'static str, min_api: &'static str) -> Self {
         drop(std::fs::remove_file(socket));
         let listener = UnixListener::bind(socket).expect("binds");
         let stop = CancellationToken::new();
-        let shared =
-            Arc::new(Shared { api, min_api, version, asked: Mutex::default(), open_streams: AtomicUsize::new(0), stop: stop.clone() });
+        let shared = Arc::new(ServerState {
+            api,
+            min_api,
+            version,
+            requests: Mutex::default(),
+            open_streams: AtomicUsize::new(0),
+            stop: stop.clone(),
+        });
         tokio::spawn(stop.clone().run_until_cancelled_owned(accept(listener, Arc::clone(&shared))));
         Self { socket: socket.to_owned(), stop, shared }
     }
 
     /// Every request so far: method and path.
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.shared.asked.lock().expect("no test panicked with it").clone()
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.shared.requests.lock().expect("no test panicked with it").clone()
     }
 
     /// Streams that are being written.
@@ -66,21 +72,21 @@ impl FakeEngine {
     }
 }
 
-impl Drop for FakeEngine {
+impl Drop for FakeDockerd {
     fn drop(&mut self) {
         self.stop.cancel();
         drop(std::fs::remove_file(&self.socket));
     }
 }
 
-async fn accept(listener: UnixListener, shared: Arc<Shared>) {
+async fn accept(listener: UnixListener, shared: Arc<ServerState>) {
     while let Ok((stream, _)) = listener.accept().await {
         let shared = Arc::clone(&shared);
         let stop = shared.stop.clone();
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let service = service_fn(|request| {
                 let shared = Arc::clone(&shared);
-                async move { Ok::<_, Infallible>(shared.answer(request).await) }
+                async move { Ok::<_, Infallible>(shared.handle(request).await) }
             });
             drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades().await);
         }));
@@ -91,10 +97,10 @@ fn text(body: impl Into<Bytes>) -> Response<Body> {
     Response::new(Full::new(body.into()).boxed_unsync())
 }
 
-impl Shared {
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+impl ServerState {
+    async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
-        self.asked.lock().expect("no test panicked with it").push(format!("{} {path}", request.method()));
+        self.requests.lock().expect("no test panicked with it").push(format!("{} {path}", request.method()));
         let bare = path.split('?').next().unwrap_or_default();
         let bare = match bare.strip_prefix("/v") {
             Some(rest) if rest.starts_with(|c: char| c.is_ascii_digit()) => rest.find('/').map_or("/", |at| &rest[at..]),

@@ -3,9 +3,9 @@
 #![allow(dead_code, reason = "each test program uses its part")]
 
 pub(crate) mod agent;
-pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod engine;
+pub(crate) mod gateway;
 pub(crate) mod raw;
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// Waits for a future that must not hang.
-pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(DEADLINE, future).await {
         Ok(value) => value,
         Err(_) => panic!("{what} did not come about"),

@@ -1,6 +1,6 @@
 //! An HTTP/1.1 client on the level of bytes.
 
-use super::soon;
+use super::with_timeout;
 use std::path::Path;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -8,7 +8,7 @@ use tokio::{
 };
 
 /// A connection, and what was read beyond what was asked for.
-pub(crate) struct Raw {
+pub(crate) struct RawConnection {
     pub(crate) stream: UnixStream,
     rest: Vec<u8>,
 }
@@ -30,14 +30,14 @@ impl Head {
     }
 }
 
-impl Raw {
+impl RawConnection {
     pub(crate) async fn connect(path: &Path) -> Self {
-        let stream = soon("a connection", UnixStream::connect(path)).await.expect("the socket is served");
+        let stream = with_timeout("a connection", UnixStream::connect(path)).await.expect("the socket is served");
         Self { stream, rest: Vec::new() }
     }
 
     pub(crate) async fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        soon("sending", self.stream.write_all(bytes.as_ref())).await.expect("the other side reads");
+        with_timeout("sending", self.stream.write_all(bytes.as_ref())).await.expect("the other side reads");
     }
 
     pub(crate) async fn end_sending(&mut self) {
@@ -46,7 +46,7 @@ impl Raw {
 
     async fn more(&mut self) -> usize {
         let mut buffer = vec![0; 65536];
-        let length = soon("bytes", self.stream.read(&mut buffer)).await.expect("the other side is there");
+        let length = with_timeout("bytes", self.stream.read(&mut buffer)).await.expect("the other side is there");
         self.rest.extend_from_slice(&buffer[..length]);
         length
     }
@@ -113,7 +113,7 @@ impl Raw {
 
 /// One request with a body of known length; status, head and body of the answer.
 pub(crate) async fn call(socket: &Path, method: &str, path: &str, body: &str) -> (Head, String) {
-    let mut raw = Raw::connect(socket).await;
+    let mut raw = RawConnection::connect(socket).await;
     let length = body.len();
     raw.send(format!("{method} {path} HTTP/1.1\r\nHost: docker\r\nContent-Length: {length}\r\n\r\n{body}")).await;
     let head = raw.head().await;

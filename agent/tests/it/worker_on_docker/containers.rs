@@ -1,6 +1,6 @@
 //! What of a service's template reaches its containers.
 
-use super::bed::{Bed, shell, spec_of, task, with_ports};
+use super::fixture::{Fixture, shell, spec_of, task, with_ports};
 use swarm_types::{
     ContainerSpec, DnsConfig, Driver, Limits, Mount, MountType, PortConfig, Privileges, PublishMode, ResourceRequirements, Resources,
     SeccompOpts, TaskState, TmpfsOptions, Ulimit,
@@ -54,7 +54,7 @@ fn everything() -> ContainerSpec {
 
 #[tokio::test]
 async fn everything_in_a_template_reaches_the_container() {
-    let Some(mut bed) = Bed::new(120).await else {
+    let Some(mut fixture) = Fixture::new(120).await else {
         return;
     };
     let port = PortConfig { target_port: 80, publish_mode: PublishMode::Host, ..PortConfig::default() };
@@ -66,9 +66,9 @@ async fn everything_in_a_template_reaches_the_container() {
         ..ResourceRequirements::default()
     });
     let one = task(&spec, 4);
-    bed.assign(vec![spec.clone()], vec![one.clone()]).await;
-    let running = bed.reaches(one.id, TaskState::Running).await;
-    let container = bed.inspect(&running).await;
+    fixture.assign(vec![spec.clone()], vec![one.clone()]).await;
+    let running = fixture.reaches(one.id, TaskState::Running).await;
+    let container = fixture.inspect(&running).await;
     assert_eq!(container.name.as_deref(), Some(format!("/service120.4.{}", one.id).as_str()));
     let config = container.config.expect("there");
     let labels = config.labels.expect("there");
@@ -76,7 +76,7 @@ async fn everything_in_a_template_reaches_the_container() {
         ("mine", "1"),
         ("com.docker.swarm.task", ""),
         ("com.docker.swarm.task.id", one.id.as_str()),
-        ("com.docker.swarm.node.id", bed.node_id.as_str()),
+        ("com.docker.swarm.node.id", fixture.node_id.as_str()),
         ("com.docker.swarm.service.name", "service120"),
     ] {
         assert_eq!(labels.get(key).map(String::as_str), Some(value), "{key}");
@@ -112,31 +112,31 @@ async fn everything_in_a_template_reaches_the_container() {
     assert_eq!(volume.name.as_deref(), Some(format!("swarm-test-{}", one.id).as_str()));
     assert_eq!(mounts.iter().find(|m| m.destination.as_deref() == Some("/b")).and_then(|m| m.rw), Some(false));
     let volume = volume.name.clone().expect("named");
-    let docker = bed.docker.clone();
-    bed.close().await;
+    let docker = fixture.docker.clone();
+    fixture.close().await;
     docker.remove_volume(&volume, None::<bollard::query_parameters::RemoveVolumeOptions>).await.expect("a named volume stays");
 }
 
 #[tokio::test]
 async fn anonymous_volumes_go_with_their_container() {
-    let Some(mut bed) = Bed::new(121).await else {
+    let Some(mut fixture) = Fixture::new(121).await else {
         return;
     };
     let mounts = vec![Mount { kind: MountType::Volume, target: "/data".into(), ..Mount::default() }];
     let spec = spec_of(121, ContainerSpec { args: shell("sleep 600"), mounts, ..ContainerSpec::default() });
     let one = task(&spec, 1);
-    bed.assign(vec![spec], vec![one.clone()]).await;
-    let running = bed.reaches(one.id, TaskState::Running).await;
-    let mounts = bed.inspect(&running).await.mounts.expect("there");
+    fixture.assign(vec![spec], vec![one.clone()]).await;
+    let running = fixture.reaches(one.id, TaskState::Running).await;
+    let mounts = fixture.inspect(&running).await.mounts.expect("there");
     let volume = mounts[0].name.clone().expect("the engine names it");
-    let docker = bed.docker.clone();
-    bed.close().await;
+    let docker = fixture.docker.clone();
+    fixture.close().await;
     assert!(docker.inspect_volume(&volume).await.is_err());
 }
 
 #[tokio::test]
 async fn the_host_is_described() {
-    let Some(host) = super::bed::docker_host() else {
+    let Some(host) = super::fixture::docker_host() else {
         return;
     };
     let executor =

@@ -8,9 +8,9 @@ use swarm_types::{
 const API_20_10: ApiVersion = ApiVersion::new(1, 41);
 const API_NEW: ApiVersion = ApiVersion::new(1, 53);
 
-fn order(spec: ContainerSpec) -> ContainerOrder {
+fn config(spec: ContainerSpec) -> ContainerConfig {
     let task_id = TaskId::from_random([1; 16]);
-    ContainerOrder {
+    ContainerConfig {
         task_id,
         node_id: NodeId::from_random([2; 16]),
         service_id: Some(ServiceId::from_random([3; 16])),
@@ -30,18 +30,18 @@ fn order(spec: ContainerSpec) -> ContainerOrder {
 }
 
 /// The engine's networks of an order: called as the cluster's.
-fn places(order: &ContainerOrder) -> Places {
-    Places { names: order.attachments.iter().map(|attachment| attachment.name.clone()).collect(), ..Places::default() }
+fn setup(config: &ContainerConfig) -> NetworkSetup {
+    NetworkSetup { names: config.attachments.iter().map(|attachment| attachment.name.clone()).collect(), ..NetworkSetup::default() }
 }
 
-fn sent(order: &ContainerOrder, api: ApiVersion) -> Value {
-    let body = create_body(order, &places(order), api).expect("the engine can do it");
+fn sent(config: &ContainerConfig, api: ApiVersion) -> Value {
+    let body = create_body(config, &setup(config), api).expect("the engine can do it");
     serde_json::to_value(body).expect("serializes")
 }
 
 /// What is sent, without the labels of the system.
-fn sent_but_labels(order: &ContainerOrder) -> Value {
-    let mut body = sent(order, API_NEW);
+fn sent_but_labels(config: &ContainerConfig) -> Value {
+    let mut body = sent(config, API_NEW);
     body.as_object_mut().expect("an object").remove("Labels");
     body
 }
@@ -56,8 +56,8 @@ fn pairs(pairs: &[(&str, &str)]) -> std::collections::BTreeMap<String, String> {
 
 #[test]
 fn a_bare_spec_leaves_everything_to_the_engine() {
-    let got = sent(&order(ContainerSpec::default()), API_20_10);
-    let order = order(ContainerSpec::default());
+    let got = sent(&config(ContainerSpec::default()), API_20_10);
+    let config = config(ContainerSpec::default());
     assert_eq!(
         got,
         json!({
@@ -65,10 +65,10 @@ fn a_bare_spec_leaves_everything_to_the_engine() {
             "HostConfig": {},
             "Labels": {
                 "com.docker.swarm.task": "",
-                "com.docker.swarm.task.id": order.task_id,
-                "com.docker.swarm.task.name": order.name,
-                "com.docker.swarm.node.id": order.node_id,
-                "com.docker.swarm.service.id": order.service_id,
+                "com.docker.swarm.task.id": config.task_id,
+                "com.docker.swarm.task.name": config.name,
+                "com.docker.swarm.node.id": config.node_id,
+                "com.docker.swarm.service.id": config.service_id,
                 "com.docker.swarm.service.name": "web",
             },
         })
@@ -78,15 +78,15 @@ fn a_bare_spec_leaves_everything_to_the_engine() {
 #[test]
 fn labels_of_the_system_win() {
     let labels = pairs(&[("mine", "1"), ("com.docker.swarm.task.id", "forged")]);
-    let order = order(ContainerSpec { labels, ..ContainerSpec::default() });
-    let got = sent(&order, API_20_10);
+    let config = config(ContainerSpec { labels, ..ContainerSpec::default() });
+    let got = sent(&config, API_20_10);
     assert_eq!(got["Labels"]["mine"], "1");
-    assert_eq!(got["Labels"]["com.docker.swarm.task.id"], json!(order.task_id));
+    assert_eq!(got["Labels"]["com.docker.swarm.task.id"], json!(config.task_id));
 }
 
 #[test]
 fn the_process_of_a_spec() {
-    let order = order(ContainerSpec {
+    let config = config(ContainerSpec {
         command: words(&["/bin/app"]),
         args: words(&["--fast"]),
         hostname: "h".into(),
@@ -119,7 +119,7 @@ fn the_process_of_a_spec() {
         ..ContainerSpec::default()
     });
     assert_eq!(
-        sent_but_labels(&order),
+        sent_but_labels(&config),
         json!({
             "Image": "busybox:latest",
             "Entrypoint": ["/bin/app"],
@@ -158,41 +158,41 @@ fn the_process_of_a_spec() {
 #[test]
 fn a_check_of_none_is_kept_and_turns_the_images_check_off() {
     let healthcheck = swarm_types::HealthConfig { test: words(&["NONE"]), ..Default::default() };
-    let order = order(ContainerSpec { healthcheck: Some(healthcheck), ..ContainerSpec::default() });
-    assert_eq!(sent_but_labels(&order)["Healthcheck"], json!({"Test": ["NONE"]}));
+    let config = config(ContainerSpec { healthcheck: Some(healthcheck), ..ContainerSpec::default() });
+    assert_eq!(sent_but_labels(&config)["Healthcheck"], json!({"Test": ["NONE"]}));
 }
 
 #[test]
 fn limits_reach_the_engine_and_reservations_do_not() {
     let limits = Limits { nano_cpus: 500_000_000, memory_bytes: 64 << 20, pids: 50, generic_resources: vec![] };
     let reservations = Resources { nano_cpus: 1_000_000_000, memory_bytes: 1 << 30, generic_resources: vec![] };
-    let mut order = order(ContainerSpec::default());
+    let mut config = config(ContainerSpec::default());
     let mut resources = ResourceRequirements {
         limits: Some(limits),
         reservations: Some(reservations),
         swap_bytes: Some(32 << 20),
         memory_swappiness: Some(10),
     };
-    order.resources = Some(resources.clone());
+    config.resources = Some(resources.clone());
     assert_eq!(
-        sent(&order, API_20_10)["HostConfig"],
+        sent(&config, API_20_10)["HostConfig"],
         json!({
             "NanoCpus": 500_000_000, "Memory": 64 << 20, "PidsLimit": 50, "MemorySwap": 96 << 20, "MemorySwappiness": 10,
         })
     );
     resources.swap_bytes = Some(-1);
     resources.memory_swappiness = Some(-1);
-    order.resources = Some(resources.clone());
-    let got = sent(&order, API_20_10);
+    config.resources = Some(resources.clone());
+    let got = sent(&config, API_20_10);
     assert_eq!((&got["HostConfig"]["MemorySwap"], &got["HostConfig"]["MemorySwappiness"]), (&json!(-1), &Value::Null));
     resources.limits = None;
-    order.resources = Some(resources);
-    assert_eq!(sent(&order, API_20_10)["HostConfig"], json!({}));
+    config.resources = Some(resources);
+    assert_eq!(sent(&config, API_20_10)["HostConfig"], json!({}));
 }
 
 #[test]
 fn mounts_with_all_their_options() {
-    let order = order(ContainerSpec {
+    let config = config(ContainerSpec {
         mounts: vec![
             swarm_types::Mount {
                 kind: Kind::Bind,
@@ -232,7 +232,7 @@ fn mounts_with_all_their_options() {
         ..ContainerSpec::default()
     });
     assert_eq!(
-        sent_but_labels(&order)["HostConfig"]["Mounts"],
+        sent_but_labels(&config)["HostConfig"]["Mounts"],
         json!([
             {
                 "Type": "bind", "Source": "/srv", "Target": "/b", "ReadOnly": true, "Consistency": "cached",
@@ -255,9 +255,9 @@ fn mounts_with_all_their_options() {
 fn an_old_engine_is_not_asked_for_what_it_would_leave_out_silently() {
     let refusal = |mount: swarm_types::Mount| {
         let mount = swarm_types::Mount { target: "/x".into(), ..mount };
-        let order = order(ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
-        assert!(create_body(&order, &Places::default(), API_NEW).is_ok());
-        create_body(&order, &Places::default(), API_20_10).err().map(|error| error.to_string())
+        let config = config(ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
+        assert!(create_body(&config, &NetworkSetup::default(), API_NEW).is_ok());
+        create_body(&config, &NetworkSetup::default(), API_20_10).err().map(|error| error.to_string())
     };
     let volume_options = Some(VolumeOptions { subpath: "a".into(), ..Default::default() });
     assert_eq!(
@@ -280,9 +280,9 @@ fn host_ports_are_exposed_and_bound_and_zero_is_left_to_the_engine() {
         publish_mode: PublishMode::Host,
         ..PortConfig::default()
     };
-    let mut order = order(ContainerSpec::default());
-    order.host_ports = vec![port(80, 8080, PortProtocol::Tcp), port(80, 8081, PortProtocol::Tcp), port(53, 0, PortProtocol::Udp)];
-    let got = sent(&order, API_20_10);
+    let mut config = config(ContainerSpec::default());
+    config.host_ports = vec![port(80, 8080, PortProtocol::Tcp), port(80, 8081, PortProtocol::Tcp), port(53, 0, PortProtocol::Udp)];
+    let got = sent(&config, API_20_10);
     assert_eq!(got["ExposedPorts"], json!({"80/tcp": {}, "53/udp": {}}));
     assert_eq!(
         got["HostConfig"]["PortBindings"],
@@ -295,11 +295,11 @@ fn host_ports_are_exposed_and_bound_and_zero_is_left_to_the_engine() {
 
 #[test]
 fn network_and_log_driver() {
-    let mut order = order(ContainerSpec::default());
-    order.network = Some("host".into());
-    order.log_driver = Some(Driver { name: "json-file".into(), options: pairs(&[("max-size", "1m")]) });
+    let mut config = config(ContainerSpec::default());
+    config.network = Some("host".into());
+    config.log_driver = Some(Driver { name: "json-file".into(), options: pairs(&[("max-size", "1m")]) });
     assert_eq!(
-        sent(&order, API_20_10)["HostConfig"],
+        sent(&config, API_20_10)["HostConfig"],
         json!({
             "NetworkMode": "host",
             "LogConfig": {"Type": "json-file", "Config": {"max-size": "1m"}},
@@ -310,8 +310,8 @@ fn network_and_log_driver() {
 #[test]
 fn privileges_become_security_options() {
     let options = |privileges: Privileges| {
-        let order = order(ContainerSpec { privileges: Some(privileges), ..ContainerSpec::default() });
-        create_body(&order, &Places::default(), API_20_10)
+        let config = config(ContainerSpec { privileges: Some(privileges), ..ContainerSpec::default() });
+        create_body(&config, &NetworkSetup::default(), API_20_10)
             .map(|body| body.host_config.and_then(|config| config.security_opt).unwrap_or_default())
     };
     let got = options(Privileges {
@@ -355,12 +355,12 @@ fn old_engines_take_one_network_at_first_and_new_ones_all() {
         driver_opts: pairs(&[("x", "y")]),
     };
     let attachments = vec![attachment(1, "front"), attachment(2, "back")];
-    let order = ContainerOrder { attachments, ..order(ContainerSpec::default()) };
+    let config = ContainerConfig { attachments, ..config(ContainerSpec::default()) };
     let place = |n: u8| json!({"DriverOpts": {"x": "y", "swarm.address": format!("10.0.{n}.3/24")}});
-    let old = sent(&order, API_20_10);
+    let old = sent(&config, API_20_10);
     assert_eq!(old["HostConfig"], json!({"NetworkMode": "front"}));
     assert_eq!(old["NetworkingConfig"], json!({"EndpointsConfig": {"front": place(1)}}));
-    let new = sent(&order, API_NEW);
+    let new = sent(&config, API_NEW);
     let mut back = place(2);
     back["DriverOpts"]["swarm.address.ipv6"] = "fd00::3/64".into();
     assert_eq!(new["NetworkingConfig"], json!({"EndpointsConfig": {"front": place(1), "back": back}}));
@@ -369,10 +369,10 @@ fn old_engines_take_one_network_at_first_and_new_ones_all() {
 #[test]
 fn names_are_asked_of_the_network_and_past_the_engine_where_it_would_be_wrong() {
     let dns_config = Some(DnsConfig { nameservers: words(&["192.0.2.1"]), search: words(&["a.example"]), options: words(&["ndots:2"]) });
-    let order = order(ContainerSpec { dns_config, ..ContainerSpec::default() });
+    let config = config(ContainerSpec { dns_config, ..ContainerSpec::default() });
     let resolver = crate::network::Resolver { servers: words(&["10.0.1.1"]), search: words(&["a.example"]), ..Default::default() };
-    let places = Places { names: words(&["front"]), resolver: Some(resolver), resolv_conf: Some("/state/resolv/x".into()) };
-    let body = create_body(&order, &places, API_20_10).expect("the engine can do it");
+    let setup = NetworkSetup { names: words(&["front"]), resolver: Some(resolver), resolv_conf: Some("/state/resolv/x".into()) };
+    let body = create_body(&config, &setup, API_20_10).expect("the engine can do it");
     let host = serde_json::to_value(body).expect("serializes")["HostConfig"].clone();
     assert_eq!((&host["Dns"], &host["DnsSearch"], &host["DnsOptions"]), (&json!(["10.0.1.1"]), &json!(["a.example"]), &Value::Null));
     let mount = json!([{"Target": "/etc/resolv.conf", "Source": "/state/resolv/x", "Type": "bind", "ReadOnly": true}]);

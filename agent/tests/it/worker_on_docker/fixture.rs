@@ -34,26 +34,26 @@ pub(crate) fn docker_host() -> Option<String> {
     host
 }
 
-pub(crate) struct Bed {
+pub(crate) struct Fixture {
     pub(crate) docker: Docker,
     pub(crate) worker: WorkerHandle,
     pub(crate) node_id: NodeId,
     pub(crate) dir: PathBuf,
     host: String,
     generation: u64,
-    _folder: Option<tempfile::TempDir>,
+    _directory: Option<tempfile::TempDir>,
 }
 
-impl Bed {
+impl Fixture {
     /// A node whose id and tasks are made from `seed`; `None` where there is no engine.
     pub(crate) async fn new(seed: u8) -> Option<Self> {
         let host = docker_host()?;
-        let folder = tempfile::tempdir().expect("a folder");
-        let dir = folder.path().join("worker");
+        let directory = tempfile::tempdir().expect("a folder");
+        let dir = directory.path().join("worker");
         remove_leftovers(&host, NodeId::from_random([seed; 16])).await;
-        let mut bed = Self::at(&host, seed, &dir).await;
-        bed._folder = Some(folder);
-        Some(bed)
+        let mut fixture = Self::at(&host, seed, &dir).await;
+        fixture._directory = Some(directory);
+        Some(fixture)
     }
 
     /// The same with records in `dir`, which may be those of an earlier life.
@@ -64,7 +64,7 @@ impl Bed {
         let node_id = NodeId::from_random([seed; 16]);
         let worker = open(host, node_id, dir, true).await;
         let generation = worker.generation().index;
-        Self { docker, worker, node_id, dir: dir.to_owned(), host: host.to_owned(), generation, _folder: None }
+        Self { docker, worker, node_id, dir: dir.to_owned(), host: host.to_owned(), generation, _directory: None }
     }
 
     /// Another life of the agent with the same records.

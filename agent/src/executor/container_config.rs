@@ -33,7 +33,7 @@ pub struct NodeContext {
 
 /// A task's template cannot become a container. Final for the task; the texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OrderError {
+pub enum ContainerConfigError {
     /// The template is of a kind that runs no container.
     #[error("unsupported runtime")]
     NoContainer,
@@ -41,10 +41,10 @@ pub enum OrderError {
     #[error("dockerexec: image required")]
     NoImage,
     /// A Go template in the spec does not parse or run.
-    #[error("expanding {place} failed: {field}: {reason}")]
+    #[error("expanding {section} failed: {field}: {reason}")]
     Template {
         /// Which part of the spec: `env`, `mounts` or `hostname`.
-        place: &'static str,
+        section: &'static str,
         /// The field and its text.
         field: String,
         /// What the template engine said.
@@ -63,7 +63,7 @@ pub enum OrderError {
 
 /// Everything an executor needs for making a task's container.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ContainerOrder {
+pub struct ContainerConfig {
     /// The task.
     pub task_id: TaskId,
     /// This node.
@@ -117,11 +117,11 @@ pub struct Attachment {
     pub driver_opts: BTreeMap<String, String>,
 }
 
-impl ContainerOrder {
+impl ContainerConfig {
     /// The order for `task` on this node, which knows of `networks`.
     ///
     /// # Errors
-    /// [`OrderError`]: the task can never run as it is.
+    /// [`ContainerConfigError`]: the task can never run as it is.
     pub fn new(
         task: &AssignedTask,
         shared: &SharedSpec,
@@ -129,10 +129,10 @@ impl ContainerOrder {
         node: &NodeContext,
         networks: &NetworkView,
         prefer_offline_image: bool,
-    ) -> Result<Self, OrderError> {
-        let mut spec = shared.template.container_spec.clone().ok_or(OrderError::NoContainer)?;
+    ) -> Result<Self, ContainerConfigError> {
+        let mut spec = shared.template.container_spec.clone().ok_or(ContainerConfigError::NoContainer)?;
         if spec.image.is_empty() {
-            return Err(OrderError::NoImage);
+            return Err(ContainerConfigError::NoImage);
         }
         let attachments = attachments(task, networks)?;
         // The engine opens ports by its own way out, which a task of the mesh does not have.
@@ -141,7 +141,7 @@ impl ContainerOrder {
             Some((address, mesh)) => (Vec::new(), numbered(task.id, address, node_id, mesh, host_ports(shared))),
             None => (host_ports(shared), Vec::new()),
         };
-        Expansion::new(task, shared, node_id, node).expand(&mut spec)?;
+        TemplateContext::new(task, shared, node_id, node).expand(&mut spec)?;
         spec.mounts.iter().try_for_each(check_mount)?;
         spec.env.extend(resource_variables(&task.generic_resources));
         Ok(Self {
@@ -164,17 +164,17 @@ impl ContainerOrder {
     }
 }
 
-impl ContainerOrder {
+impl ContainerConfig {
     /// The engine's own network that the container is on beside those of the cluster.
     #[must_use]
-    pub fn network_beside(&self) -> Option<&str> {
+    pub fn extra_engine_network(&self) -> Option<&str> {
         self.network.as_deref().filter(|_| !self.attachments.is_empty())
     }
 
     /// On how many networks the container is to be, its default one not counted.
     #[must_use]
     pub fn network_count(&self) -> usize {
-        self.attachments.len() + usize::from(self.network_beside().is_some())
+        self.attachments.len() + usize::from(self.extra_engine_network().is_some())
     }
 }
 
@@ -200,9 +200,9 @@ pub fn host_ports(shared: &SharedSpec) -> Vec<PortConfig> {
 }
 
 /// What tells a container which generic resources are its own: `DOCKER_RESOURCE_<KIND>=<count or names>`.
-fn resource_variables(given: &[GenericResource]) -> Vec<String> {
+fn resource_variables(resources: &[GenericResource]) -> Vec<String> {
     let mut by_kind: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for resource in given {
+    for resource in resources {
         let (kind, value) = match resource {
             GenericResource::Discrete { kind, value } => (kind, value.to_string()),
             GenericResource::Named { kind, value } => (kind, value.clone()),
@@ -212,18 +212,18 @@ fn resource_variables(given: &[GenericResource]) -> Vec<String> {
     by_kind.into_iter().map(|(kind, values)| format!("DOCKER_RESOURCE_{kind}={}", values.join(","))).collect()
 }
 
-fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attachment>, OrderError> {
+fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attachment>, ContainerConfigError> {
     let mut attachments = Vec::new();
-    for place in &task.attachments {
-        let table = networks.tables.get(&place.network).ok_or_else(|| OrderError::Network(place.network.to_string()))?;
+    for assigned in &task.attachments {
+        let table = networks.tables.get(&assigned.network).ok_or_else(|| ContainerConfigError::Network(assigned.network.to_string()))?;
         let network = &table.network;
-        let no_address = || OrderError::NoAddress(network.name.clone());
-        let address = place.addresses.iter().find_map(|address| match address {
+        let no_address = || ContainerConfigError::NoAddress(network.name.clone());
+        let address = assigned.addresses.iter().find_map(|address| match address {
             IpNet::V4(address) => Some(*address),
             IpNet::V6(_) => None,
         });
         let address = address.ok_or_else(no_address)?;
-        let ipv6 = place.addresses.iter().find_map(|address| match address {
+        let ipv6 = assigned.addresses.iter().find_map(|address| match address {
             IpNet::V4(_) => None,
             IpNet::V6(address) => Some(*address),
         });
@@ -240,7 +240,7 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
             encrypted: network.encrypted,
             address,
             ipv6,
-            driver_opts: place.driver_opts.clone(),
+            driver_opts: assigned.driver_opts.clone(),
         };
         // The engine gives the container a way out by the first network that has one.
         attachments.insert(if network.ingress { 0 } else { attachments.len() }, attachment);
@@ -253,18 +253,18 @@ fn slot_text(task: &AssignedTask, node_id: NodeId) -> String {
 }
 
 /// The one that the template names of the engine's own; managers let no task have more.
-fn engine_network(shared: &SharedSpec, is_alone: bool) -> Result<Option<String>, OrderError> {
+fn engine_network(shared: &SharedSpec, has_no_attachments: bool) -> Result<Option<String>, ContainerConfigError> {
     let is_engines = |name: &str| ENGINE_NETWORKS.contains(&name);
     let mut names = shared.template.networks.iter().map(|network| &network.target);
     match names.clone().find(|name| !is_engines(name)) {
-        Some(unknown) if is_alone => Err(OrderError::Network(unknown.clone())),
+        Some(unknown) if has_no_attachments => Err(ContainerConfigError::Network(unknown.clone())),
         _ => Ok(names.find(|name| is_engines(name)).cloned()),
     }
 }
 
-fn check_mount(mount: &Mount) -> Result<(), OrderError> {
+fn check_mount(mount: &Mount) -> Result<(), ContainerConfigError> {
     let Mount { source, target, .. } = mount;
-    let refuse = |text: String| Err(OrderError::Mount(text));
+    let refuse = |text: String| Err(ContainerConfigError::Mount(text));
     if !target.starts_with('/') && mount.kind != MountType::Npipe {
         return refuse(format!("invalid mount target, must be an absolute path: {target}"));
     }
@@ -281,11 +281,11 @@ fn check_mount(mount: &Mount) -> Result<(), OrderError> {
 }
 
 /// Expands the Go templates of one task's spec.
-pub(super) struct Expansion {
+pub(super) struct TemplateContext {
     data: Value,
 }
 
-impl Expansion {
+impl TemplateContext {
     pub(super) fn new(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId, node: &NodeContext) -> Self {
         let service = Struct::new("struct { ID string; Name string; Labels map[string]string }")
             .field("ID", shared.service_id.map(|id| id.to_string()).unwrap_or_default().as_str())
@@ -306,7 +306,7 @@ impl Expansion {
         Self { data: data.into() }
     }
 
-    fn expand(&self, spec: &mut ContainerSpec) -> Result<(), OrderError> {
+    fn expand(&self, spec: &mut ContainerSpec) -> Result<(), ContainerConfigError> {
         for entry in &mut spec.env {
             let Some((key, value)) = entry.split_once('=') else {
                 continue;
@@ -321,7 +321,7 @@ impl Expansion {
         Ok(())
     }
 
-    fn mount(&self, mount: &mut Mount) -> Result<(), OrderError> {
+    fn mount(&self, mount: &mut Mount) -> Result<(), ContainerConfigError> {
         for (what, text) in [("source", &mut mount.source), ("target", &mut mount.target)] {
             let field = || format!("expanding mount {what} {text:?}");
             *text = self.text(text).map_err(at("mounts", field))?;
@@ -354,8 +354,8 @@ impl Expansion {
     }
 }
 
-fn at(place: &'static str, field: impl Fn() -> String) -> impl Fn(String) -> OrderError {
-    move |reason| OrderError::Template { place, field: field(), reason }
+fn at(section: &'static str, field: impl Fn() -> String) -> impl Fn(String) -> ContainerConfigError {
+    move |reason| ContainerConfigError::Template { section, field: field(), reason }
 }
 
 fn pairs(labels: &swarm_types::Labels) -> impl Iterator<Item = (&str, &str)> {

@@ -1,6 +1,6 @@
 //! What the engine says of a container, as the worker needs it.
 
-use super::super::{Container, ContainerId, Ended, Health, OwnContainer, Phase, Running};
+use super::super::{Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus};
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, HealthStatusEnum,
     PortBinding, PortMap,
@@ -41,7 +41,7 @@ fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = 
 }
 
 /// Whether a container that never ran is not yet on all of its networks: old engines take one when they make it.
-fn is_half_made(inspected: &ContainerInspectResponse) -> bool {
+fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
     let label = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_NETWORKS)?.parse::<usize>().ok());
     let has = inspected.network_settings.as_ref().and_then(|settings| settings.networks.as_ref()).map_or(0, |networks| networks.len());
     label.is_some_and(|wanted| has < wanted)
@@ -54,9 +54,9 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
     let state = inspected.state.as_ref()?;
     let phase = match state.status {
         Some(ContainerStateStatusEnum::REMOVING) => return None,
-        Some(ContainerStateStatusEnum::CREATED) if is_half_made(inspected) => return None,
+        Some(ContainerStateStatusEnum::CREATED) if lacks_networks(inspected) => return None,
         Some(ContainerStateStatusEnum::CREATED) => Phase::Created,
-        _ if state.running == Some(true) => Phase::Running(Running {
+        _ if state.running == Some(true) => Phase::Running(RunningStatus {
             health: health(state),
             pid: state.pid.unwrap_or_default(),
             ports: inspected
@@ -69,13 +69,13 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
                 .chain(labelled_ports(inspected))
                 .collect(),
         }),
-        _ => Phase::Ended(Ended { exit_code: state.exit_code.unwrap_or_default(), error: state.error.clone().unwrap_or_default() }),
+        _ => Phase::Exited(ExitStatus { exit_code: state.exit_code.unwrap_or_default(), error: state.error.clone().unwrap_or_default() }),
     };
     Some(Container { id, phase })
 }
 
 /// Whether a container never ran and nobody has failed to start it.
-pub(super) fn is_to_start(inspected: &ContainerInspectResponse) -> bool {
+pub(super) fn awaits_start(inspected: &ContainerInspectResponse) -> bool {
     let Some(state) = &inspected.state else { return false };
     state.status == Some(ContainerStateStatusEnum::CREATED) && state.error.as_deref().unwrap_or_default().is_empty()
 }
@@ -87,7 +87,7 @@ pub(super) fn task_of(inspected: &ContainerInspectResponse) -> Option<TaskId> {
 }
 
 /// `None` if the container carries no task's id or is just being removed.
-pub(super) fn own_container(summary: &ContainerSummary) -> Option<OwnContainer> {
+pub(super) fn listed_container(summary: &ContainerSummary) -> Option<ListedContainer> {
     let task = TaskId::parse(summary.labels.as_ref()?.get(LABEL_TASK_ID)?).ok()?;
     let state = summary.state;
     if state == Some(ContainerSummaryStateEnum::REMOVING) {
@@ -96,7 +96,7 @@ pub(super) fn own_container(summary: &ContainerSummary) -> Option<OwnContainer> 
     let running = matches!(state, Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED));
     // Engines below API 1.52 tell the health only in the text for people.
     let unhealthy = summary.status.as_deref().is_some_and(|text| text.ends_with("(unhealthy)"));
-    Some(OwnContainer { id: ContainerId::new(summary.id.clone()?), task, running, unhealthy })
+    Some(ListedContainer { id: ContainerId::new(summary.id.clone()?), task, running, unhealthy })
 }
 
 fn health(state: &ContainerState) -> Health {
@@ -154,9 +154,9 @@ mod tests {
     #[test]
     fn states_of_the_engine_become_phases() {
         assert_eq!(phase(json!({"Status": "created", "ExitCode": 127, "Error": "no such file"})), Some(Phase::Created));
-        let ended = Ended { exit_code: 3, error: String::new() };
-        assert_eq!(phase(json!({"Status": "exited", "Running": false, "ExitCode": 3, "Error": ""})), Some(Phase::Ended(ended)));
-        let running = |health| Some(Phase::Running(Running { health, pid: 7, ports: vec![] }));
+        let ended = ExitStatus { exit_code: 3, error: String::new() };
+        assert_eq!(phase(json!({"Status": "exited", "Running": false, "ExitCode": 3, "Error": ""})), Some(Phase::Exited(ended)));
+        let running = |health| Some(Phase::Running(RunningStatus { health, pid: 7, ports: vec![] }));
         assert_eq!(phase(json!({"Status": "running", "Running": true, "Pid": 7})), running(Health::Unchecked));
         assert_eq!(phase(json!({"Status": "paused", "Running": true, "Paused": true, "Pid": 7})), running(Health::Unchecked));
         for (word, health) in [("starting", Health::Starting), ("healthy", Health::Healthy), ("unhealthy", Health::Unhealthy)] {
@@ -196,7 +196,7 @@ mod tests {
             publish_mode: PublishMode::Host,
         };
         let ports = vec![port(PortProtocol::Udp, 53, 5353), port(PortProtocol::Tcp, 80, 32768)];
-        let running = Running { health: Health::Unchecked, pid: 7, ports };
+        let running = RunningStatus { health: Health::Unchecked, pid: 7, ports };
         assert_eq!(got.map(|c| c.phase), Some(Phase::Running(running)));
     }
 
@@ -213,7 +213,7 @@ mod tests {
         let config = json!({"Labels": {LABEL_PORTS: ports_text(&ports)}});
         let state = json!({"Status": "running", "Running": true, "Pid": 7});
         let got = view(json!({"Id": "c0ffee", "State": state, "Config": config})).map(|container| container.phase);
-        assert_eq!(got, Some(Phase::Running(Running { health: Health::Unchecked, pid: 7, ports })));
+        assert_eq!(got, Some(Phase::Running(RunningStatus { health: Health::Unchecked, pid: 7, ports })));
     }
 
     #[test]
@@ -221,9 +221,9 @@ mod tests {
         let task = TaskId::from_random([1; 16]);
         let read = |state: &str, status: &str| {
             let summary = json!({"Id": "c0ffee", "State": state, "Status": status, "Labels": {LABEL_TASK_ID: task}});
-            own_container(&serde_json::from_value(summary).expect("as the engine writes it"))
+            listed_container(&serde_json::from_value(summary).expect("as the engine writes it"))
         };
-        let own = |running, unhealthy| Some(OwnContainer { id: ContainerId::new("c0ffee"), task, running, unhealthy });
+        let own = |running, unhealthy| Some(ListedContainer { id: ContainerId::new("c0ffee"), task, running, unhealthy });
         assert_eq!(read("running", "Up 3 seconds"), own(true, false));
         assert_eq!(read("running", "Up 3 seconds (unhealthy)"), own(true, true));
         assert_eq!(read("exited", "Exited (1) 2 seconds ago"), own(false, false));

@@ -2,7 +2,7 @@
 //!
 //! It is a cache. Managers have the assignment, the engine has the containers with their tasks' ids on them, so whatever
 //! is lost or unreadable here is found again, and the worst a lost record costs is a report without its first words. So
-//! writes are not waited for: they reach the disk within [`FLUSH_EVERY`]. A database that cannot be read is set aside
+//! writes are not waited for: they reach the disk within [`FLUSH_DELAY`]. A database that cannot be read is set aside
 //! and begun anew: an agent that does not start would be worse than one that has forgotten. For the same reason a disk that
 //! takes nothing, as a full one, is done without until it does.
 
@@ -24,7 +24,7 @@ use swarm_protocol::{
 use swarm_types::{NetworkId, NodeId, SpecId, TaskId};
 
 /// Longest time that a change is only in memory. A crash in between loses what can be found again.
-pub(super) const FLUSH_EVERY: Duration = Duration::from_millis(200);
+pub(super) const FLUSH_DELAY: Duration = Duration::from_millis(200);
 
 /// How long to wait for a database that is in use. An opening that was given up goes on to its end beside us, and sled's own
 /// threads hold the lock for some milliseconds after it was closed.
@@ -36,10 +36,10 @@ const CACHE_BYTES: u64 = 4 << 20;
 
 /// The records cannot be opened or written.
 #[derive(Debug, thiserror::Error)]
-pub enum RecordsError {
+pub enum RecordStoreError {
     /// Another agent uses the folder.
     #[error("could not open the task records in {path}, which another agent uses")]
-    Held {
+    Locked {
         /// The folder.
         path: PathBuf,
         /// What the database said.
@@ -68,7 +68,7 @@ pub enum RecordsError {
 
 /// What was found on disk.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Found {
+pub(super) struct StoredState {
     pub(super) view: AgentView,
     pub(super) records: RecordsById,
     pub(super) node: Option<NodeContext>,
@@ -76,7 +76,7 @@ pub(super) struct Found {
 
 /// The database. Cloning is cheap.
 #[derive(Clone)]
-pub(super) struct Records {
+pub(super) struct RecordStore {
     /// `None` keeps nothing.
     disk: Option<Disk>,
 }
@@ -100,50 +100,50 @@ const SERVICE: &str = "service/";
 const DATA_PATH_NODES: &str = "data-path-nodes";
 const DATA_PATH_PORT: &str = "data-path-port";
 
-impl Records {
+impl RecordStore {
     /// Records of a worker that is never restarted: nothing is kept.
-    pub(super) fn nowhere() -> Self {
+    pub(super) fn disabled() -> Self {
         Self { disk: None }
     }
 
     /// Whether there is a disk that they have to reach.
-    pub(super) fn are_kept(&self) -> bool {
+    pub(super) fn is_persistent(&self) -> bool {
         self.disk.is_some()
     }
 
     /// Opens the records of `owner` in `dir`. Those of another node are dropped. Blocks on the disk.
-    pub(super) fn open(dir: &Path, owner: NodeId) -> Result<(Self, Found), RecordsError> {
-        let refused = |source: Box<dyn std::error::Error + Send + Sync>| RecordsError::Open { path: dir.to_owned(), source };
+    pub(super) fn open(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), RecordStoreError> {
+        let refused = |source: Box<dyn std::error::Error + Send + Sync>| RecordStoreError::Open { path: dir.to_owned(), source };
         make_private(dir).map_err(|error| refused(error.into()))?;
         match Self::read_unlocked(dir, owner) {
             Ok(opened) => return Ok(opened),
-            Err(Unreadable::Held(source)) => return Err(RecordsError::Held { path: dir.to_owned(), source }),
-            Err(Unreadable::Failing(error)) => return Err(refused(error.into())),
-            Err(Unreadable::Broken(why)) => {
-                let aside = dir.with_extension("broken");
-                tracing::error!(error = %why, aside = %aside.display(), "task records are unreadable, beginning anew");
-                set_aside(dir, &aside).map_err(|error| refused(error.into()))?;
+            Err(LoadError::Locked(source)) => return Err(RecordStoreError::Locked { path: dir.to_owned(), source }),
+            Err(LoadError::Io(error)) => return Err(refused(error.into())),
+            Err(LoadError::Corrupt(why)) => {
+                let destination = dir.with_extension("broken");
+                tracing::error!(error = %why, destination = %destination.display(), "task records are unreadable, beginning anew");
+                quarantine(dir, &destination).map_err(|error| refused(error.into()))?;
             }
         }
         Self::read(dir, owner).map_err(|error| match error {
-            Unreadable::Held(error) | Unreadable::Failing(error) => refused(error.into()),
-            Unreadable::Broken(why) => refused(why.into()),
+            LoadError::Locked(error) | LoadError::Io(error) => refused(error.into()),
+            LoadError::Corrupt(why) => refused(why.into()),
         })
     }
 
     /// Reads the database once nobody else has it.
-    fn read_unlocked(dir: &Path, owner: NodeId) -> Result<(Self, Found), Unreadable> {
+    fn read_unlocked(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), LoadError> {
         let deadline = Instant::now() + LOCK_WAIT;
         loop {
             match Self::read(dir, owner) {
                 // There is nothing to be woken by: sled can only be asked again.
-                Err(Unreadable::Held(_)) if Instant::now() < deadline => std::thread::sleep(LOCK_RETRY),
+                Err(LoadError::Locked(_)) if Instant::now() < deadline => std::thread::sleep(LOCK_RETRY),
                 read => return read,
             }
         }
     }
 
-    fn read(dir: &Path, owner: NodeId) -> Result<(Self, Found), Unreadable> {
+    fn read(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), LoadError> {
         // sled meets pages it cannot read with a panic.
         let opened = std::panic::catch_unwind(|| {
             let db = sled::Config::new().path(dir).mode(sled::Mode::LowSpace).cache_capacity(CACHE_BYTES).flush_every_ms(None).open()?;
@@ -151,11 +151,11 @@ impl Records {
             let found = disk.load(owner)?;
             Ok((Self { disk: Some(disk) }, found))
         });
-        opened.unwrap_or_else(|_| Err(Unreadable::Broken("the database panicked".into())))
+        opened.unwrap_or_else(|_| Err(LoadError::Corrupt("the database panicked".into())))
     }
 
     /// Writes what an assignment made of the view: all of it, or nothing.
-    pub(super) fn save_view(&self, old: &AgentView, new: &AgentView) -> Result<(), RecordsError> {
+    pub(super) fn save_view(&self, old: &AgentView, new: &AgentView) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         let mut batch = sled::Batch::default();
         let gone_specs = old.specs.keys().filter(|id| !new.specs.contains_key(id));
@@ -180,28 +180,28 @@ impl Records {
     }
 
     /// Writes a task's record.
-    pub(super) fn save_record(&self, id: TaskId, record: &TaskRecord) -> Result<(), RecordsError> {
+    pub(super) fn save_record(&self, id: TaskId, record: &TaskRecord) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.insert(record_key(id), encode(record)?)?;
         Ok(())
     }
 
     /// Forgets a task's record.
-    pub(super) fn forget_record(&self, id: TaskId) -> Result<(), RecordsError> {
+    pub(super) fn delete_record(&self, id: TaskId) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.remove(record_key(id))?;
         Ok(())
     }
 
     /// Writes what tasks need to know of the node.
-    pub(super) fn save_node(&self, node: &NodeContext) -> Result<(), RecordsError> {
+    pub(super) fn save_node(&self, node: &NodeContext) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.insert(NODE, encode(node)?)?;
         Ok(())
     }
 
     /// Forgets everything but whose the records are.
-    pub(super) fn clear(&self, owner: NodeId) -> Result<(), RecordsError> {
+    pub(super) fn clear(&self, owner: NodeId) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.clear()?;
         db.insert(OWNER, encode(&owner)?)?;
@@ -209,7 +209,7 @@ impl Records {
     }
 
     /// Waits until all changes so far are on the disk. Blocks.
-    pub(super) fn flush(&self) -> Result<(), RecordsError> {
+    pub(super) fn flush(&self) -> Result<(), RecordStoreError> {
         let Some(Disk { db, dir }) = &self.disk else { return Ok(()) };
         db.flush()?;
         // sled starts the writing but does not wait for the disk.
@@ -219,11 +219,11 @@ impl Records {
 }
 
 impl Disk {
-    fn load(&self, owner: NodeId) -> Result<Found, Unreadable> {
+    fn load(&self, owner: NodeId) -> Result<StoredState, LoadError> {
         if self.value::<NodeId>(OWNER)? != Some(owner) {
             self.db.clear()?;
             self.db.insert(OWNER, encode(&owner)?)?;
-            return Ok(Found::default());
+            return Ok(StoredState::default());
         }
         let view = AgentView {
             generation: self.value::<Generation>(GENERATION)?.unwrap_or_default(),
@@ -232,25 +232,25 @@ impl Disk {
             networks: self.load_networks()?,
         };
         if let Some(task) = view.tasks.values().find(|task| !view.specs.contains_key(&task.spec)) {
-            return Err(Unreadable::Broken(format!("the template of task {} is missing", task.id)));
+            return Err(LoadError::Corrupt(format!("the template of task {} is missing", task.id)));
         }
         let mut records = BTreeMap::new();
         for entry in self.db.scan_prefix(RECORD) {
             let (key, value) = entry?;
             let id = std::str::from_utf8(&key[RECORD.len()..]).ok().and_then(|id| id.parse().ok());
-            let id: TaskId = id.ok_or_else(|| Unreadable::Broken("a record without an id".into()))?;
+            let id: TaskId = id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?;
             let mut record: TaskRecord = decode(&value)?;
             // Earlier versions kept errors of any length, which no manager takes.
             record.status.cut_texts();
             records.insert(id, record);
         }
-        Ok(Found { view, records, node: self.value(NODE)? })
+        Ok(StoredState { view, records, node: self.value(NODE)? })
     }
 
-    fn load_networks(&self) -> Result<NetworkView, Unreadable> {
+    fn load_networks(&self) -> Result<NetworkView, LoadError> {
         let mut tables: BTreeMap<NetworkId, NetworkTable> =
             self.values::<NodeNetwork>(NETWORK)?.map(|network| (network.id, NetworkTable::new(network))).collect();
-        let lost = |id| Unreadable::Broken(format!("network {id} is missing"));
+        let lost = |id| LoadError::Corrupt(format!("network {id} is missing"));
         for endpoint in self.values::<Arc<NetworkEndpoint>>(ENDPOINT)? {
             let table = tables.get_mut(&endpoint.network).ok_or_else(|| lost(endpoint.network))?;
             table.endpoints.insert(endpoint.task, endpoint);
@@ -266,18 +266,18 @@ impl Disk {
         })
     }
 
-    fn value<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Unreadable> {
+    fn value<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, LoadError> {
         self.db.get(key)?.map(|value| decode(&value)).transpose()
     }
 
-    fn values<T: DeserializeOwned>(&self, prefix: &str) -> Result<impl Iterator<Item = T> + use<T>, Unreadable> {
-        let values: Result<Vec<T>, Unreadable> = self.db.scan_prefix(prefix).values().map(|value| decode(&value?)).collect();
+    fn values<T: DeserializeOwned>(&self, prefix: &str) -> Result<impl Iterator<Item = T> + use<T>, LoadError> {
+        let values: Result<Vec<T>, LoadError> = self.db.scan_prefix(prefix).values().map(|value| decode(&value?)).collect();
         values.map(Vec::into_iter)
     }
 }
 
 /// Writes what changed of the networks: tables that are the same allocation are not looked into.
-fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) -> Result<(), RecordsError> {
+fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) -> Result<(), RecordStoreError> {
     let ids: BTreeSet<&NetworkId> = old.tables.keys().chain(new.tables.keys()).collect();
     for id in ids {
         let (before, after) = (old.tables.get(id), new.tables.get(id));
@@ -311,7 +311,7 @@ fn save_map<K: Ord, V: Serialize + PartialEq>(
     old: &OrdMap<K, V>,
     new: &OrdMap<K, V>,
     key: impl Fn(&K) -> String,
-) -> Result<(), RecordsError> {
+) -> Result<(), RecordStoreError> {
     for change in old.diff(new) {
         match change {
             DiffItem::Remove(gone, _) => batch.remove(key(gone).as_bytes()),
@@ -337,17 +337,17 @@ fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> 
     rmp_serde::to_vec_named(value)
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
-    rmp_serde::from_slice(bytes).map_err(|error| Unreadable::Broken(error.to_string()))
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
+    rmp_serde::from_slice(bytes).map_err(|error| LoadError::Corrupt(error.to_string()))
 }
 
 /// Moves a broken database out of the way. Only the last one is kept.
-fn set_aside(dir: &Path, aside: &Path) -> std::io::Result<()> {
-    match fs::remove_dir_all(aside) {
+fn quarantine(dir: &Path, destination: &Path) -> std::io::Result<()> {
+    match fs::remove_dir_all(destination) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    fs::rename(dir, aside)?;
+    fs::rename(dir, destination)?;
     make_private(dir)
 }
 
@@ -368,28 +368,28 @@ pub(super) fn discard(dir: &Path) {
 }
 
 /// Why a database cannot be used as it is.
-enum Unreadable {
+enum LoadError {
     /// Another process holds it.
-    Held(sled::Error),
+    Locked(sled::Error),
     /// It may be sound, and the disk fails.
-    Failing(sled::Error),
+    Io(sled::Error),
     /// Its content makes no sense.
-    Broken(String),
+    Corrupt(String),
 }
 
-impl From<sled::Error> for Unreadable {
+impl From<sled::Error> for LoadError {
     fn from(error: sled::Error) -> Self {
         match error {
-            sled::Error::Io(ref io) if io.to_string().starts_with("could not acquire lock") => Self::Held(error),
-            sled::Error::Io(_) => Self::Failing(error),
-            error => Self::Broken(error.to_string()),
+            sled::Error::Io(ref io) if io.to_string().starts_with("could not acquire lock") => Self::Locked(error),
+            sled::Error::Io(_) => Self::Io(error),
+            error => Self::Corrupt(error.to_string()),
         }
     }
 }
 
-impl From<rmp_serde::encode::Error> for Unreadable {
+impl From<rmp_serde::encode::Error> for LoadError {
     fn from(error: rmp_serde::encode::Error) -> Self {
-        Self::Broken(error.to_string())
+        Self::Corrupt(error.to_string())
     }
 }
 

@@ -1,9 +1,9 @@
 //! Answers of an engine and of a cluster that the gateway joins: networks and events.
 
 use crate::support::{
-    bench::{Bench, serve_text},
-    raw::{Raw, call, message},
-    soon, until,
+    gateway::{Fixture, serve_text},
+    raw::{RawConnection, call, message},
+    until, with_timeout,
 };
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -11,113 +11,113 @@ use swarm_agent::membership::{ManagerView, NodeView};
 use swarm_types::LocalNodeState;
 
 /// What a stand-in was asked.
-type Asked = Arc<Mutex<Vec<String>>>;
+type RequestLog = Arc<Mutex<Vec<String>>>;
 
-fn asked(log: &Asked) -> Vec<String> {
+fn requests(log: &RequestLog) -> Vec<String> {
     log.lock().expect("not poisoned").clone()
 }
 
 /// Answers the bench's engine or manager: by requests, the longest that fits first; everything else is not found.
-fn answers(bench: &Bench, socket: &str, table: Vec<(&'static str, u16, Value)>) -> Asked {
-    let log = Asked::default();
+fn serve_table(fixture: &Fixture, socket: &str, table: Vec<(&'static str, u16, Value)>) -> RequestLog {
+    let log = RequestLog::default();
     let noted = Arc::clone(&log);
-    serve_text(bench.dir.path().join(socket), move |request| {
+    serve_text(fixture.dir.path().join(socket), move |request| {
         noted.lock().expect("not poisoned").push(request.to_owned());
-        let fits = table.iter().filter(|(asked, ..)| request == *asked || request.starts_with(&format!("{asked}?")));
-        let found = fits.max_by_key(|(asked, ..)| asked.len());
+        let fits = table.iter().filter(|(requests, ..)| request == *requests || request.starts_with(&format!("{requests}?")));
+        let found = fits.max_by_key(|(requests, ..)| requests.len());
         Some(found.map_or((404, json!({"message": "not found"}).to_string()), |(_, status, body)| (*status, body.to_string())))
     });
     log
 }
 
-fn make_manager(bench: &Bench) {
-    bench.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+fn promote(fixture: &Fixture) {
+    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
 }
 
 /// An engine with a network of its own and one that stands for a cluster network, on which a container is.
-fn engine(bench: &Bench) -> Asked {
+fn engine(fixture: &Fixture) -> RequestLog {
     let own = json!({"Id": "e1", "Name": "own", "Options": {}, "Labels": {"keep": ""}});
     let idle = json!({"Id": "e2", "Name": "idle", "Options": {}, "Labels": {}});
-    let mut stand_in = json!({"Id": "e3", "Name": "front", "Options": {"swarm.network": "c3c3"}, "Labels": {}});
-    let list = json!([own, idle, stand_in]);
-    stand_in["Containers"] = json!({"web": {"Name": "web.1", "IPv4Address": "10.0.1.5/24"}});
+    let mut backing = json!({"Id": "e3", "Name": "front", "Options": {"swarm.network": "c3c3"}, "Labels": {}});
+    let list = json!([own, idle, backing]);
+    backing["Containers"] = json!({"web": {"Name": "web.1", "IPv4Address": "10.0.1.5/24"}});
     let table = vec![
         ("GET /networks", 200, list),
         ("GET /networks/own", 200, own),
-        ("GET /networks/front", 200, stand_in.clone()),
-        ("GET /networks/e3", 200, stand_in),
+        ("GET /networks/front", 200, backing.clone()),
+        ("GET /networks/e3", 200, backing),
         ("POST /networks/create", 201, json!({"Id": "new"})),
         ("POST /networks/prune", 200, json!({"NetworksDeleted": ["idle"]})),
         ("DELETE /networks/e2", 204, json!("")),
     ];
-    answers(bench, "docker.sock", table)
+    serve_table(fixture, "docker.sock", table)
 }
 
-fn read(answer: &(u16, String)) -> Value {
-    serde_json::from_str(&answer.1).expect("JSON")
+fn read(response: &(u16, String)) -> Value {
+    serde_json::from_str(&response.1).expect("JSON")
 }
 
 #[tokio::test]
 async fn a_cluster_network_is_found_by_the_id_that_is_listed_and_shows_this_host_s_containers() {
-    let bench = Bench::new().await;
-    engine(&bench);
-    assert_eq!(read(&bench.get("/networks").await)[2]["Id"], "c3c3");
+    let fixture = Fixture::new().await;
+    engine(&fixture);
+    assert_eq!(read(&fixture.get("/networks").await)[2]["Id"], "c3c3");
     // On a worker, from what the engine knows; on a manager, in the manager's words.
     for (id, driver) in [("c3c3", "overlay"), ("c3", "overlay"), ("front", "overlay"), ("c3c3", "told"), ("front", "told")] {
-        if driver == "told" && bench.node.view.lock().expect("not poisoned").manager == ManagerView::None {
+        if driver == "told" && fixture.node.view.lock().expect("not poisoned").manager == ManagerView::None {
             let network = json!({"Id": "c3c3", "Name": "front", "Driver": "told", "Containers": null});
-            answers(&bench, "manager.sock", vec![("GET /networks/c3c3", 200, network)]);
-            make_manager(&bench);
+            serve_table(&fixture, "manager.sock", vec![("GET /networks/c3c3", 200, network)]);
+            promote(&fixture);
         }
-        let found = bench.get(&format!("/networks/{id}")).await;
+        let found = fixture.get(&format!("/networks/{id}")).await;
         let network = read(&found);
         assert_eq!((found.0, &network["Id"], &network["Driver"]), (200, &json!("c3c3"), &json!(driver)), "{id}: {network}");
         assert_eq!(network["Containers"]["web"]["Name"], "web.1", "{id}: {network}");
     }
-    assert_eq!(bench.get("/networks/c4").await.0, 404);
+    assert_eq!(fixture.get("/networks/c4").await.0, 404);
 }
 
 #[tokio::test]
 async fn a_removed_network_is_gone_though_the_engine_still_has_what_stood_for_it() {
-    let bench = Bench::new().await;
-    engine(&bench);
-    answers(&bench, "manager.sock", vec![("GET /networks", 200, json!([]))]);
-    make_manager(&bench);
+    let fixture = Fixture::new().await;
+    engine(&fixture);
+    serve_table(&fixture, "manager.sock", vec![("GET /networks", 200, json!([]))]);
+    promote(&fixture);
     for name in ["front", "c3c3"] {
-        let (status, body) = bench.get(&format!("/networks/{name}")).await;
+        let (status, body) = fixture.get(&format!("/networks/{name}")).await;
         assert_eq!((status, message(&body)), (404, format!("network {name} not found")));
     }
 }
 
 #[tokio::test]
 async fn pruning_is_the_engine_s_whatever_the_cluster_says() {
-    let bench = Bench::new().await;
-    let seen = engine(&bench);
-    answers(&bench, "manager.sock", vec![("POST /networks/prune", 500, json!({"message": "no room"}))]);
-    make_manager(&bench);
+    let fixture = Fixture::new().await;
+    let seen = engine(&fixture);
+    serve_table(&fixture, "manager.sock", vec![("POST /networks/prune", 500, json!({"message": "no room"}))]);
+    promote(&fixture);
     let pruned = (200, r#"{"NetworksDeleted":["idle"]}"#.to_owned());
-    assert_eq!(bench.post("/networks/prune", "").await, pruned);
-    assert!(!asked(&seen).iter().any(|request| request.starts_with("DELETE")), "{:?}", asked(&seen));
+    assert_eq!(fixture.post("/networks/prune", "").await, pruned);
+    assert!(!requests(&seen).iter().any(|request| request.starts_with("DELETE")), "{:?}", requests(&seen));
     // {"label!":["keep"]}, as docker-py writes it: what stands for a cluster network is kept too.
-    assert_eq!(bench.post("/networks/prune?filters=%7B%22label!%22%3A%5B%22keep%22%5D%7D", "").await, pruned);
-    let removed: Vec<_> = asked(&seen).into_iter().filter(|request| request.starts_with("DELETE")).collect();
+    assert_eq!(fixture.post("/networks/prune?filters=%7B%22label!%22%3A%5B%22keep%22%5D%7D", "").await, pruned);
+    let removed: Vec<_> = requests(&seen).into_iter().filter(|request| request.starts_with("DELETE")).collect();
     assert_eq!(removed, ["DELETE /networks/e2"]);
 }
 
 #[tokio::test]
 async fn a_name_is_for_a_network_of_the_host_or_of_the_cluster() {
-    let bench = Bench::new().await;
-    engine(&bench);
+    let fixture = Fixture::new().await;
+    engine(&fixture);
     let network = |name: &str| json!({"Id": "c3c3", "Name": name});
     let table = vec![
         ("GET /networks/front", 200, network("front")),
         ("GET /networks/c3", 200, network("front")),
         ("POST /networks/create", 201, json!({"Id": "c4"})),
     ];
-    answers(&bench, "manager.sock", table);
-    make_manager(&bench);
+    serve_table(&fixture, "manager.sock", table);
+    promote(&fixture);
     let create = async |name: &str, driver: &str| {
-        let (status, body) = bench.post("/networks/create", &json!({"Name": name, "Driver": driver}).to_string()).await;
+        let (status, body) = fixture.post("/networks/create", &json!({"Name": name, "Driver": driver}).to_string()).await;
         (status, if status == 201 { String::new() } else { message(&body) })
     };
     assert_eq!(create("front", "bridge").await, (409, "network with name front already exists".to_owned()));
@@ -130,45 +130,45 @@ async fn a_name_is_for_a_network_of_the_host_or_of_the_cluster() {
 
 #[tokio::test]
 async fn without_a_leader_the_host_s_own_networks_are_told() {
-    let bench = Bench::new().await;
-    engine(&bench);
-    serve_text(bench.dir.path().join("manager.sock"), |_| None);
-    make_manager(&bench);
+    let fixture = Fixture::new().await;
+    engine(&fixture);
+    serve_text(fixture.dir.path().join("manager.sock"), |_| None);
+    promote(&fixture);
     let status = r#"{"state":"ready","has_leader":false}"#;
-    *bench.node.status.lock().expect("not poisoned") = Some(serde_json::from_str(status).expect("a status"));
+    *fixture.node.status.lock().expect("not poisoned") = Some(serde_json::from_str(status).expect("a status"));
     for path in ["/networks", "/networks/own", "/networks/front"] {
-        assert_eq!(soon(path, bench.get(path)).await.0, 200, "{path}");
+        assert_eq!(with_timeout(path, fixture.get(path)).await.0, 200, "{path}");
     }
 }
 
 /// The host becomes a manager while the client listens, and its manager ends the stream again and again.
 #[tokio::test]
 async fn events_of_the_cluster_come_whenever_there_is_a_manager_and_come_once() {
-    let bench = Bench::new().await;
-    let engine = bench.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
+    let fixture = Fixture::new().await;
+    let engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     let event = |id: u8| json!({"Type": "node", "Action": "create", "Actor": {"ID": id.to_string()}, "timeNano": 1}).to_string() + "\n";
     let times = Mutex::new(0);
-    serve_text(bench.dir.path().join("manager.sock"), move |request| {
+    serve_text(fixture.dir.path().join("manager.sock"), move |request| {
         assert!(request.contains("/events?filters=x&since="), "{request}");
         let mut times = times.lock().expect("not poisoned");
         *times += 1;
         Some((200, (1..=*times).map(event).collect()))
     });
-    let mut raw = Raw::connect(&bench.socket).await;
+    let mut raw = RawConnection::connect(&fixture.socket).await;
     raw.send("GET /v1.41/events?filters=x HTTP/1.1\r\nHost: d\r\n\r\n").await;
     assert_eq!(raw.head().await.status, 200);
     assert_eq!(raw.chunk().await, b"first\n");
-    make_manager(&bench);
+    promote(&fixture);
     for id in 1..=3 {
         assert_eq!(String::from_utf8_lossy(&raw.chunk().await), event(id));
     }
     drop(raw);
     until("the engine's stream ends", || engine.open_streams() == 0).await;
     // Nor does a client wait for a cluster once the engine is gone.
-    let mut raw = Raw::connect(&bench.socket).await;
+    let mut raw = RawConnection::connect(&fixture.socket).await;
     raw.send("GET /v1.41/events?filters=x&since=1 HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n").await;
     assert_eq!(raw.head().await.status, 200);
     drop(engine);
-    soon("the end of the stream", raw.read_all()).await;
-    assert_eq!(call(&bench.socket, "GET", "/_ping", "").await.0.status, 200);
+    with_timeout("the end of the stream", raw.read_all()).await;
+    assert_eq!(call(&fixture.socket, "GET", "/_ping", "").await.0.status, 200);
 }

@@ -1,52 +1,53 @@
 //! Getting out of a swarm.
 
-use super::node_loop::{NodeLoop, State, Waiting};
+use super::node_loop::{NodeLoop, PendingRequest, State};
 use crate::{
     chain,
     daemon::{host::HostContext, member::open_worker, paths::wipe},
     identity::record::{NodeRecord, Phase, RecordFile},
     membership::{InitError, JoinError, LeaveError, ManagerView},
-    supervisor::{self, ManagerCounts, Stop},
+    supervisor::{self, ManagerCounts, StopMode},
 };
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// How long other managers may take to be told of a leave.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two attempts to finish a leave that a crash interrupted.
-const LEAVE_RETRY: Duration = Duration::from_secs(5);
+const LEAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-const LEFT: &str = "this node was told to leave";
+const LEAVE_REQUESTED: &str = "this node was told to leave";
 
-const BEGIN: &str = "You are attempting to leave the swarm on a node that is participating as a manager. ";
-const LAST: &str = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ";
-const INACTIVE: &str = "Doing so may lose the consensus of your cluster. ";
-const END: &str = "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use \
+const MANAGER_WARNING: &str = "You are attempting to leave the swarm on a node that is participating as a manager. ";
+const LAST_MANAGER_WARNING: &str =
+    "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ";
+const CONSENSUS_WARNING: &str = "Doing so may lose the consensus of your cluster. ";
+const RECOVERY_HINT: &str = "The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use \
      `--force` to suppress this message.";
 
 impl NodeLoop {
     pub(crate) async fn leave(&mut self, force: bool) -> Result<(), LeaveError> {
         match &mut self.state {
-            State::Outside { error } if error.is_empty() => Err(LeaveError::NoSwarm),
-            State::Outside { error } => {
+            State::Inactive { error } if error.is_empty() => Err(LeaveError::NoSwarm),
+            State::Inactive { error } => {
                 error.clear();
                 Ok(())
             }
             State::Initializing(_) => {
-                self.init_failed(InitError::BrokenOff(LEFT)).await;
+                self.roll_back_init(InitError::Interrupted(LEAVE_REQUESTED)).await;
                 Ok(())
             }
             State::Joining(task) => {
                 task.abort();
-                if let Waiting::Join { reply, .. } = std::mem::replace(&mut self.waiting, Waiting::Nobody) {
-                    self.reply(reply, Err(JoinError::BrokenOff(LEFT)));
+                if let PendingRequest::Join { reply, .. } = std::mem::replace(&mut self.pending, PendingRequest::None) {
+                    self.reply(reply, Err(JoinError::Interrupted(LEAVE_REQUESTED)));
                 }
-                self.state = State::Outside { error: String::new() };
+                self.state = State::Inactive { error: String::new() };
                 wipe(&self.host.paths).map_err(LeaveError::State)
             }
             State::Member(_) => self.leave_swarm(force).await,
             State::Locked(_) => self.leave_locked(force).await,
-            State::Stuck { .. } => self.leave_stuck(force).await,
+            State::Failed { .. } => self.leave_failed(force).await,
         }
     }
 
@@ -63,7 +64,7 @@ impl NodeLoop {
                 Some(own) => supervisor::count_managers(&self.host.paths.manager_socket, own).await,
                 None => None,
             };
-            return Err(LeaveError::Manager(refusal(counts)));
+            return Err(LeaveError::Manager(leave_warning(counts)));
         }
         if let Err(error) = member.clear().await {
             if !force {
@@ -76,15 +77,15 @@ impl NodeLoop {
         let saved = RecordFile::new(&self.host.paths.state_dir).save(&record);
         saved.map_err(|error| LeaveError::State(chain(&error)))?;
         // While there is still a leader to hear it: that may be the manager of this very host.
-        if timeout(FAREWELL_TIMEOUT, member.announce_leave()).await.is_err() {
+        if timeout(ANNOUNCE_TIMEOUT, member.announce_leave()).await.is_err() {
             tracing::info!("no manager could be told in time that this node leaves");
         }
         if view.manager != ManagerView::None {
             supervisor::leave_group(&self.host.paths.manager_socket).await;
         }
-        let stuck = State::Stuck { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
-        if let State::Member(member) = std::mem::replace(&mut self.state, stuck) {
-            member.stop(Stop::WithManager).await;
+        let failed = State::Failed { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
+        if let State::Member(member) = std::mem::replace(&mut self.state, failed) {
+            member.stop(StopMode::StopManager).await;
         }
         self.finish_leaving().await
     }
@@ -93,16 +94,16 @@ impl NodeLoop {
         if !force {
             return Err(LeaveError::Locked);
         }
-        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
-            let record = locked.stop(Stop::WithManager).await;
-            self.state = State::Stuck { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
+        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
+            let record = locked.stop(StopMode::StopManager).await;
+            self.state = State::Failed { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
         }
-        self.leave_stuck(force).await
+        self.leave_failed(force).await
     }
 
     /// Leaves with what is left of a membership.
-    pub(crate) async fn leave_stuck(&mut self, force: bool) -> Result<(), LeaveError> {
-        let State::Stuck { record, .. } = &self.state else {
+    pub(crate) async fn leave_failed(&mut self, force: bool) -> Result<(), LeaveError> {
+        let State::Failed { record, .. } = &self.state else {
             return Err(LeaveError::NoSwarm);
         };
         let mut record = record.clone();
@@ -118,8 +119,8 @@ impl NodeLoop {
             if let Err(error) = cleared
                 && !force
             {
-                let retry_at = (record.phase == Phase::Leaving).then(|| Instant::now() + LEAVE_RETRY);
-                self.state = State::Stuck { record, error: format!("this node cannot leave its swarm yet: {error}"), retry_at };
+                let retry_at = (record.phase == Phase::Leaving).then(|| Instant::now() + LEAVE_RETRY_INTERVAL);
+                self.state = State::Failed { record, error: format!("this node cannot leave its swarm yet: {error}"), retry_at };
                 return Err(LeaveError::Containers(error));
             }
         }
@@ -130,24 +131,24 @@ impl NodeLoop {
 
     async fn finish_leaving(&mut self) -> Result<(), LeaveError> {
         if let Err(error) = wipe(&self.host.paths) {
-            if let State::Stuck { error: shown, retry_at, .. } = &mut self.state {
-                *shown = format!("the state of this node could not be removed: {error}");
-                *retry_at = Some(Instant::now() + LEAVE_RETRY);
+            if let State::Failed { error: reported_error, retry_at, .. } = &mut self.state {
+                *reported_error = format!("the state of this node could not be removed: {error}");
+                *retry_at = Some(Instant::now() + LEAVE_RETRY_INTERVAL);
             }
             return Err(LeaveError::State(error));
         }
-        release_files(&self.host).await;
+        remove_task_files(&self.host).await;
         self.host.networks.outside();
         self.host.networks.cleared().await;
         tracing::info!("this host left its swarm");
-        self.state = State::Outside { error: String::new() };
+        self.state = State::Inactive { error: String::new() };
         Ok(())
     }
 }
 
 /// Takes away what tasks had in memory, secrets above all: containers may be left behind, what they were told is not.
-pub(super) async fn release_files(host: &HostContext) {
-    if let Err(error) = host.executor.release_all().await {
+pub(super) async fn remove_task_files(host: &HostContext) {
+    if let Err(error) = host.executor.remove_all_files().await {
         tracing::error!(error = chain(&error), "files of this node's tasks, which may be secrets, are left behind");
     }
 }
@@ -155,22 +156,24 @@ pub(super) async fn release_files(host: &HostContext) {
 /// Why a manager should not leave without force. The texts are Docker's.
 ///
 /// `counts` is `None` when the manager answers no calls.
-fn refusal(counts: Option<ManagerCounts>) -> String {
+fn leave_warning(counts: Option<ManagerCounts>) -> String {
     let Some(counts) = counts else {
-        return format!("{BEGIN}{INACTIVE}{END}");
+        return format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}");
     };
     let ManagerCounts { is_active, reachable, unreachable } = counts;
     // What is left after one less has to be more than half.
     let loses_quorum = reachable <= unreachable + 2;
     if !is_active || !loses_quorum {
-        return format!("{BEGIN}{END}");
+        return format!("{MANAGER_WARNING}{RECOVERY_HINT}");
     }
     if reachable == 1 && unreachable == 0 {
-        return format!("{BEGIN}{LAST}");
+        return format!("{MANAGER_WARNING}{LAST_MANAGER_WARNING}");
     }
     let left = reachable.saturating_sub(1);
     let all = reachable + unreachable;
-    format!("{BEGIN}Removing this node leaves {left} managers out of {all}. Without a Raft quorum your swarm will be inaccessible. {END}")
+    format!(
+        "{MANAGER_WARNING}Removing this node leaves {left} managers out of {all}. Without a Raft quorum your swarm will be inaccessible. {RECOVERY_HINT}"
+    )
 }
 
 #[cfg(test)]
@@ -178,15 +181,15 @@ mod tests {
     use super::*;
 
     fn text(reachable: u64, unreachable: u64) -> String {
-        refusal(Some(ManagerCounts { is_active: true, reachable, unreachable }))
+        leave_warning(Some(ManagerCounts { is_active: true, reachable, unreachable }))
     }
 
     #[test]
     fn the_words_are_dockers() {
-        assert_eq!(text(1, 0), format!("{BEGIN}{LAST}"));
+        assert_eq!(text(1, 0), format!("{MANAGER_WARNING}{LAST_MANAGER_WARNING}"));
         assert!(text(2, 0).contains("Removing this node leaves 1 managers out of 2. Without a Raft quorum"));
         assert!(text(2, 1).contains("leaves 1 managers out of 3."));
-        assert_eq!(text(3, 0), format!("{BEGIN}{END}"));
-        assert_eq!(refusal(None), format!("{BEGIN}{INACTIVE}{END}"));
+        assert_eq!(text(3, 0), format!("{MANAGER_WARNING}{RECOVERY_HINT}"));
+        assert_eq!(leave_warning(None), format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}"));
     }
 }

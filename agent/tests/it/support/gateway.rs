@@ -1,6 +1,6 @@
 //! A gateway with stand-ins on all sides.
 
-use super::{engine::FakeEngine, raw::call};
+use super::{engine::FakeDockerd, raw::call};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -13,7 +13,7 @@ use std::{
 use swarm_agent::{
     Endpoint,
     gateway::{Engine, Gateway, Listener},
-    membership::{InitError, JoinError, LeaveError, ManagerStatus, Membership, NodeView, Pending, UnlockError},
+    membership::{InitError, JoinError, LeaveError, ManagerStatus, Membership, MembershipFuture, NodeView, UnlockError},
 };
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -40,29 +40,29 @@ impl Membership for FakeNode {
     fn view(&self) -> NodeView {
         self.view.lock().expect("not poisoned").clone()
     }
-    fn manager_status(&self) -> Pending<'_, Option<ManagerStatus>> {
+    fn manager_status(&self) -> MembershipFuture<'_, Option<ManagerStatus>> {
         let status = self.status.lock().expect("not poisoned").clone();
         Box::pin(async { status })
     }
-    fn init(&self, request: InitRequest) -> Pending<'_, Result<NodeId, InitError>> {
+    fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>> {
         self.called(format!("init {}", request.listen_addr));
         Box::pin(async { Ok(NodeId::from_random([1; 16])) })
     }
-    fn join(&self, request: JoinRequest) -> Pending<'_, Result<(), JoinError>> {
+    fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>> {
         self.called(format!("join {}", request.remote_addrs.join(",")));
         Box::pin(async { Err(JoinError::Timeout) })
     }
-    fn unlock(&self, key: String) -> Pending<'_, Result<(), UnlockError>> {
+    fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>> {
         self.called(format!("unlock {key}"));
         Box::pin(async { Ok(()) })
     }
-    fn leave(&self, force: bool) -> Pending<'_, Result<(), LeaveError>> {
+    fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>> {
         self.called(format!("leave {force}"));
         Box::pin(async { Err(LeaveError::NoSwarm) })
     }
 }
 
-pub(crate) struct Bench {
+pub(crate) struct Fixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) socket: PathBuf,
     pub(crate) node: Arc<FakeNode>,
@@ -71,7 +71,7 @@ pub(crate) struct Bench {
     pub(crate) stop: CancellationToken,
 }
 
-impl Bench {
+impl Fixture {
     pub(crate) async fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let socket = dir.path().join("swarm.sock");
@@ -84,8 +84,8 @@ impl Bench {
         Self { dir, socket, node, engine, gateway, stop }
     }
 
-    pub(crate) fn start_engine(&self, version: &'static str, api: &'static str, min_api: &'static str) -> FakeEngine {
-        FakeEngine::start(&self.dir.path().join("docker.sock"), version, api, min_api)
+    pub(crate) fn start_engine(&self, version: &'static str, api: &'static str, min_api: &'static str) -> FakeDockerd {
+        FakeDockerd::start(&self.dir.path().join("docker.sock"), version, api, min_api)
     }
 
     pub(crate) async fn get(&self, path: &str) -> (u16, String) {
@@ -99,30 +99,30 @@ impl Bench {
     }
 }
 
-impl Drop for Bench {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
 /// A manager that tells what it was asked.
-pub(crate) fn fake_manager(bench: &Bench) -> Arc<Mutex<Vec<String>>> {
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let listener = tokio::net::UnixListener::bind(bench.dir.path().join("manager.sock")).expect("binds");
-    let log = Arc::clone(&asked);
+pub(crate) fn fake_manager(fixture: &Fixture) -> Arc<Mutex<Vec<String>>> {
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let listener = tokio::net::UnixListener::bind(fixture.dir.path().join("manager.sock")).expect("binds");
+    let log = Arc::clone(&requests);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let log = Arc::clone(&log);
             tokio::spawn(async move {
                 let service = service_fn(|request: Request<Incoming>| {
                     let log = Arc::clone(&log);
-                    async move { Ok::<_, Infallible>(managers_answer(request, &log).await) }
+                    async move { Ok::<_, Infallible>(log_and_respond(request, &log).await) }
                 });
                 drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
             });
         }
     });
-    asked
+    requests
 }
 
 /// A manager that counts connections and calls, until it is stopped. It answers `/tasks/hold` once four of those wait, and ends
@@ -135,8 +135,8 @@ pub(crate) struct CountingManager {
 }
 
 impl CountingManager {
-    pub(crate) fn start(bench: &Bench) -> Self {
-        let path = bench.dir.path().join("manager.sock");
+    pub(crate) fn start(fixture: &Fixture) -> Self {
+        let path = fixture.dir.path().join("manager.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("binds");
         let manager = Self { counts: Arc::default(), stop: CancellationToken::new(), connections: TaskTracker::new(), path };
         let (counts, stop, connections) = (Arc::clone(&manager.counts), manager.stop.clone(), manager.connections.clone());
@@ -185,7 +185,7 @@ impl CountingManager {
     }
 }
 
-pub(crate) async fn managers_answer(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
+pub(crate) async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("-").to_owned();
     let (version, auth) = (header("x-swarm-api-version"), header("x-registry-auth"));
     let line = format!("{} {} {version} {auth}", request.method(), request.uri());

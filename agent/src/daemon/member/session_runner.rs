@@ -1,6 +1,6 @@
 //! The agent's side of a member: the worker, and its session with a manager.
 
-use super::container_calls::ContainerCalls;
+use super::attachment_client::AttachmentClient;
 use crate::{
     chain,
     daemon::host::HostContext,
@@ -26,7 +26,7 @@ const WORKER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::f
 const LOG_CALLS_WAITING_MAX: usize = 64;
 
 /// Opens the worker, then keeps a session and reads logs for managers.
-pub(crate) struct AgentSide {
+pub(crate) struct SessionRunner {
     pub(crate) host: HostContext,
     pub(crate) node_id: NodeId,
     pub(crate) data_path_addr: Option<IpAddr>,
@@ -35,7 +35,7 @@ pub(crate) struct AgentSide {
     pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
     pub(crate) stand_ins_known: Vec<String>,
     pub(crate) own: watch::Receiver<Vec<String>>,
-    pub(crate) told: watch::Receiver<Option<NodeDescription>>,
+    pub(crate) description: watch::Receiver<Option<NodeDescription>>,
     pub(crate) orders: Arc<watch::Sender<Option<NodeOrders>>>,
     pub(crate) orders_known: Generation,
     pub(crate) state: Arc<watch::Sender<SessionState>>,
@@ -43,7 +43,7 @@ pub(crate) struct AgentSide {
     pub(crate) stop: CancellationToken,
 }
 
-impl AgentSide {
+impl SessionRunner {
     pub(crate) async fn run(self) {
         let stop = self.stop.clone();
         let Some(worker) = stop.run_until_cancelled(self.open_worker()).await else {
@@ -51,7 +51,7 @@ impl AgentSide {
         };
         let networks = self.host.networks.clone();
         let tunnel = tokio::task::spawn_blocking(move || networks.tunnel_end()).await.unwrap_or_default();
-        let calls = ContainerCalls {
+        let calls = AttachmentClient {
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
             managers: self.managers.clone(),
@@ -78,13 +78,13 @@ impl AgentSide {
             managers: self.managers,
             stand_ins_known: self.stand_ins_known,
             own: self.own,
-            description: self.told,
+            description: self.description,
             orders: self.orders,
             orders_known: self.orders_known,
             state: Arc::clone(&self.state),
             stop: self.stop,
         };
-        let accepted = tell_accepted(self.state, Arc::new(calls), self.host.networks);
+        let accepted = notify_networks_of_sessions(self.state, Arc::new(calls), self.host.networks);
         // Readings end with the session's loop, not with one session.
         tokio::select! {
             () = session.run() => {}
@@ -116,15 +116,15 @@ impl AgentSide {
 }
 
 /// Tells the networks each time that a manager accepts this node.
-async fn tell_accepted(state: Arc<watch::Sender<SessionState>>, calls: Arc<ContainerCalls>, networks: Networks) {
+async fn notify_networks_of_sessions(state: Arc<watch::Sender<SessionState>>, calls: Arc<AttachmentClient>, networks: Networks) {
     let mut state = state.subscribe();
-    let mut known = None;
+    let mut previous = None;
     loop {
         let manager = state.borrow_and_update().manager.clone();
-        if manager.is_some() && manager != known {
+        if manager.is_some() && manager != previous {
             networks.accepted_by(Arc::clone(&calls) as Arc<dyn Managers>);
         }
-        known = manager;
+        previous = manager;
         if state.changed().await.is_err() {
             return;
         }

@@ -1,8 +1,8 @@
 //! Getting into a swarm: making one, or joining one.
 
 use super::{
-    locked::LockedOut,
-    node_loop::{INIT_TIMEOUT, Initializing, NodeLoop, State, Waiting},
+    locked::LockedMember,
+    node_loop::{INIT_TIMEOUT, InitAttempt, NodeLoop, PendingRequest, State},
 };
 use crate::{
     chain,
@@ -18,7 +18,7 @@ use crate::{
         request::{InitPlan, plan_init, plan_join},
     },
     membership::{InitError, JoinError, ManagerStatus},
-    supervisor::{Start, Stop},
+    supervisor::{StartMode, StopMode},
 };
 use serde::Serialize;
 use std::time::Duration;
@@ -44,9 +44,9 @@ impl NodeLoop {
     pub(crate) fn init(&mut self, request: InitRequest, reply: oneshot::Sender<Result<NodeId, InitError>>) {
         match self.begin_init(request) {
             Ok(init) => {
-                let (node_id, until) = (init.node_id, init.give_up_at);
+                let (node_id, until) = (init.node_id, init.deadline);
                 self.state = State::Initializing(Box::new(init));
-                self.waiting = Waiting::Init { node_id, until, reply };
+                self.pending = PendingRequest::Init { node_id, until, reply };
             }
             Err(error) => self.reply(reply, Err(error)),
         }
@@ -55,21 +55,21 @@ impl NodeLoop {
     /// Makes a cluster of this host's manager alone, when the others are lost.
     pub(crate) async fn force_new_cluster(&mut self, reply: oneshot::Sender<Result<NodeId, InitError>>) {
         let forced = match &mut self.state {
-            State::Outside { .. } | State::Joining(_) => Err(InitError::NoSwarm),
-            State::Initializing(_) => Err(InitError::Already),
-            State::Stuck { error, .. } => Err(InitError::Manager(error.clone())),
+            State::Inactive { .. } | State::Joining(_) => Err(InitError::NoSwarm),
+            State::Initializing(_) => Err(InitError::AlreadyInSwarm),
+            State::Failed { error, .. } => Err(InitError::Manager(error.clone())),
             State::Member(member) => member.force_new_cluster().await,
             State::Locked(_) => Err(InitError::Locked),
         };
         match forced {
-            Ok(node_id) => self.waiting = Waiting::NewCluster { node_id, until: Instant::now() + INIT_TIMEOUT, reply },
+            Ok(node_id) => self.pending = PendingRequest::NewCluster { node_id, until: Instant::now() + INIT_TIMEOUT, reply },
             Err(error) => self.reply(reply, Err(error)),
         }
     }
 
-    fn begin_init(&mut self, request: InitRequest) -> Result<Initializing, InitError> {
-        if !matches!(self.state, State::Outside { .. }) {
-            return Err(InitError::Already);
+    fn begin_init(&mut self, request: InitRequest) -> Result<InitAttempt, InitError> {
+        if !matches!(self.state, State::Inactive { .. }) {
+            return Err(InitError::AlreadyInSwarm);
         }
         let InitPlan { listen, advertise, request } = plan_init(request, &self.host.config.default_advertise_addr, &interfaces()?)?;
         let paths = &self.host.paths;
@@ -90,17 +90,17 @@ impl NodeLoop {
         let file = InitFile { node_id, request: &request, hostname: &self.host.config.hostname };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
-        let command = manager_command(&self.host, &record, Start::Init(paths.init.clone()));
+        let command = manager_command(&self.host, &record, StartMode::Init(paths.init.clone()));
         tracing::info!(node = %node_id, advertise = %record.advertise_addr, "making a swarm");
-        Ok(Initializing { record, node_id, manager: RunningManager::start(command), give_up_at: Instant::now() + INIT_TIMEOUT })
+        Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline: Instant::now() + INIT_TIMEOUT })
     }
 
     /// The manager has made the cluster: from here on the host is a member.
-    pub(crate) async fn initialized(&mut self, status: &ManagerStatus) {
-        let State::Initializing(init) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) else {
+    pub(crate) async fn finish_init(&mut self, status: &ManagerStatus) {
+        let State::Initializing(init) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) else {
             return;
         };
-        let Initializing { mut record, node_id, manager, give_up_at } = *init;
+        let InitAttempt { mut record, node_id, manager, deadline } = *init;
         let stored = load_certificates(&self.host, node_id);
         record.phase = Phase::Active;
         record.cluster_id = status.cluster_id;
@@ -111,29 +111,29 @@ impl NodeLoop {
         });
         match saved {
             Ok(stored) => {
-                if let Waiting::Init { until, .. } = &mut self.waiting {
+                if let PendingRequest::Init { until, .. } = &mut self.pending {
                     *until = Instant::now() + INIT_SESSION_TIMEOUT;
                 }
                 self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
             }
             Err(error) => {
-                self.state = State::Initializing(Box::new(Initializing { record, node_id, manager, give_up_at }));
-                self.init_failed(InitError::State(error)).await;
+                self.state = State::Initializing(Box::new(InitAttempt { record, node_id, manager, deadline }));
+                self.roll_back_init(InitError::State(error)).await;
             }
         }
     }
 
     /// Takes an init back.
-    pub(crate) async fn init_failed(&mut self, error: InitError) {
+    pub(crate) async fn roll_back_init(&mut self, error: InitError) {
         tracing::error!(%error, "the swarm could not be made");
-        let state = std::mem::replace(&mut self.state, State::Outside { error: String::new() });
+        let state = std::mem::replace(&mut self.state, State::Inactive { error: String::new() });
         if let State::Initializing(init) = state {
-            init.manager.stop(Stop::WithManager).await;
+            init.manager.stop(StopMode::StopManager).await;
             if let Err(error) = wipe(&self.host.paths) {
                 tracing::error!(error, "what is left of the attempt could not be removed");
             }
         }
-        if let Waiting::Init { reply, .. } = std::mem::replace(&mut self.waiting, Waiting::Nobody) {
+        if let PendingRequest::Init { reply, .. } = std::mem::replace(&mut self.pending, PendingRequest::None) {
             self.reply(reply, Err(error));
         }
     }
@@ -142,15 +142,15 @@ impl NodeLoop {
         match self.begin_join(request) {
             Ok(state) => {
                 self.state = state;
-                self.waiting = Waiting::Join { until: Instant::now() + JOIN_TIMEOUT, reply };
+                self.pending = PendingRequest::Join { until: Instant::now() + JOIN_TIMEOUT, reply };
             }
             Err(error) => self.reply(reply, Err(error)),
         }
     }
 
     fn begin_join(&mut self, request: &JoinRequest) -> Result<State, JoinError> {
-        if !matches!(self.state, State::Outside { .. }) {
-            return Err(JoinError::Already);
+        if !matches!(self.state, State::Inactive { .. }) {
+            return Err(JoinError::AlreadyInSwarm);
         }
         let plan = plan_join(request, &self.host.config.default_advertise_addr, &interfaces()?)?;
         let paths = &self.host.paths;
@@ -168,18 +168,18 @@ impl NodeLoop {
     }
 
     /// Goes on as a member if that is possible now.
-    pub(super) fn try_unlocked(&mut self) {
+    pub(super) fn resume_if_unlocked(&mut self) {
         let State::Locked(locked) = &self.state else { return };
         let Some(stored) = locked.certificates(&self.host) else { return };
-        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Outside { error: String::new() }) {
-            let LockedOut { record, node_id, manager } = *locked;
+        if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
+            let LockedMember { record, node_id, manager } = *locked;
             tracing::info!(node = %node_id, "this node's key is open again");
             self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
         }
     }
 
     /// A join got its certificate, or failed for good.
-    pub(crate) fn joined(&mut self, result: Result<NodeRecord, JoinError>) {
+    pub(crate) fn finish_join(&mut self, result: Result<NodeRecord, JoinError>) {
         let result = result.and_then(|record| {
             let node_id = record.node_id.ok_or_else(|| JoinError::State("the record names no node".to_owned()))?;
             let stored = load_certificates(&self.host, node_id).map_err(JoinError::State)?;
@@ -196,14 +196,14 @@ impl NodeLoop {
                     tracing::error!(error, "what is left of the attempt could not be removed");
                 }
                 // Whoever still waits is told; else it stays to be seen.
-                let shown = match std::mem::replace(&mut self.waiting, Waiting::Nobody) {
-                    Waiting::Join { reply, .. } => {
+                let reported_error = match std::mem::replace(&mut self.pending, PendingRequest::None) {
+                    PendingRequest::Join { reply, .. } => {
                         self.reply(reply, Err(error));
                         String::new()
                     }
                     _ => error.to_string(),
                 };
-                self.state = State::Outside { error: shown };
+                self.state = State::Inactive { error: reported_error };
             }
         }
     }

@@ -26,8 +26,8 @@ fn complete(generation: u64, tasks: Vec<AssignedTask>) -> Assign {
     }
 }
 
-fn open(dir: &Path) -> (Records, Found) {
-    Records::open(dir, owner()).expect("opens")
+fn open(dir: &Path) -> (RecordStore, StoredState) {
+    RecordStore::open(dir, owner()).expect("opens")
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_folder_that_others_could_read_is_closed_to_them() {
 fn a_restarted_agent_finds_its_assignment_and_records() {
     let dir = tempfile::tempdir().expect("a folder");
     let (records, found) = open(dir.path());
-    assert_eq!(found, Found::default());
+    assert_eq!(found, StoredState::default());
     let mut view = AgentView::default();
     for assign in [complete(5, vec![task(1), task(2)]), complete(6, vec![task(2), task(3)])] {
         let old = view.clone();
@@ -53,7 +53,7 @@ fn a_restarted_agent_finds_its_assignment_and_records() {
     let record = TaskRecord::new(&task(2), &spec(), owner());
     records.save_record(task(2).id, &record).expect("saves");
     records.save_record(task(1).id, &record).expect("saves");
-    records.forget_record(task(1).id).expect("forgets");
+    records.delete_record(task(1).id).expect("forgets");
     let node = NodeContext { hostname: "alpha".into(), ..NodeContext::default() };
     records.save_node(&node).expect("saves");
     records.flush().expect("flushes");
@@ -70,8 +70,8 @@ fn records_of_another_node_are_dropped() {
     let (records, _) = open(dir.path());
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
     drop(records);
-    let (_records, found) = Records::open(dir.path(), NodeId::from_random([8; 16])).expect("opens");
-    assert_eq!(found, Found::default());
+    let (_records, found) = RecordStore::open(dir.path(), NodeId::from_random([8; 16])).expect("opens");
+    assert_eq!(found, StoredState::default());
 }
 
 #[test]
@@ -81,14 +81,14 @@ fn cleared_records_stay_empty() {
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
     records.clear(owner()).expect("clears");
     drop(records);
-    assert_eq!(open(dir.path()).1, Found::default());
+    assert_eq!(open(dir.path()).1, StoredState::default());
 }
 
 #[test]
 fn a_folder_in_use_is_refused_and_left_alone() {
     let dir = tempfile::tempdir().expect("a folder");
     let (_records, _) = open(dir.path());
-    let error = Records::open(dir.path(), owner()).err().expect("it is locked");
+    let error = RecordStore::open(dir.path(), owner()).err().expect("it is locked");
     assert!(error.to_string().starts_with("could not open the task records in "), "{error}");
     assert!(!dir.path().with_extension("broken").exists());
 }
@@ -98,7 +98,7 @@ fn a_database_in_use_is_waited_for() {
     let dir = tempfile::tempdir().expect("a folder");
     let (first, _) = open(dir.path());
     let second = std::thread::scope(|scope| {
-        let second = scope.spawn(|| Records::open(dir.path(), owner()).map(|_| ()));
+        let second = scope.spawn(|| RecordStore::open(dir.path(), owner()).map(|_| ()));
         drop(first);
         second.join().expect("does not panic")
     });
@@ -114,7 +114,7 @@ fn unreadable_records_are_set_aside() {
     records.disk.as_ref().expect("is on disk").db.insert(record_key(task(2).id), b"nonsense".as_slice()).expect("saves");
     drop(records);
     let (records, found) = open(&dir);
-    assert_eq!(found, Found::default());
+    assert_eq!(found, StoredState::default());
     assert!(dir.with_extension("broken").join("db").exists());
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
 }

@@ -30,8 +30,8 @@ fn node_id() -> NodeId {
     NodeId::from_random([4; 16])
 }
 
-fn order(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerOrder, OrderError> {
-    ContainerOrder::new(task, shared, node_id(), &node(), &NetworkView::default(), false)
+fn config(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerConfig, ContainerConfigError> {
+    ContainerConfig::new(task, shared, node_id(), &node(), &NetworkView::default(), false)
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn given_resources_are_told_in_variables() {
     let named = |value: &str| GenericResource::Named { kind: "gpu".into(), value: value.into() };
     let given = vec![named("a"), named("b"), GenericResource::Discrete { kind: "SSD".into(), value: 2 }];
     let spec = ContainerSpec { env: vec!["A=1".into()], ..image() };
-    let made = order(&AssignedTask { generic_resources: given, ..task(1) }, &shared(spec)).expect("an order");
+    let made = config(&AssignedTask { generic_resources: given, ..task(1) }, &shared(spec)).expect("an order");
     assert_eq!(made.spec.env, ["A=1", "DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=2"]);
 }
 
@@ -67,7 +67,7 @@ fn templates_know_service_node_and_task() {
         }],
         ..image()
     };
-    let got = order(&task(3), &shared(spec)).expect("expands").spec;
+    let got = config(&task(3), &shared(spec)).expect("expands").spec;
     assert_eq!(
         got.env,
         [
@@ -89,7 +89,7 @@ fn templates_know_service_node_and_task() {
 #[test]
 fn global_tasks_have_their_node_for_a_slot() {
     let spec = ContainerSpec { hostname: "h-{{.Task.Slot}}".into(), ..image() };
-    let got = order(&task(0), &shared(spec)).expect("expands");
+    let got = config(&task(0), &shared(spec)).expect("expands");
     assert_eq!(got.name, format!("web.{}.{}", node_id(), got.task_id));
     assert_eq!(got.spec.hostname, format!("h-{}", node_id()));
 }
@@ -97,14 +97,14 @@ fn global_tasks_have_their_node_for_a_slot() {
 #[test]
 fn a_bad_template_refuses_the_task_and_names_the_field() {
     let spec = ContainerSpec { env: vec!["A={{.Service.Nope}}".into()], ..image() };
-    let text = order(&task(1), &shared(spec)).expect_err("refused").to_string();
+    let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
     assert!(text.starts_with("expanding env failed: expanding env \"A={{.Service.Nope}}\": template: "), "{text}");
     assert!(text.contains("Nope"), "{text}");
     let spec = ContainerSpec { env: vec!["A={{.Service.Labels.missing}}".into()], ..image() };
-    let text = order(&task(1), &shared(spec)).expect_err("refused").to_string();
+    let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
     assert!(text.contains("map has no entry for key \"missing\""), "{text}");
     let spec = ContainerSpec { hostname: "{{".into(), ..image() };
-    let text = order(&task(1), &shared(spec)).expect_err("refused").to_string();
+    let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
     assert!(text.starts_with("expanding hostname failed: "), "{text}");
 }
 
@@ -113,7 +113,7 @@ fn mounts_are_checked_with_dockers_texts() {
     let refusal = |kind, source: &str, target: &str| {
         let mount = Mount { kind, source: source.into(), target: target.into(), ..Mount::default() };
         let spec = ContainerSpec { mounts: vec![mount], ..image() };
-        order(&task(1), &shared(spec)).err().map(|error| error.to_string())
+        config(&task(1), &shared(spec)).err().map(|error| error.to_string())
     };
     let says = |text: &str| Some(text.to_owned());
     assert_eq!(refusal(MountType::Volume, "v", "data"), says("invalid mount target, must be an absolute path: data"));
@@ -136,7 +136,7 @@ fn mount_checks_see_what_the_template_became() {
         ..Mount::default()
     };
     let spec = ContainerSpec { mounts: vec![mount], ..image() };
-    let got = order(&task(1), &shared(spec)).expect_err("relative source");
+    let got = config(&task(1), &shared(spec)).expect_err("relative source");
     assert_eq!(got.to_string(), "invalid bind mount source, must be an absolute path: alpha");
 }
 
@@ -148,26 +148,26 @@ fn log_driver_network_and_ports_come_from_their_places() {
     shared.endpoint = Some(EndpointSpec { mode: None, ports: vec![port(PublishMode::Ingress), port(PublishMode::Host)] });
     let mut node = node();
     node.task_defaults.log_driver = driver("local");
-    let order = |shared: &SharedSpec| ContainerOrder::new(&task(1), shared, node_id(), &node, &NetworkView::default(), false);
-    let got = order(&shared).expect("fine");
+    let config = |shared: &SharedSpec| ContainerConfig::new(&task(1), shared, node_id(), &node, &NetworkView::default(), false);
+    let got = config(&shared).expect("fine");
     assert_eq!(got.log_driver, driver("local"));
     assert_eq!(got.network, None);
     assert_eq!(got.host_ports, [port(PublishMode::Host)]);
     shared.template.log_driver = driver("none");
     let on = |target: &str| NetworkAttachmentConfig { target: target.into(), ..NetworkAttachmentConfig::default() };
     shared.template.networks = vec![on("host")];
-    let got = order(&shared).expect("fine");
+    let got = config(&shared).expect("fine");
     assert_eq!((got.log_driver, got.network.as_deref()), (driver("none"), Some("host")));
     shared.template.networks = vec![on("frontend"), on("bridge")];
-    assert_eq!(order(&shared), Err(OrderError::Network("frontend".into())));
+    assert_eq!(config(&shared), Err(ContainerConfigError::Network("frontend".into())));
 }
 
 #[test]
 fn a_template_without_a_container_or_image_is_refused() {
     let mut shared = shared(ContainerSpec::default());
-    assert_eq!(order(&task(1), &shared), Err(OrderError::NoImage));
+    assert_eq!(config(&task(1), &shared), Err(ContainerConfigError::NoImage));
     shared.template.container_spec = None;
-    assert_eq!(order(&task(1), &shared), Err(OrderError::NoContainer));
+    assert_eq!(config(&task(1), &shared), Err(ContainerConfigError::NoContainer));
 }
 
 #[test]

@@ -9,23 +9,23 @@ use tokio::{
 pub(super) const SILENT: u16 = 0;
 
 /// An engine that answers each request so. Gives the folder of its socket, and its address.
-pub(super) fn engine(mut answer: impl FnMut(&str) -> (u16, String) + Send + 'static) -> (tempfile::TempDir, String) {
+pub(super) fn engine(mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");
     let listener = UnixListener::bind(&socket).unwrap();
     tokio::spawn(async move {
-        let mut unanswered = Vec::new();
+        let mut hanging = Vec::new();
         loop {
             let (mut client, _) = listener.accept().await.unwrap();
-            let mut asked = vec![0; 4096];
-            let length = client.read(&mut asked).await.unwrap();
-            let (status, body) = answer(&String::from_utf8_lossy(&asked[..length]));
+            let mut request = vec![0; 4096];
+            let length = client.read(&mut request).await.unwrap();
+            let (status, body) = respond(&String::from_utf8_lossy(&request[..length]));
             if status == SILENT {
-                unanswered.push(client);
+                hanging.push(client);
                 continue;
             }
-            let answer = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
-            client.write_all(answer.as_bytes()).await.unwrap();
+            let response = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
+            client.write_all(response.as_bytes()).await.unwrap();
         }
     });
     (dir, format!("unix://{}", socket.display()))

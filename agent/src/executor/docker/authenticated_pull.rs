@@ -2,8 +2,8 @@
 //! engine reads only that for URLs. A password with a `?` or a `~` in the wrong place would count as none.
 
 use super::{
+    client::{Engine, EngineClient},
     image::{PullError, PullResult},
-    link::{Engine, EngineLink},
 };
 use crate::backend;
 use bytes::{Bytes, BytesMut};
@@ -20,20 +20,20 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A line of progress, as far as it matters.
 #[derive(Deserialize)]
-struct Line {
+struct ProgressLine {
     error: Option<String>,
 }
 
 /// A refusal.
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorBody {
     message: String,
 }
 
-/// Has the engine pull an image that the credentials open. Nothing may come for `idle_max` at most.
-pub(super) async fn pull(link: &EngineLink, engine: &Engine, image: &str, auth: &RegistryAuth, idle_max: Duration) -> PullResult {
-    let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(link.lost(engine, error)));
-    let endpoint = link.endpoint().map_err(|error| lost(Box::new(error)))?;
+/// Has the engine pull an image that the credentials open. Nothing may come for `idle_timeout` at most.
+pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, auth: &RegistryAuth, idle_timeout: Duration) -> PullResult {
+    let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(client.lost(engine, error)));
+    let endpoint = client.endpoint().map_err(|error| lost(Box::new(error)))?;
     // Names of images have no character that a query may not have, but for the colon before a tag and the at sign.
     let name = image.replace(':', "%3A").replace('@', "%40");
     let request = Request::builder()
@@ -42,29 +42,29 @@ pub(super) async fn pull(link: &EngineLink, engine: &Engine, image: &str, auth: 
         .header(header::HOST, "docker")
         .header("x-registry-auth", auth.header())
         .body(Empty::<Bytes>::new())
-        .map_err(|error| PullError::Refused(error.to_string()))?;
-    let stalled = |_| PullError::Stalled(idle_max);
-    let sent = timeout(idle_max, backend::send(&endpoint, request)).await.map_err(stalled)?;
+        .map_err(|error| PullError::Rejected(error.to_string()))?;
+    let stalled = |_| PullError::Stalled(idle_timeout);
+    let sent = timeout(idle_timeout, backend::send(&endpoint, request)).await.map_err(stalled)?;
     let (head, mut body) = sent.map_err(|error| lost(Box::new(error)))?.into_parts();
     let mut rest = BytesMut::new();
-    while let Some(frame) = timeout(idle_max, next(&mut body)).await.map_err(stalled)? {
+    while let Some(frame) = timeout(idle_timeout, next(&mut body)).await.map_err(stalled)? {
         rest.extend_from_slice(&frame.map_err(|error| lost(Box::new(error)))?);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success()) {
             let line = rest.split_to(end + 1);
             // The engine's own account of a failed download comes inside the stream of its progress.
-            if let Some(error) = serde_json::from_slice::<Line>(&line).ok().and_then(|line| line.error) {
-                return Err(PullError::Refused(error));
+            if let Some(error) = serde_json::from_slice::<ProgressLine>(&line).ok().and_then(|line| line.error) {
+                return Err(PullError::Rejected(error));
             }
         }
         if rest.len() > LINE_BYTES_MAX {
-            return Err(PullError::Refused("the engine's answer is not readable".to_owned()));
+            return Err(PullError::Rejected("the engine's answer is not readable".to_owned()));
         }
     }
     if head.status.is_success() {
         return Ok(());
     }
-    let message = serde_json::from_slice::<Refusal>(&rest).map_or_else(|_| head.status.to_string(), |refusal| refusal.message);
-    Err(PullError::Refused(message))
+    let message = serde_json::from_slice::<ErrorBody>(&rest).map_or_else(|_| head.status.to_string(), |refusal| refusal.message);
+    Err(PullError::Rejected(message))
 }
 
 async fn next(body: &mut Incoming) -> Option<Result<Bytes, hyper::Error>> {

@@ -19,10 +19,10 @@ use swarm_types::ApiVersion;
 const DEFAULT_PORT: u16 = 2375;
 
 /// Longest wait for the engine to answer the first question of a new connection.
-const NEGOTIATION_MAX: Duration = Duration::from_secs(5);
+const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest wait for answers that need no work in the engine. A busy two-core machine has needed five seconds.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(60);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The address of an engine cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -44,27 +44,27 @@ impl Engine {
         &self.docker
     }
 
-    /// For calls that the engine answers only when their work is done, which takes `work_max` at most.
-    pub(super) fn patient(&self, work_max: Duration) -> Docker {
-        self.docker.clone().with_timeout(work_max + ANSWER_MAX)
+    /// For calls that the engine answers only when their work is done, which takes `duration_max` at most.
+    pub(super) fn slow_client(&self, duration_max: Duration) -> Docker {
+        self.docker.clone().with_timeout(duration_max + RESPONSE_TIMEOUT)
     }
 }
 
 /// Where the engine is, and the present connection.
 #[derive(Clone)]
-pub(super) struct EngineLink {
+pub(super) struct EngineClient {
     host: Arc<str>,
     /// Never held while waiting: a loop may turn to something else in the middle of a negotiation.
-    current: Arc<Mutex<Current>>,
+    current: Arc<Mutex<ConnectionSlot>>,
 }
 
 #[derive(Default)]
-struct Current {
+struct ConnectionSlot {
     engine: Option<Engine>,
     serial: u64,
 }
 
-impl EngineLink {
+impl EngineClient {
     pub(super) fn new(host: &str) -> Result<Self, InvalidEngineAddress> {
         let known = ["unix://", "tcp://"].iter().any(|scheme| host.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()));
         if !known {
@@ -105,30 +105,30 @@ impl EngineLink {
         match inspected.await {
             Ok(inspected) => Ok(Some(inspected)),
             Err(error) if status_of(&error) == Some(404) => Ok(None),
-            Err(error) => Err(self.judge(engine, error)),
+            Err(error) => Err(self.classify_error(engine, error)),
         }
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, ConnectionSlot> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn negotiate(&self) -> Result<Docker, BollardError> {
         let connect = if self.is_local() { Docker::connect_with_unix } else { Docker::connect_with_http };
-        let docker = connect(&self.host, ANSWER_MAX.as_secs(), API_DEFAULT_VERSION)?;
-        tokio::time::timeout(NEGOTIATION_MAX, docker.negotiate_version()).await.unwrap_or(Err(BollardError::RequestTimeoutError))
+        let docker = connect(&self.host, RESPONSE_TIMEOUT.as_secs(), API_DEFAULT_VERSION)?;
+        tokio::time::timeout(NEGOTIATION_TIMEOUT, docker.negotiate_version()).await.unwrap_or(Err(BollardError::RequestTimeoutError))
     }
 
     /// What an error of `engine` means. Forgets the connection if it is of no use any more.
-    pub(super) fn judge(&self, engine: &Engine, error: BollardError) -> ExecutorError {
-        let verdict = Verdict::on(&error);
-        if verdict == Verdict::ConnectionLost {
-            self.forget(engine);
+    pub(super) fn classify_error(&self, engine: &Engine, error: BollardError) -> ExecutorError {
+        let class = ErrorClass::of(&error);
+        if class == ErrorClass::ConnectionLost {
+            self.drop_connection(engine);
         }
-        match (verdict, error) {
-            (Verdict::Refused, BollardError::DockerResponseServerError { message, .. }) => ExecutorError::Refused(message),
-            (Verdict::Unready, error) => {
-                ExecutorError::Unready { what: "the container engine did not do what it was asked".into(), source: Some(Box::new(error)) }
+        match (class, error) {
+            (ErrorClass::Rejected, BollardError::DockerResponseServerError { message, .. }) => ExecutorError::Rejected(message),
+            (ErrorClass::Transient, error) => {
+                ExecutorError::Transient { what: "the container engine did not do what it was asked".into(), source: Some(Box::new(error)) }
             }
             (_, error) => self.unreachable(error),
         }
@@ -136,11 +136,11 @@ impl EngineLink {
 
     /// What an error of a connection of one's own to `engine` means: the connection that others use is of no use any more.
     pub(super) fn lost(&self, engine: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> ExecutorError {
-        self.forget(engine);
+        self.drop_connection(engine);
         ExecutorError::Unreachable { host: self.host.to_string(), source: error }
     }
 
-    fn forget(&self, engine: &Engine) {
+    fn drop_connection(&self, engine: &Engine) {
         let mut current = self.current();
         if current.engine.as_ref().is_some_and(|held| held.serial == engine.serial) {
             current.engine = None;
@@ -154,26 +154,26 @@ impl EngineLink {
 
 /// What an error of the client library says about the engine.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum ErrorClass {
     /// The engine understood and said no.
-    Refused,
+    Rejected,
     /// The engine answered something that cannot be used; asking again may help.
-    Unready,
+    Transient,
     /// The engine may be gone, or be another one than before.
     ConnectionLost,
 }
 
-impl Verdict {
-    fn on(error: &BollardError) -> Self {
+impl ErrorClass {
+    fn of(error: &BollardError) -> Self {
         match error {
             BollardError::DockerResponseServerError { status_code: 400, message } if message.contains("API version") => {
                 // "client version 1.53 is too new": another engine answers at this address now.
                 Self::ConnectionLost
             }
             // A proxy before the engine, or an engine that is going down.
-            BollardError::DockerResponseServerError { status_code: 502..=504, .. } => Self::Unready,
-            BollardError::DockerResponseServerError { .. } => Self::Refused,
-            BollardError::JsonDataError { .. } | BollardError::RequestTimeoutError => Self::Unready,
+            BollardError::DockerResponseServerError { status_code: 502..=504, .. } => Self::Transient,
+            BollardError::DockerResponseServerError { .. } => Self::Rejected,
+            BollardError::JsonDataError { .. } | BollardError::RequestTimeoutError => Self::Transient,
             // The rest are failures of the transport; an answer cut short shows as one of JSON.
             _ => Self::ConnectionLost,
         }
@@ -192,35 +192,35 @@ pub(super) fn status_of(error: &BollardError) -> Option<u16> {
 mod tests {
     use super::*;
 
-    fn answer(status_code: u16, message: &str) -> BollardError {
+    fn response(status_code: u16, message: &str) -> BollardError {
         BollardError::DockerResponseServerError { status_code, message: message.into() }
     }
 
     #[test]
     fn only_unix_and_tcp_addresses_are_taken() {
         for good in ["unix:///run/docker.sock", "tcp://10.0.0.1:2375"] {
-            assert!(EngineLink::new(good).is_ok(), "{good}");
+            assert!(EngineClient::new(good).is_ok(), "{good}");
         }
         for bad in ["", "unix://", "npipe:////./pipe/docker", "ssh://host", "/run/docker.sock"] {
-            assert!(EngineLink::new(bad).is_err(), "{bad}");
+            assert!(EngineClient::new(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn verdicts() {
-        assert_eq!(Verdict::on(&answer(404, "No such image: x")), Verdict::Refused);
-        assert_eq!(Verdict::on(&answer(500, "port is already allocated")), Verdict::Refused);
-        assert_eq!(Verdict::on(&answer(503, "")), Verdict::Unready);
-        let old = answer(400, "client version 1.53 is too new. Maximum supported API version is 1.41");
-        assert_eq!(Verdict::on(&old), Verdict::ConnectionLost);
+        assert_eq!(ErrorClass::of(&response(404, "No such image: x")), ErrorClass::Rejected);
+        assert_eq!(ErrorClass::of(&response(500, "port is already allocated")), ErrorClass::Rejected);
+        assert_eq!(ErrorClass::of(&response(503, "")), ErrorClass::Transient);
+        let old = response(400, "client version 1.53 is too new. Maximum supported API version is 1.41");
+        assert_eq!(ErrorClass::of(&old), ErrorClass::ConnectionLost);
         let gone = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
-        assert_eq!(Verdict::on(&gone.into()), Verdict::ConnectionLost);
+        assert_eq!(ErrorClass::of(&gone.into()), ErrorClass::ConnectionLost);
     }
 
     #[tokio::test]
     async fn an_absent_engine_is_a_temporary_error() {
-        let link = EngineLink::new("unix:///nonexistent/docker.sock").expect("a good address");
-        let error = link.engine().await.err().expect("nobody is there");
+        let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("a good address");
+        let error = client.engine().await.err().expect("nobody is there");
         assert!(error.is_temporary());
         assert_eq!(error.to_string(), "cannot reach the container engine at unix:///nonexistent/docker.sock");
     }

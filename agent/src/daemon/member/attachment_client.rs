@@ -19,14 +19,14 @@ use tokio::{
 };
 
 /// How long managers are asked in turn. The engine waits 15 s for a container's place, and a new leader is there after some.
-const ASK_WITHIN: Duration = Duration::from_secs(7);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long they are told what there is: containers that start wait meanwhile.
-const TELL_WITHIN: Duration = Duration::from_secs(3);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two rounds, when none could answer.
-const ROUND_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The managers as this node reaches them.
-pub(super) struct ContainerCalls {
+pub(super) struct AttachmentClient {
     pub(super) identity: Arc<LiveIdentity>,
     pub(super) roots: watch::Receiver<RootBundle>,
     pub(super) managers: watch::Receiver<Vec<RemoteManager>>,
@@ -34,46 +34,46 @@ pub(super) struct ContainerCalls {
     pub(super) session: watch::Receiver<SessionState>,
 }
 
-impl ContainerCalls {
+impl AttachmentClient {
     async fn call<T: Serialize, R: DeserializeOwned>(&self, addr: &str, path: &str, request: &T) -> Result<R, CallError> {
         let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
         let mut port = ClusterPort::<Full<Bytes>>::connect(addr, config, swarm_pki::manager_server_name()).await?;
         port.ask_msgpack(path, request).await
     }
 
-    /// Asks one manager after the other until one gives an answer that is `good`, in rounds.
-    async fn ask<T: Serialize, R: DeserializeOwned>(
+    /// Asks one manager after the other until one gives an answer that is `check`, in rounds.
+    async fn call_any<T: Serialize, R: DeserializeOwned>(
         &self,
-        within: Duration,
+        time_limit: Duration,
         path: &str,
         request: &T,
-        good: impl Fn(&R) -> Result<(), String>,
+        check: impl Fn(&R) -> Result<(), String>,
     ) -> Result<R, Unheard> {
-        let until = Instant::now() + within;
-        let mut unheard = Unheard { why: "no manager is known".to_owned(), is_doubtful: false };
+        let deadline = Instant::now() + time_limit;
+        let mut failure = Unheard { why: "no manager is known".to_owned(), is_doubtful: false };
         loop {
-            for addr in self.order() {
-                let answer = match timeout_at(until, self.call::<T, R>(&addr, path, request)).await {
-                    Ok(answer) => answer,
+            for addr in self.manager_addresses() {
+                let response = match timeout_at(deadline, self.call::<T, R>(&addr, path, request)).await {
+                    Ok(response) => response,
                     Err(_) => Err(CallError::Timeout { addr }),
                 };
-                match answer.map(|answer| (good(&answer), answer)) {
-                    Ok((Ok(()), answer)) => return Ok(answer),
-                    Ok((Err(why), _)) => unheard = Unheard { why, is_doubtful: true },
+                match response.map(|response| (check(&response), response)) {
+                    Ok((Ok(()), response)) => return Ok(response),
+                    Ok((Err(why), _)) => failure = Unheard { why, is_doubtful: true },
                     Err(error) => {
-                        let is_doubtful = unheard.is_doubtful || !matches!(error, CallError::Connect { .. } | CallError::Tls { .. });
-                        unheard = Unheard { why: error.to_string(), is_doubtful };
+                        let is_doubtful = failure.is_doubtful || !matches!(error, CallError::Connect { .. } | CallError::Tls { .. });
+                        failure = Unheard { why: error.to_string(), is_doubtful };
                     }
                 }
             }
-            if Instant::now() + ROUND_PAUSE >= until {
-                return Err(unheard);
+            if Instant::now() + RETRY_INTERVAL >= deadline {
+                return Err(failure);
             }
-            sleep(ROUND_PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    fn order(&self) -> Vec<String> {
+    fn manager_addresses(&self) -> Vec<String> {
         let first = self.session.borrow().manager.clone();
         let others: Vec<_> =
             self.managers.borrow().iter().map(|manager| manager.addr.clone()).filter(|addr| Some(addr) != first.as_ref()).collect();
@@ -81,28 +81,28 @@ impl ContainerCalls {
     }
 }
 
-impl Managers for ContainerCalls {
+impl Managers for AttachmentClient {
     fn find(&self, network: String) -> BoxFuture<'_, Result<FindAnswer, Unheard>> {
         Box::pin(async move {
-            let good = |answer: &FindAnswer| match answer {
+            let check = |response: &FindAnswer| match response {
                 FindAnswer::Unavailable(why) => Err(why.clone()),
                 _ => Ok(()),
             };
-            self.ask(ASK_WITHIN, "/networks/find", &FindRequest { network }, good).await
+            self.call_any(REQUEST_TIMEOUT, "/networks/find", &FindRequest { network }, check).await
         })
     }
 
     fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachAnswer, Unheard>> {
         Box::pin(async move {
-            let good = |answer: &AttachAnswer| match answer {
+            let check = |response: &AttachAnswer| match response {
                 AttachAnswer::Unavailable(why) => Err(why.clone()),
                 _ => Ok(()),
             };
-            self.ask(ASK_WITHIN, "/networks/attach", &request, good).await
+            self.call_any(REQUEST_TIMEOUT, "/networks/attach", &request, check).await
         })
     }
 
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), Unheard>> {
-        Box::pin(async move { self.ask(TELL_WITHIN, "/networks/detach", &request, |()| Ok(())).await })
+        Box::pin(async move { self.call_any(DETACH_TIMEOUT, "/networks/detach", &request, |()| Ok(())).await })
     }
 }
