@@ -1,11 +1,11 @@
 //! `stack ls`: counts services by their stack namespace label.
 
-use super::NAMESPACE_LABEL;
 use crate::failure::Outcome;
 use crate::list::{choose, print_rows};
 use crate::query::Filters;
 use crate::session::Session;
 use std::collections::BTreeMap;
+use swarm_compose::NAMESPACE_LABEL;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::Service;
 

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+pub(crate) type Result<T> = std::result::Result<T, ComposeError>;
+
 /// The messages match Docker's where Docker has the same error. A `path: String` is a dotted key path, or `(root)`.
 #[derive(Debug, thiserror::Error)]
 pub enum ComposeError {

@@ -4,9 +4,8 @@
 //! A default may contain variables. Keys are not interpolated. See the Compose Specification, chapter Interpolation.
 
 use crate::ComposeError;
+use crate::error::Result;
 use serde_norway::Value;
-
-type Result<T> = std::result::Result<T, ComposeError>;
 
 /// Looks up an environment variable.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;

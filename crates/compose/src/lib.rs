@@ -11,7 +11,9 @@ mod load;
 mod merge;
 mod node;
 mod normal;
+mod options;
 mod parse;
+mod project;
 pub mod short;
 mod stack;
 mod written;
@@ -19,75 +21,7 @@ mod yaml;
 
 pub use error::ComposeError;
 pub use interpolate::Lookup;
-pub use load::{Read, Source, Surroundings, load};
+pub use load::{Source, load};
+pub use options::{Read, Surroundings};
+pub use project::Project;
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, StackNetwork, StackService};
-
-use node::Node;
-use serde_norway::{Mapping, Value};
-use std::path::{Component, Path, PathBuf};
-
-/// Merged and normalized compose files.
-#[derive(Debug, Clone)]
-pub struct Project {
-    pub(crate) version: String,
-    /// The top-level sections.
-    pub(crate) tree: Mapping,
-    /// The base of relative paths.
-    pub(crate) folder: PathBuf,
-}
-
-impl Project {
-    /// Resolves a path against the project directory.
-    pub(crate) fn path(&self, text: &str) -> PathBuf {
-        self.folder.join(text).components().collect()
-    }
-
-    /// Resolves a bind mount source. Expands `~` and resolves relative paths against the project directory.
-    pub(crate) fn host_path(&self, text: &str, around: &Surroundings<'_>) -> String {
-        let home = || (around.variables)("HOME").unwrap_or_default();
-        let full = match text.strip_prefix('~') {
-            Some(rest) if rest.is_empty() || rest.starts_with('/') => home() + rest,
-            _ => text.to_owned(),
-        };
-        // An absolute path stays as written. A different spelling would change the spec and restart the tasks.
-        if full.starts_with('/') { full } else { cleaned(&self.folder.join(full)).display().to_string() }
-    }
-
-    /// Returns a warning for each port with a host IP, because published ports listen on all addresses.
-    pub fn open_ports(&self) -> Result<Vec<String>, ComposeError> {
-        let mut warnings = Vec::new();
-        for service in Node::new("services", self.tree.get("services").unwrap_or(&Value::Null)).entries()?.values() {
-            for port in service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())? {
-                let text = |key: &str| port.get(key).and_then(|node| node.text().ok()).unwrap_or_default();
-                let host = text("host_ip");
-                if !["", "0.0.0.0", "::", "[::]"].contains(&host.as_str()) {
-                    let (published, target, protocol) = (text("published"), text("target"), text("protocol"));
-                    let port = format!("{host}:{published}:{target}/{protocol}");
-                    warnings.push(format!("ignoring IP-address ({port}) service will listen on '0.0.0.0'"));
-                }
-            }
-        }
-        Ok(warnings)
-    }
-
-    /// Renders one compose file in the layout of `docker stack config`. The file yields the same stack from any directory.
-    pub fn to_yaml(&self, around: &Surroundings<'_>) -> Result<String, ComposeError> {
-        let mut whole = Mapping::new();
-        whole.insert("version".into(), self.version.clone().into());
-        whole.extend(written::complete(self, around)?);
-        Ok(yaml::text(&whole))
-    }
-}
-
-/// Resolves `.` and `..` lexically.
-pub(crate) fn cleaned(path: &Path) -> PathBuf {
-    let mut cleaned = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::CurDir => {}
-            Component::ParentDir => drop(cleaned.pop()),
-            part => cleaned.push(part),
-        }
-    }
-    cleaned
-}

@@ -1,18 +1,14 @@
 //! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
 
-use crate::interpolate::Lookup;
+use crate::error::Result;
 use crate::merge::{merge, settle};
 use crate::node::{Node, scalar};
 use crate::parse::{Document, VERSION, parse};
+use crate::project::cleaned;
 use crate::short::volume::is_path;
-use crate::{ComposeError, Project, cleaned};
+use crate::{ComposeError, Project, Surroundings};
 use serde_norway::{Mapping, Value};
 use std::path::{Path, PathBuf};
-
-type Result<T> = std::result::Result<T, ComposeError>;
-
-/// Reads a file. The error is a message for the user.
-pub type Read<'a> = &'a dyn Fn(&Path) -> std::result::Result<Vec<u8>, String>;
 
 /// A compose file.
 #[derive(Debug, Clone)]
@@ -22,16 +18,6 @@ pub struct Source {
     /// The base of relative paths in the file.
     pub folder: PathBuf,
     pub text: String,
-}
-
-#[derive(Clone, Copy)]
-pub struct Surroundings<'a> {
-    pub variables: Lookup<'a>,
-    /// Reads the files that compose files refer to.
-    pub read: Read<'a>,
-    pub interpolate: bool,
-    /// The enabled profiles. `*` enables all.
-    pub profiles: &'a [String],
 }
 
 /// Loads and merges files. Later files override earlier ones. Relative paths resolve against the directory of the first file.

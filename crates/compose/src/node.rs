@@ -1,10 +1,9 @@
 //! Typed access to YAML values. Each value carries its path for error messages.
 
 use crate::ComposeError;
+use crate::error::Result;
 use serde_norway::{Mapping, Value};
 use std::collections::BTreeMap;
-
-type Result<T> = std::result::Result<T, ComposeError>;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Node<'a> {
@@ -58,6 +57,11 @@ impl<'a> Node<'a> {
             Some(key) => Err(ComposeError::UnknownKey { path: self.path.clone(), key }),
             None => Ok(()),
         }
+    }
+
+    /// Returns those of `keys` that are set in this map, as `prefix.key`.
+    pub(crate) fn present_keys(&self, prefix: &str, keys: &[&str]) -> Vec<String> {
+        keys.iter().filter(|key| self.get(key).is_some()).map(|key| format!("{prefix}.{key}")).collect()
     }
 
     /// Returns the items of a list. Null counts as an empty list.

@@ -2,11 +2,10 @@
 //! strings become lists.
 
 use crate::ComposeError;
+use crate::error::Result;
 use crate::node::Node;
 use crate::short::{port, volume};
 use serde_norway::{Mapping, Value};
-
-type Result<T> = std::result::Result<T, ComposeError>;
 
 /// Maps that may be written as lists of `KEY=VALUE`.
 const PAIRS: [&str; 4] = ["environment", "labels", "sysctls", "annotations"];

@@ -1,11 +1,10 @@
 //! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the services.
 
+use crate::error::Result;
 use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
 use crate::{ComposeError, normal};
 use serde_norway::{Mapping, Value};
-
-type Result<T> = std::result::Result<T, ComposeError>;
 
 /// The newest schema version, and the default.
 pub(crate) const VERSION: &str = "3.13";

@@ -1,15 +1,24 @@
 //! Renders a project for `stack config`. Variables and paths are resolved, so the output is valid in any directory.
 
+use crate::error::Result;
 use crate::node::{Node, scalar};
-use crate::stack::{environment, external, unsupported};
-use crate::{ComposeError, Project, Surroundings};
+use crate::stack::{context::external, environment, unsupported};
+use crate::{Project, Surroundings, yaml};
 use serde_norway::{Mapping, Value};
 
-type Result<T> = std::result::Result<T, ComposeError>;
+impl Project {
+    /// Renders one compose file in the layout of `docker stack config`. The file yields the same stack from any directory.
+    pub fn to_yaml(&self, around: &Surroundings<'_>) -> Result<String> {
+        let mut whole = Mapping::new();
+        whole.insert("version".into(), self.version.clone().into());
+        whole.extend(complete(self, around)?);
+        Ok(yaml::text(&whole))
+    }
+}
 
 /// Returns the sections with resolved variables, absolute paths and external names. After interpolation, each remaining `$` is doubled,
 /// because deploying the output interpolates it again.
-pub(crate) fn complete(project: &Project, around: &Surroundings<'_>) -> Result<Mapping> {
+fn complete(project: &Project, around: &Surroundings<'_>) -> Result<Mapping> {
     let mut whole = project.tree.clone();
     for (section, part) in whole.iter_mut() {
         let section = scalar(section).unwrap_or_default();
@@ -114,7 +123,7 @@ fn shared(project: &Project, path: &str, key: &str, value: &mut Value) -> Result
 /// Makes the path under `key` absolute, unless it starts with a variable.
 fn full_path(project: &Project, object: &mut Mapping, key: &str) {
     if let Some(path) = object.get(key).and_then(Value::as_str).filter(|path| !path.starts_with('$')) {
-        let path = crate::cleaned(&project.path(path)).display().to_string();
+        let path = crate::project::cleaned(&project.path(path)).display().to_string();
         object.insert(key.into(), path.into());
     }
 }

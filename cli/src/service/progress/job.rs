@@ -1,6 +1,6 @@
 //! Reports the progress of a job. A job has converged when all its tasks are complete.
 
-use super::Shown;
+use super::message::Shown;
 use super::slots::{BARS_MAX, job_line, representatives};
 use std::collections::BTreeSet;
 use swarm_types::{ReplicatedJob, Task, TaskState};

@@ -1,6 +1,6 @@
 //! Renders progress: in place on a terminal, otherwise as one line per change.
 
-use super::Shown;
+use super::message::Shown;
 use crate::output::escape_control;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

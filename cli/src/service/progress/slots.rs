@@ -1,6 +1,6 @@
 //! Selects the task that represents a slot or a node, and builds its progress line.
 
-use super::Shown;
+use super::message::Shown;
 use std::collections::BTreeSet;
 use swarm_types::{Task, TaskState};
 

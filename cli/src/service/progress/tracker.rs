@@ -1,7 +1,7 @@
 //! Decides whether a service has converged, and which progress messages to display.
 
 use super::slots::{BARS_MAX, is_running, line, representatives};
-use super::{Shown, job};
+use super::{job, message::Shown};
 use crate::failure::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! Polls the API until a service has converged.
 
-use super::{Screen, Step, Tracker};
+use super::message::Shown;
+use super::screen::Screen;
+use super::tracker::{Step, Tracker};
 use crate::failure::{Failure, Outcome};
 use crate::output::{draw, print, terminal_width};
 use crate::query::{Filters, escape};
@@ -65,7 +67,7 @@ async fn until_converged(name: &str, quiet: bool, interrupt: &mut Signal, sessio
     }
 }
 
-async fn look(name: &str, tracker: &mut Tracker, start: Instant, shown: &mut Vec<super::Shown>, session: &Session) -> Outcome<Step> {
+async fn look(name: &str, tracker: &mut Tracker, start: Instant, shown: &mut Vec<Shown>, session: &Session) -> Outcome<Step> {
     let service: Service = session.api.get(&format!("/services/{}", escape(name))).await?;
     match tracker.service(name, &service, start.elapsed(), shown) {
         Step::Again => {}

@@ -1,6 +1,6 @@
 //! Builds the spec of a new service from the flags of `service create`.
 
-use super::{default_restart_policy, host_lines, pairs};
+use super::fields::{default_restart_policy, host_lines, pairs};
 use crate::failure::{Failure, Outcome};
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::generic;

@@ -1,9 +1,10 @@
 //! Applies the flags of `service update` to an existing spec. Fields without a flag stay unchanged.
 
 use super::build::{check_no_updates_of_jobs, ports};
+use super::fields::{default_restart_policy, pairs, set};
+use super::merge_container;
 use super::merge_lists::{merge_pairs, without, without_duplicates};
-use super::{default_restart_policy, merge_container, pairs};
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::generic;
 use crate::service::flags::{Policy, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
@@ -146,14 +147,4 @@ fn log_driver(flags: &UpdateFlags, task: &mut TaskSpec, lookup: Lookup<'_>) {
     };
     let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::fill_in(option, lookup)).collect();
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
-}
-
-pub(super) fn set<T>(field: &mut T, given: Option<T>) {
-    if let Some(given) = given {
-        *field = given;
-    }
-}
-
-pub(super) fn refused<T>(text: &str) -> Outcome<T> {
-    Err(Failure::new(text))
 }

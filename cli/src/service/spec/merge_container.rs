@@ -1,7 +1,6 @@
 //! Applies the flags of `service update` to the container spec.
 
-use super::host_lines;
-use super::merge::{refused, set};
+use super::fields::{host_lines, set};
 use super::merge_lists::{merge_env, merge_hosts, merge_pairs, merge_sorted};
 use crate::failure::Outcome;
 use crate::service::environment::{self, Lookup};
@@ -56,7 +55,7 @@ fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> Outcome {
     let mut by_target: BTreeMap<String, Mount> = BTreeMap::new();
     for mount in &flags.mount_add {
         if by_target.insert(mount.target.clone(), mount.clone()).is_some() {
-            return refused("duplicate mount target");
+            return Err("duplicate mount target".into());
         }
     }
     for mount in mounts.drain(..) {
@@ -101,7 +100,7 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> Outcome {
         || flags.health_start_interval.is_some();
     if flags.no_healthcheck == Some(true) {
         if settings {
-            return refused("--no-healthcheck conflicts with --health-* options");
+            return Err("--no-healthcheck conflicts with --health-* options".into());
         }
         container.healthcheck = Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
         return Ok(());

@@ -1,6 +1,6 @@
 //! Applies `--*-rm` and `--*-add` flags to the lists and maps of a spec.
 
-use super::pairs;
+use super::fields::pairs;
 use crate::service::environment;
 use std::collections::BTreeMap;
 

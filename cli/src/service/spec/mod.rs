@@ -1,6 +1,7 @@
 //! Builds and updates service specs from flags.
 
 mod build;
+mod fields;
 mod merge;
 mod merge_container;
 mod merge_lists;
@@ -11,29 +12,3 @@ mod tests;
 pub(crate) use build::build;
 pub(crate) use merge::merge;
 pub(crate) use merge_networks::{merge_networks, network_id};
-
-use std::collections::BTreeMap;
-use swarm_types::{Nanos, RestartCondition, RestartPolicy};
-
-const SECOND: Nanos = 1_000_000_000;
-
-/// Returns the daemon's defaults, which apply when only some restart flags are set.
-fn default_restart_policy() -> RestartPolicy {
-    RestartPolicy { condition: RestartCondition::Any, delay: Some(5 * SECOND), max_attempts: Some(0), window: None }
-}
-
-/// Converts `KEY=VALUE` strings to a map. A bare key has an empty value.
-fn pairs(texts: &[String]) -> BTreeMap<String, String> {
-    texts
-        .iter()
-        .map(|text| {
-            let (key, value) = text.split_once('=').unwrap_or((text, ""));
-            (key.to_owned(), value.to_owned())
-        })
-        .collect()
-}
-
-/// Converts `NAME:IP` strings to `/etc/hosts` lines.
-fn host_lines(texts: &[String]) -> Vec<String> {
-    texts.iter().filter_map(|text| text.split_once(':')).map(|(name, ip)| format!("{ip} {name}")).collect()
-}

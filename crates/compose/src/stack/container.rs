@@ -1,6 +1,8 @@
 //! Builds the container spec and the log driver of a service.
 
-use super::{Plan, Result, environment, mounts, payloads};
+use super::context::Plan;
+use super::{environment, mounts, payloads};
+use crate::error::Result;
 use crate::node::Node;
 use std::collections::BTreeMap;
 use swarm_types::capabilities;

@@ -1,6 +1,6 @@
 //! Converts the `deploy` section: mode, resources, placement, and the restart and update policies.
 
-use super::{Result, unsupported};
+use crate::error::Result;
 use crate::node::Node;
 use swarm_types::{
     FailureAction, GenericResource, GlobalJob, GlobalService, Limits, Nanos, Placement, PlacementPreference, Platform, ReplicatedJob,
@@ -30,13 +30,12 @@ pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     let deploy = service.get("deploy");
     let resources = deploy.as_ref().and_then(|deploy| deploy.get("resources"));
     let reservations = resources.and_then(|resources| resources.get("reservations"));
-    let mut ignored =
-        reservations.map(|node| unsupported::named("deploy.resources.reservations", &node, &["devices", "pids"])).unwrap_or_default();
+    let mut ignored = reservations.map(|node| node.present_keys("deploy.resources.reservations", &["devices", "pids"])).unwrap_or_default();
     // `max_concurrent` applies only to replicated jobs.
     let is_job =
         deploy.as_ref().and_then(|deploy| deploy.get("mode")).is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "replicated-job"));
     if let Some(deploy) = deploy.filter(|_| !is_job) {
-        ignored.extend(unsupported::named("deploy", &deploy, &["max_concurrent"]));
+        ignored.extend(deploy.present_keys("deploy", &["max_concurrent"]));
     }
     Ok(ignored)
 }

@@ -1,6 +1,7 @@
 //! Collects a service's environment from `env_file`, then `environment`. A bare key inherits the caller's value.
 
-use super::{Plan, Result};
+use super::context::Plan;
+use crate::error::Result;
 use crate::node::Node;
 use crate::{ComposeError, Project, Surroundings, env_file};
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! Converts a project into the objects of one stack.
 
 mod container;
+pub(crate) mod context;
 mod deploy;
 pub(crate) mod environment;
 mod mounts;
@@ -9,21 +10,16 @@ mod payloads;
 mod service;
 pub(crate) mod unsupported;
 
+pub use context::{IMAGE_LABEL, NAMESPACE_LABEL};
 pub use networks::StackNetwork;
 
-use crate::load::Surroundings;
+use crate::error::Result;
 use crate::node::Node;
-use crate::{ComposeError, Project};
+use crate::{Project, Surroundings};
+use context::Plan;
 use serde_norway::Value;
 use std::collections::BTreeMap;
-use swarm_types::{Labels, PayloadSpec, ServiceSpec};
-
-type Result<T> = std::result::Result<T, ComposeError>;
-
-/// The label that holds the stack's name on each of its objects.
-pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
-/// The label that records a service's image as written in the compose file, before it is pinned to a digest.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+use swarm_types::{PayloadSpec, ServiceSpec};
 
 /// The objects of a stack, sorted by their keys in the compose files.
 #[derive(Debug, Clone)]
@@ -45,58 +41,6 @@ pub struct StackService {
     /// The service's key under `services`.
     pub key: String,
     pub spec: ServiceSpec,
-}
-
-/// The inputs that the conversion of every object needs.
-pub(crate) struct Plan<'a> {
-    namespace: &'a str,
-    sections: BTreeMap<&'static str, BTreeMap<String, Node<'a>>>,
-    project: &'a Project,
-    around: &'a Surroundings<'a>,
-}
-
-impl Plan<'_> {
-    /// Prefixes `key` with the stack's name.
-    fn scope(&self, key: &str) -> String {
-        format!("{}_{key}", self.namespace)
-    }
-
-    /// Adds the namespace label.
-    fn labels(&self, mut labels: Labels) -> Labels {
-        labels.insert(NAMESPACE_LABEL.to_owned(), self.namespace.to_owned());
-        labels
-    }
-
-    fn section(&self, name: &str) -> &BTreeMap<String, Node<'_>> {
-        static NONE: BTreeMap<String, Node<'static>> = BTreeMap::new();
-        self.sections.get(name).unwrap_or(&NONE)
-    }
-
-    fn object(&self, section: &str, key: &str) -> Option<&Node<'_>> {
-        self.section(section).get(key)
-    }
-
-    /// Returns the object's `name`, else its external name, else its key with the stack prefix.
-    fn name_of(&self, key: &str, object: &Node<'_>) -> Result<String> {
-        if let Some(name) = object.get("name") {
-            return name.text();
-        }
-        match external(object)? {
-            Some(Some(name)) => Ok(name),
-            Some(None) => Ok(key.to_owned()),
-            None => Ok(self.scope(key)),
-        }
-    }
-}
-
-/// Returns `Some` for an external object. The inner value is the deprecated `external.name`.
-pub(crate) fn external(object: &Node<'_>) -> Result<Option<Option<String>>> {
-    let Some(external) = object.get("external") else { return Ok(None) };
-    if external.value.is_mapping() {
-        external.only(&["name"])?;
-        return Ok(Some(external.get("name").map(|name| name.text()).transpose()?));
-    }
-    Ok(external.switch()?.then_some(None))
 }
 
 impl Project {

@@ -1,7 +1,8 @@
 //! Converts a service's `volumes` and `tmpfs` into mounts.
 
-use super::{Plan, Result, external, unsupported};
+use super::context::{Plan, external};
 use crate::ComposeError;
+use crate::error::Result;
 use crate::node::Node;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
@@ -20,10 +21,10 @@ pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Resu
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     let mounts = service.get("volumes").map_or_else(|| Ok(Vec::new()), |volumes| volumes.items())?;
     let of_mount = |mount: &Node<'_>| {
-        let mut ignored = unsupported::named("volumes", mount, &["cluster"]);
+        let mut ignored = mount.present_keys("volumes", &["cluster"]);
         for section in ["bind", "volume"] {
             let options = mount.get(section);
-            ignored.extend(options.map(|node| unsupported::named(&format!("volumes.{section}"), &node, &["selinux"])).unwrap_or_default());
+            ignored.extend(options.map(|node| node.present_keys(&format!("volumes.{section}"), &["selinux"])).unwrap_or_default());
         }
         ignored
     };

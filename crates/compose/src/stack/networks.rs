@@ -1,7 +1,8 @@
 //! Converts the networks of a stack and the network attachments of its services.
 
-use super::{Plan, Result, external, unsupported};
+use super::context::{Plan, external};
 use crate::ComposeError;
+use crate::error::Result;
 use crate::node::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::validate::PREDEFINED_NETWORKS;
@@ -32,7 +33,7 @@ pub(super) fn own_mode(service: &Node<'_>) -> Result<Option<String>> {
 
 /// Returns the attachment options that have no effect.
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
-    Ok(used(service)?.values().flat_map(|node| unsupported::named("networks", node, &IGNORED)).collect())
+    Ok(used(service)?.values().flat_map(|node| node.present_keys("networks", &IGNORED)).collect())
 }
 
 /// Returns the service's attachments, sorted by network name.

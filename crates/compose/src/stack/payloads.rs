@@ -1,7 +1,8 @@
 //! Converts the secrets and configs of a stack, and the references to them.
 
-use super::{Plan, Result, external};
+use super::context::{Plan, external};
 use crate::ComposeError;
+use crate::error::Result;
 use crate::node::Node;
 use swarm_types::{ConfigReference, Driver, FileTarget, PayloadSpec, RuntimeTarget, SecretReference};
 

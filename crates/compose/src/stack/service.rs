@@ -1,7 +1,9 @@
 //! Builds the spec of one service, including its published ports.
 
-use super::{IMAGE_LABEL, Plan, Result, container, deploy, networks, unsupported};
+use super::context::{IMAGE_LABEL, Plan};
+use super::{container, deploy, networks};
 use crate::ComposeError;
+use crate::error::Result;
 use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
 use swarm_types::{EndpointMode, EndpointSpec, PortConfig, PublishMode, ServiceSpec, TaskSpec};
@@ -38,7 +40,7 @@ pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Servic
 /// Returns the port options that have no effect.
 pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     let ports = service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())?;
-    Ok(ports.iter().flat_map(|port| unsupported::named("ports", port, &["app_protocol"])).collect())
+    Ok(ports.iter().flat_map(|port| port.present_keys("ports", &["app_protocol"])).collect())
 }
 
 /// Returns a warning if [`endpoint`] drops ports.

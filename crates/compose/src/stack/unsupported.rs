@@ -1,7 +1,8 @@
 //! Classifies service options. An unsupported option causes a warning, or an error if it is unsafe to ignore.
 
-use super::{Plan, Result, external};
+use super::context::{Plan, external};
 use crate::ComposeError;
+use crate::error::Result;
 use crate::node::Node;
 use std::collections::BTreeSet;
 
@@ -189,8 +190,4 @@ fn old_externals(plan: &Plan<'_>) -> Result<Vec<String>> {
         }
     }
     Ok(warnings)
-}
-
-pub(super) fn named(path: &str, node: &Node<'_>, ignored: &[&str]) -> Vec<String> {
-    ignored.iter().filter(|key| node.get(key).is_some()).map(|key| format!("{path}.{key}")).collect()
 }

@@ -1,7 +1,7 @@
 //! Go's built-in template functions.
 
-use super::Item;
-use super::call::{Expected, Signature};
+use super::item::Item;
+use super::signature::{Expected, Signature};
 use super::{collections, compare, escape};
 use crate::function::{FunctionError, Param};
 use crate::gofmt::{pointee, sprint, sprintf, sprintln};

@@ -1,47 +1,13 @@
 //! Calls functions and methods: counts, checks and converts their arguments.
 
-use super::Item;
 use super::builtin::Builtin;
 use super::eval::Final;
+use super::item::Item;
+use super::signature::{Expected, Signature};
 use super::walk::{At, Run, State};
 use crate::function::{Function, FunctionError, Param};
 use crate::lang::Operand;
 use crate::value::Value;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expected {
-    /// Go's `reflect.Value`, which accepts any value.
-    Reflected,
-    Param(Param),
-}
-
-impl Expected {
-    fn go_type(self) -> &'static str {
-        match self {
-            Expected::Reflected => "reflect.Value",
-            Expected::Param(param) => param.go_type(),
-        }
-    }
-
-    fn can_be_nil(self) -> bool {
-        match self {
-            Expected::Reflected => true,
-            Expected::Param(param) => param.can_be_nil(),
-        }
-    }
-}
-
-/// The fixed parameters of a function and its variadic parameter.
-pub(super) struct Signature<'f> {
-    pub(super) fixed: &'f [Expected],
-    pub(super) rest: Option<Expected>,
-}
-
-impl Signature<'_> {
-    fn expected(&self, index: usize) -> Expected {
-        self.fixed.get(index).copied().or(self.rest).unwrap_or(Expected::Param(Param::Any))
-    }
-}
 
 impl<'t> State<'t> {
     /// Calls the function `name`. An error of the function itself is reported at `at`.

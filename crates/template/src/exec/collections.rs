@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Item;
+use super::item::Item;
 use crate::function::FunctionError;
 use crate::value::{List, Map, Value};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Item;
+use super::item::Item;
 use crate::function::FunctionError;
 use crate::gofmt::{sprint, sprintf};
 use crate::value::Value;

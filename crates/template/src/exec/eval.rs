@@ -1,6 +1,6 @@
 //! Evaluates pipelines, commands and field chains.
 
-use super::Item;
+use super::item::Item;
 use super::walk::{At, Run, State};
 use crate::function::Function;
 use crate::lang::{Command, NumberLiteral, Operand, Pipe};

@@ -6,51 +6,9 @@ mod collections;
 mod compare;
 mod escape;
 mod eval;
+mod item;
+mod signature;
 mod template;
 mod walk;
 
 pub use template::{ExecError, Limits, MissingKey, Template};
-
-use crate::value::Value;
-
-/// Go distinguishes a value from an interface that holds it. The difference affects only error messages and `nil`.
-#[derive(Clone, Debug)]
-struct Item {
-    value: Value,
-    /// The value came out of a container of `interface {}`.
-    interface: bool,
-}
-
-impl Item {
-    fn new(value: impl Into<Value>) -> Item {
-        Item { value: value.into(), interface: false }
-    }
-
-    /// An element of a container; `any` when the container holds `interface {}`.
-    fn element(value: &Value, any: bool) -> Item {
-        Item { value: value.clone(), interface: any }
-    }
-
-    /// Go's invalid `reflect.Value`, the result of a missing map key.
-    fn invalid() -> Item {
-        Item::new(Value::Nil)
-    }
-
-    fn is_invalid(&self) -> bool {
-        matches!(self.value, Value::Nil) && !self.interface
-    }
-
-    /// A nil pointer, or an interface holding nothing.
-    fn is_nil_pointer(&self) -> bool {
-        match self.value {
-            Value::Nil => self.interface,
-            Value::NilPointer(_) => true,
-            _ => false,
-        }
-    }
-
-    /// Returns the type name for error messages.
-    fn static_type(&self) -> String {
-        if self.interface { "interface {}".into() } else { self.value.type_name() }
-    }
-}

@@ -1,6 +1,6 @@
 //! Walks the syntax tree: text, controls, variables.
 
-use super::Item;
+use super::item::Item;
 use super::template::{ExecError, Template};
 use crate::gofmt::{printable, quote};
 use crate::lang::{Branch, BranchKind, Command, Node, Operand, Pipe, TemplateCall};

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use super::escape::{escape_html, write_string};
 use crate::gofmt::{Style, format_float};
 use crate::structs::{JsonForm, Struct};
 use crate::value::Value;
@@ -89,42 +90,6 @@ fn collect_fields<'s>(object: &'s Struct, members: &mut Vec<(&'s str, &'s Value)
 /// Empty in the sense of Go's `omitempty`: a struct never is.
 fn is_empty(value: &Value) -> bool {
     !matches!(value, Value::Struct(_)) && !value.is_true()
-}
-
-/// Writes `text` as a JSON string.
-pub(crate) fn write_string(out: &mut String, text: &str, escape_html: bool) {
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\x08' => out.push_str("\\b"),
-            '\x0c' => out.push_str("\\f"),
-            '<' | '>' | '&' if escape_html => push_escaped(out, c),
-            '\0'..='\x1f' | '\u{2028}' | '\u{2029}' => push_escaped(out, c),
-            c => out.push(c),
-        }
-    }
-    out.push('"');
-}
-
-/// Escapes HTML characters in encoded JSON, where they occur only inside strings.
-fn escape_html(json: &str) -> String {
-    let mut escaped = String::with_capacity(json.len());
-    for c in json.chars() {
-        match c {
-            '<' | '>' | '&' => push_escaped(&mut escaped, c),
-            c => escaped.push(c),
-        }
-    }
-    escaped
-}
-
-fn push_escaped(out: &mut String, c: char) {
-    out.push_str(&format!("\\u{:04x}", u32::from(c)));
 }
 
 /// Like JavaScript: fixed form from 1e-6 up to 1e21, else an exponent without leading zeros.

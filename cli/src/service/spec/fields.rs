@@ -1,0 +1,33 @@
+//! Converts flag values to spec fields, for both `service create` and `service update`.
+
+use std::collections::BTreeMap;
+use swarm_types::{Nanos, RestartCondition, RestartPolicy};
+
+const SECOND: Nanos = 1_000_000_000;
+
+/// Returns the daemon's defaults, which apply when only some restart flags are set.
+pub(super) fn default_restart_policy() -> RestartPolicy {
+    RestartPolicy { condition: RestartCondition::Any, delay: Some(5 * SECOND), max_attempts: Some(0), window: None }
+}
+
+/// Converts `KEY=VALUE` strings to a map. A bare key has an empty value.
+pub(super) fn pairs(texts: &[String]) -> BTreeMap<String, String> {
+    texts
+        .iter()
+        .map(|text| {
+            let (key, value) = text.split_once('=').unwrap_or((text, ""));
+            (key.to_owned(), value.to_owned())
+        })
+        .collect()
+}
+
+/// Converts `NAME:IP` strings to `/etc/hosts` lines.
+pub(super) fn host_lines(texts: &[String]) -> Vec<String> {
+    texts.iter().filter_map(|text| text.split_once(':')).map(|(name, ip)| format!("{ip} {name}")).collect()
+}
+
+pub(super) fn set<T>(field: &mut T, given: Option<T>) {
+    if let Some(given) = given {
+        *field = given;
+    }
+}

@@ -1,0 +1,17 @@
+//! The caller's settings, and its callbacks for files and environment variables.
+
+use crate::interpolate::Lookup;
+use std::path::Path;
+
+/// Reads a file. The error is a message for the user.
+pub type Read<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;
+
+#[derive(Clone, Copy)]
+pub struct Surroundings<'a> {
+    pub variables: Lookup<'a>,
+    /// Reads the files that compose files refer to.
+    pub read: Read<'a>,
+    pub interpolate: bool,
+    /// The enabled profiles. `*` enables all.
+    pub profiles: &'a [String],
+}

@@ -1,0 +1,64 @@
+//! Names, labels and looks up the objects of a stack during the conversion.
+
+use crate::error::Result;
+use crate::node::Node;
+use crate::{Project, Surroundings};
+use std::collections::BTreeMap;
+use swarm_types::Labels;
+
+/// The label that holds the stack's name on each of its objects.
+pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+/// The label that records a service's image as written in the compose file, before it is pinned to a digest.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// The inputs that the conversion of every object needs.
+pub(crate) struct Plan<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) sections: BTreeMap<&'static str, BTreeMap<String, Node<'a>>>,
+    pub(super) project: &'a Project,
+    pub(super) around: &'a Surroundings<'a>,
+}
+
+impl Plan<'_> {
+    /// Prefixes `key` with the stack's name.
+    pub(super) fn scope(&self, key: &str) -> String {
+        format!("{}_{key}", self.namespace)
+    }
+
+    /// Adds the namespace label.
+    pub(super) fn labels(&self, mut labels: Labels) -> Labels {
+        labels.insert(NAMESPACE_LABEL.to_owned(), self.namespace.to_owned());
+        labels
+    }
+
+    pub(super) fn section(&self, name: &str) -> &BTreeMap<String, Node<'_>> {
+        static NONE: BTreeMap<String, Node<'static>> = BTreeMap::new();
+        self.sections.get(name).unwrap_or(&NONE)
+    }
+
+    pub(super) fn object(&self, section: &str, key: &str) -> Option<&Node<'_>> {
+        self.section(section).get(key)
+    }
+
+    /// Returns the object's `name`, else its external name, else its key with the stack prefix.
+    pub(super) fn name_of(&self, key: &str, object: &Node<'_>) -> Result<String> {
+        if let Some(name) = object.get("name") {
+            return name.text();
+        }
+        match external(object)? {
+            Some(Some(name)) => Ok(name),
+            Some(None) => Ok(key.to_owned()),
+            None => Ok(self.scope(key)),
+        }
+    }
+}
+
+/// Returns `Some` for an external object. The inner value is the deprecated `external.name`.
+pub(crate) fn external(object: &Node<'_>) -> Result<Option<Option<String>>> {
+    let Some(external) = object.get("external") else { return Ok(None) };
+    if external.value.is_mapping() {
+        external.only(&["name"])?;
+        return Ok(Some(external.get("name").map(|name| name.text()).transpose()?));
+    }
+    Ok(external.switch()?.then_some(None))
+}
