@@ -1,20 +1,8 @@
 //! Builds the query strings of API requests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
-pub(crate) fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => escaped.push(char::from(byte)),
-            _ => {
-                let _ = write!(escaped, "%{byte:02X}");
-            }
-        }
-    }
-    escaped
-}
+pub(crate) use swarm_client::percent_encode as escape;
 
 /// Filters of a list request. An object must match every key, and any one value of each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

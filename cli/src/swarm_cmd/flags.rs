@@ -132,17 +132,8 @@ pub(crate) struct Pools(pub(crate) Vec<String>);
 fn cidr(text: &str) -> Option<String> {
     let (address, prefix) = text.split_once('/')?;
     let address: std::net::IpAddr = address.parse().ok()?;
-    let prefix: u32 = prefix.bytes().all(|b| b.is_ascii_digit()).then(|| prefix.parse().ok())??;
-    match address {
-        std::net::IpAddr::V4(ip) => {
-            let mask = u32::MAX.checked_shl(32_u32.checked_sub(prefix)?).unwrap_or(0);
-            Some(format!("{}/{prefix}", std::net::Ipv4Addr::from(u32::from(ip) & mask)))
-        }
-        std::net::IpAddr::V6(ip) => {
-            let mask = u128::MAX.checked_shl(128_u32.checked_sub(prefix)?).unwrap_or(0);
-            Some(format!("{}/{prefix}", std::net::Ipv6Addr::from(u128::from(ip) & mask)))
-        }
-    }
+    let prefix: u8 = prefix.bytes().all(|b| b.is_ascii_digit()).then(|| prefix.parse().ok())??;
+    Some(ipnet::IpNet::new(address, prefix).ok()?.trunc().to_string())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, UPGRADE};
 use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -45,9 +46,7 @@ impl RequestBuilder {
         if !self.query.is_empty() {
             self.query.push('&');
         }
-        push_encoded(&mut self.query, name);
-        self.query.push('=');
-        push_encoded(&mut self.query, value.as_ref());
+        let _ = write!(self.query, "{}={}", percent_encode(name), percent_encode(value.as_ref()));
         self
     }
 
@@ -143,15 +142,8 @@ impl RequestBuilder {
     }
 }
 
-fn push_encoded(out: &mut String, text: &str) {
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte));
-            }
-            byte => {
-                let _ = write!(out, "%{byte:02X}");
-            }
-        }
-    }
+/// Encodes `text` for a path segment or a query component. Only the unreserved characters of RFC 3986 stay unchanged.
+pub fn percent_encode(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

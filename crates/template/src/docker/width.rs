@@ -1,148 +1,23 @@
-//! How much room text takes on a terminal.
+//! Measures and truncates text in terminal cells.
 
-/// Characters that take two cells: East Asian wide and fullwidth ones, and emoji.
-const WIDE: &[(u32, u32)] = &[
-    (0x1100, 0x115f),
-    (0x231a, 0x231b),
-    (0x2329, 0x232a),
-    (0x23e9, 0x23ec),
-    (0x23f0, 0x23f0),
-    (0x23f3, 0x23f3),
-    (0x25fd, 0x25fe),
-    (0x2614, 0x2615),
-    (0x2648, 0x2653),
-    (0x267f, 0x267f),
-    (0x2693, 0x2693),
-    (0x26a1, 0x26a1),
-    (0x26aa, 0x26ab),
-    (0x26bd, 0x26be),
-    (0x26c4, 0x26c5),
-    (0x26ce, 0x26ce),
-    (0x26d4, 0x26d4),
-    (0x26ea, 0x26ea),
-    (0x26f2, 0x26f3),
-    (0x26f5, 0x26f5),
-    (0x26fa, 0x26fa),
-    (0x26fd, 0x26fd),
-    (0x2705, 0x2705),
-    (0x270a, 0x270b),
-    (0x2728, 0x2728),
-    (0x274c, 0x274c),
-    (0x274e, 0x274e),
-    (0x2753, 0x2755),
-    (0x2757, 0x2757),
-    (0x2795, 0x2797),
-    (0x27b0, 0x27b0),
-    (0x27bf, 0x27bf),
-    (0x2b1b, 0x2b1c),
-    (0x2b50, 0x2b50),
-    (0x2b55, 0x2b55),
-    (0x2e80, 0x303e),
-    (0x3041, 0x33ff),
-    (0x3400, 0x4dbf),
-    (0x4e00, 0x9fff),
-    (0xa000, 0xa4cf),
-    (0xa960, 0xa97f),
-    (0xac00, 0xd7a3),
-    (0xf900, 0xfaff),
-    (0xfe10, 0xfe19),
-    (0xfe30, 0xfe6f),
-    (0xff01, 0xff60),
-    (0xffe0, 0xffe6),
-    (0x16fe0, 0x18aff),
-    (0x1b000, 0x1b2ff),
-    (0x1f004, 0x1f004),
-    (0x1f0cf, 0x1f0cf),
-    (0x1f18e, 0x1f18e),
-    (0x1f191, 0x1f19a),
-    (0x1f200, 0x1f320),
-    (0x1f32d, 0x1f335),
-    (0x1f337, 0x1f37c),
-    (0x1f37e, 0x1f393),
-    (0x1f3a0, 0x1f3ca),
-    (0x1f3cf, 0x1f3d3),
-    (0x1f3e0, 0x1f3f0),
-    (0x1f3f4, 0x1f3f4),
-    (0x1f3f8, 0x1f43e),
-    (0x1f440, 0x1f440),
-    (0x1f442, 0x1f4fc),
-    (0x1f4ff, 0x1f53d),
-    (0x1f54b, 0x1f54e),
-    (0x1f550, 0x1f567),
-    (0x1f57a, 0x1f57a),
-    (0x1f595, 0x1f596),
-    (0x1f5a4, 0x1f5a4),
-    (0x1f5fb, 0x1f64f),
-    (0x1f680, 0x1f6c5),
-    (0x1f6cc, 0x1f6cc),
-    (0x1f6d0, 0x1f6d2),
-    (0x1f6d5, 0x1f6d7),
-    (0x1f6dc, 0x1f6df),
-    (0x1f6eb, 0x1f6ec),
-    (0x1f6f4, 0x1f6fc),
-    (0x1f7e0, 0x1f7eb),
-    (0x1f7f0, 0x1f7f0),
-    (0x1f90c, 0x1f93a),
-    (0x1f93c, 0x1f945),
-    (0x1f947, 0x1f9ff),
-    (0x1fa70, 0x1faff),
-    (0x20000, 0x3fffd),
-];
+use unicode_width::UnicodeWidthChar as _;
 
-/// Characters that take no cell of their own: the common combining and joining ones.
-const ZERO: &[(u32, u32)] = &[
-    (0x0000, 0x001f),
-    (0x007f, 0x009f),
-    (0x0300, 0x036f),
-    (0x0483, 0x0489),
-    (0x0591, 0x05bd),
-    (0x0610, 0x061a),
-    (0x064b, 0x065f),
-    (0x0e31, 0x0e31),
-    (0x0e34, 0x0e3a),
-    (0x0e47, 0x0e4e),
-    (0x1ab0, 0x1aff),
-    (0x1dc0, 0x1dff),
-    (0x200b, 0x200f),
-    (0x2028, 0x202e),
-    (0x2060, 0x2064),
-    (0x20d0, 0x20ff),
-    (0xfe00, 0xfe0f),
-    (0xfe20, 0xfe2f),
-    (0xfeff, 0xfeff),
-    (0xe0100, 0xe01ef),
-];
-
-fn contains(ranges: &[(u32, u32)], c: char) -> bool {
-    let code = u32::from(c);
-    let after = ranges.partition_point(|(first, _)| *first <= code);
-    after > 0 && code <= ranges[after - 1].1
-}
-
-/// The terminal cells `text` takes.
+/// Returns the number of terminal cells that `text` occupies. Control characters occupy none.
 pub fn text_width(text: &str) -> usize {
-    if text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
-        return text.len();
-    }
-    text.chars()
-        .map(|c| match c {
-            c if contains(ZERO, c) => 0,
-            c if contains(WIDE, c) => 2,
-            _ => 1,
-        })
-        .sum()
+    // `UnicodeWidthStr` would count control characters and merge ligatures.
+    text.chars().filter_map(|c| c.width()).sum()
 }
 
-/// Cuts `text` to `width_max` terminal cells, the last of which becomes `…` if anything is cut.
+/// Truncates `text` to `width_max` terminal cells. Truncated text ends with `…`.
 ///
-/// A limit of one leaves the first character, whatever its width.
+/// As in Docker, every character counts as one or two cells, and a limit of one keeps the first character.
 pub fn ellipsis(text: &str, width_max: usize) -> String {
     match width_max {
         0 => return String::new(),
         1 => return text.chars().take(1).collect(),
         _ => {}
     }
-    let cell_count = |c: char| if contains(WIDE, c) { 2 } else { 1 };
+    let cell_count = |c: char| if c.width() == Some(2) { 2 } else { 1 };
     if text.chars().map(cell_count).sum::<usize>() <= width_max {
         return text.to_string();
     }
