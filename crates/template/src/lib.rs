@@ -1,10 +1,6 @@
 //! Renders Go templates and the output formats of the docker CLI.
 //!
-//! Docker uses Go templates in `--format` and in some fields of service specs. This crate reproduces Go's output and error messages,
-//! because scripts depend on both. It also provides tables, JSON, durations, sizes and natural ordering.
-//!
-//! Rendering is deterministic: the crate uses no clock, randomness or I/O. [`Limits`] bounds depth, steps and output, so a hostile template
-//! fails with an error.
+#![doc = include_str!("../README.md")]
 
 mod docker;
 pub mod duration;
