@@ -1,13 +1,13 @@
 //! Defines the command tree and dispatches a command line to its command.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::{self, Invocation};
+use crate::cli::{Connection, Session};
+use crate::command_line::{self, Invocation};
+use crate::error::{Failure, Outcome};
 use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
 use crate::output::{help_width, print, print_line, warn};
 use crate::payload::{self, ConfigCommand, SecretCommand};
 use crate::service::{self, ServiceCommand};
-use crate::session::{Connection, Session};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, SwarmCommand};
 use crate::system::{self, CompletionArgs, EventsArgs, FormatArgs, ManArgs, SystemCommand};
@@ -20,7 +20,7 @@ struct Line {
     #[command(flatten)]
     connection: Connection,
     /// Print version information and quit
-    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = line::values::switch)]
+    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = command_line::values::switch)]
     version: Option<bool>,
     #[command(subcommand)]
     command: Root,
@@ -81,7 +81,7 @@ struct HelpArgs {
 }
 
 pub(crate) fn tree() -> clap::Command {
-    let tree = line::docker_rules(Line::command());
+    let tree = command_line::docker_rules(Line::command());
     tree.mut_subcommand("service", |service| service.mut_subcommand("update", |update| update.mut_args(without_default)))
 }
 
@@ -97,15 +97,15 @@ fn without_default(arg: clap::Arg) -> clap::Arg {
 /// Runs a command line. `words` excludes the binary's name.
 pub(crate) fn run(mut words: Vec<String>) -> Outcome {
     let mut tree = tree();
-    line::stop_flags_at_first_argument(&tree, &mut words);
+    command_line::stop_flags_at_first_argument(&tree, &mut words);
     let program = [tree.get_name().to_owned()];
     let parsed = tree.try_get_matches_from_mut(program.iter().chain(&words));
-    let matches = parsed.map_err(|error| line::explain(&tree, &words, &error))?;
+    let matches = parsed.map_err(|error| command_line::explain(&tree, &words, &error))?;
 
     let deepest = deepest(&matches);
-    let found = line::locate(&tree, &words);
-    let help = line::render_help(&found.path, found.command, help_width());
-    if deepest.get_flag(line::HELP) {
+    let found = command_line::locate(&tree, &words);
+    let help = command_line::render_help(&found.path, found.command, help_width());
+    if deepest.get_flag(command_line::HELP) {
         return print(&help);
     }
     if matches.get_one::<bool>("version") == Some(&true) {
@@ -117,7 +117,7 @@ pub(crate) fn run(mut words: Vec<String>) -> Outcome {
         return Ok(());
     }
     let invocation = Invocation::new(&found.path, found.command, deepest, help);
-    let parsed = Line::from_arg_matches(&matches).map_err(|error| line::explain(&tree, &words, &error))?;
+    let parsed = Line::from_arg_matches(&matches).map_err(|error| command_line::explain(&tree, &words, &error))?;
     start(parsed, &invocation)
 }
 
@@ -163,9 +163,9 @@ fn start(line: Line, invocation: &Invocation) -> Outcome {
 
 fn help(words: &[String]) -> Outcome {
     let tree = tree();
-    let found = line::locate(&tree, words);
+    let found = command_line::locate(&tree, words);
     if found.start < words.len() {
         return Err(Failure::new(format!("unknown help topic: {}", words.join(" "))));
     }
-    print(&line::render_help(&found.path, found.command, help_width()))
+    print(&command_line::render_help(&found.path, found.command, help_width()))
 }

@@ -1,6 +1,6 @@
 //! Output of the `inspect` commands: the daemon's JSON or a rendered template.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use crate::output::print;
 use swarm_template::{MissingKey, ObjectKind, Template, client_functions, json};
 
@@ -9,7 +9,7 @@ pub(crate) struct InspectFlags {
     #[arg(short = 'f', long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
     pub(crate) format: Option<String>,
     /// Print the information in a human friendly format
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::line::values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
     pub(crate) pretty: Option<bool>,
 }
 

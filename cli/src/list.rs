@@ -1,13 +1,13 @@
 //! Flags, format selection and cell formatting that the list commands share.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use crate::output::print;
 use swarm_template::{Formats, Header, Row, render_rows};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct ListFlags {
     /// Only display IDs
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::line::values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
     pub(crate) quiet: Option<bool>,
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     pub(crate) format: Option<String>,

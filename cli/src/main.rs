@@ -3,28 +3,28 @@
 //! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic and keeps no state between
 //! runs, so its version may differ from the daemon's.
 
-mod absent;
+mod cli;
 mod command;
-mod failure;
+mod command_line;
+mod error;
 mod image;
 mod inspect;
-mod line;
+mod json_patch;
+mod lenient_json;
 mod list;
 mod network;
 mod node;
 mod output;
-mod overlay;
 mod payload;
 mod query;
 mod service;
-mod session;
 mod stack;
 mod swarm_cmd;
 mod system;
 mod task_table;
 mod times;
 
-use failure::Failure;
+use error::Failure;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -1,6 +1,6 @@
 //! Writes to standard output and standard error, and measures the terminal.
 
-use crate::failure::Outcome;
+use crate::error::Outcome;
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use tokio::io::{Interest, unix::AsyncFd};

@@ -1,10 +1,10 @@
 //! The task table that `node ps`, `service ps` and `stack ps` print.
 
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::image;
 use crate::list::{ago, capitalized, choose, print_rows};
 use crate::query::escape;
-use crate::session::Session;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_template::{Formats, Header, Row, ellipsis, natural};
 use swarm_types::{Node, Service, Task, Timestamp};
@@ -12,13 +12,13 @@ use swarm_types::{Node, Service, Task, Timestamp};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct TaskFlags {
     /// Only display task IDs
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::line::values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
     pub(crate) quiet: Option<bool>,
     /// Do not truncate output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::line::values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
     pub(crate) no_trunc: Option<bool>,
     /// Do not map IDs to Names
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::line::values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
     no_resolve: Option<bool>,
     /// Pretty-print tasks using a Go template
     #[arg(long, value_name = "string")]

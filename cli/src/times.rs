@@ -1,6 +1,6 @@
 //! Parses the values of `--since` and `--until`.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use swarm_template::duration;
 use swarm_types::Timestamp;
 

@@ -1,9 +1,9 @@
 //! `network connect` and `network disconnect`: attach and detach standalone containers of this host.
 
-use crate::failure::Outcome;
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::Outcome;
 use crate::query::escape;
-use crate::session::Session;
 use serde_json::{Map, Value, json};
 
 #[derive(clap::Args, Debug, Default)]

@@ -1,10 +1,10 @@
 //! `network create`: builds the request from the flags and prints the new network's id.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse::env as parse_env;
-use crate::session::Session;
 use ipnet::IpNet;
 use std::net::IpAddr;
 use swarm_types::{ConfigSource, Ipam, IpamConfig, NetworkCreate, NetworkCreated};

@@ -1,11 +1,11 @@
 //! `network diagnose`: compares the observed and the desired network state of each node.
 
-use crate::failure::Outcome;
-use crate::line::Invocation;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::Outcome;
 use crate::list::{choose, print_rows};
 use crate::output::{print, print_line};
 use crate::query::escape;
-use crate::session::Session;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::{NetworkDiagnosis, NodeDiagnosis};
 

@@ -1,10 +1,10 @@
 //! `network ls`: lists networks by name.
 
-use crate::failure::Outcome;
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::Outcome;
 use crate::list::{ListFlags, print_rows};
 use crate::query::Filters;
-use crate::session::Session;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::Network;
 

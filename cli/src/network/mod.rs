@@ -6,13 +6,13 @@ mod diagnose;
 mod ls;
 mod remove;
 
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::command_line::values;
+use crate::error::Outcome;
 use crate::inspect::{Form, Inspection};
-use crate::line::Invocation;
-use crate::line::values;
 use crate::list::INSPECT_FORMAT_HELP;
 use crate::query::escape;
-use crate::session::Session;
 use connect::{ConnectArgs, DisconnectArgs};
 use create::CreateArgs;
 use diagnose::DiagnoseArgs;

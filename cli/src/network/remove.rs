@@ -1,10 +1,10 @@
 //! `network rm` and `network prune`.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::output::{print, print_line, warn};
 use crate::query::{Filters, check_filter, escape};
-use crate::session::Session;
 use std::io::{BufRead as _, Write as _};
 use swarm_types::Network;
 
@@ -52,7 +52,7 @@ async fn remove(word: &str, force: bool, session: &Session) -> Outcome<bool> {
     let path = format!("/networks/{}", escape(word));
     match session.api.find_text(&path).await? {
         Some(json) => {
-            let network: Network = crate::absent::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
+            let network: Network = crate::lenient_json::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
             if network.ingress && !is_confirmed(INGRESS_WARNING)? {
                 return Ok(false);
             }

@@ -1,9 +1,9 @@
 //! `node ls`: lists nodes by hostname.
 
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::list::{ListFlags, capitalized, print_rows};
 use crate::query::Filters;
-use crate::session::Session;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{Node, SwarmInfo, TlsInfo};
 

@@ -5,13 +5,13 @@ mod pretty;
 mod role;
 mod update;
 
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::inspect::{Form, InspectFlags, Inspection};
-use crate::line::{Invocation, values};
 use crate::list::ListFlags;
 use crate::output::{print, print_line};
 use crate::query::{Filters, escape};
-use crate::session::Session;
 use crate::task_table::{TaskFlags, print_tasks};
 use swarm_template::ObjectKind;
 use swarm_types::{Node, Task};

@@ -1,9 +1,9 @@
 //! `node promote` and `node demote`.
 
 use super::update::{store, stored};
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::output::{print_line, warn};
-use crate::session::Session;
 use swarm_types::{NodeState, Role};
 
 /// Sets the desired role of each node. Stops at the first error.

@@ -1,11 +1,11 @@
 //! `node update`: changes the availability, role and labels of a node.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::Invocation;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
 use crate::output::print_line;
 use crate::query::escape;
 use crate::service::flags::parse;
-use crate::session::Session;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use swarm_types::{NodeId, Version};

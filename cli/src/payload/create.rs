@@ -1,11 +1,11 @@
 //! `secret create` and `config create`.
 
 use super::Kind;
-use crate::failure::{Failure, Outcome};
-use crate::line::Invocation;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
 use crate::output::print_line;
 use crate::service::{environment::open_error, flags::parse};
-use crate::session::Session;
 use std::fs::File;
 use std::io::{self, Read};
 use swarm_types::{Driver, Labels, PayloadSpec};

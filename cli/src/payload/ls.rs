@@ -1,10 +1,10 @@
 //! `secret ls` and `config ls`.
 
 use super::Kind;
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::list::{ListFlags, ago, print_rows};
 use crate::query::Filters;
-use crate::session::Session;
 use std::time::SystemTime;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{Config, Secret, Timestamp};

@@ -4,14 +4,14 @@ mod create;
 mod ls;
 mod pretty;
 
-use crate::absent;
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
 use crate::inspect::{Form, InspectFlags, Inspection};
-use crate::line::Invocation;
+use crate::lenient_json;
 use crate::list::ListFlags;
 use crate::output::{print, print_line};
 use crate::query::escape;
-use crate::session::Session;
 use create::{ConfigCreateArgs, SecretCreateArgs};
 use swarm_template::ObjectKind;
 
@@ -121,8 +121,8 @@ async fn inspect(kind: Kind, args: &InspectArgs, invocation: &Invocation, sessio
             let json = session.api.get_text(&path(word)).await?;
             let read = |error: serde_json::Error| Failure::new(error.to_string());
             text.push_str(&match kind {
-                Kind::Secret => pretty::secret(&absent::read_text(json.as_bytes()).map_err(read)?),
-                Kind::Config => pretty::config(&absent::read_text(json.as_bytes()).map_err(read)?),
+                Kind::Secret => pretty::secret(&lenient_json::read_text(json.as_bytes()).map_err(read)?),
+                Kind::Config => pretty::config(&lenient_json::read_text(json.as_bytes()).map_err(read)?),
             });
         }
         return print(&text);

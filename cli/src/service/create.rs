@@ -4,9 +4,9 @@ use super::environment::own_variable;
 use super::flags::CreateFlags;
 use super::payloads::{self, Change};
 use super::{credentials, pin, progress, spec};
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::output::{print_line, warn};
-use crate::session::Session;
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]

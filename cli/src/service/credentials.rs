@@ -1,7 +1,7 @@
 //! Looks up registry credentials in `config.json` and its credential helpers.
 
-use crate::failure::{Failure, Outcome};
-use crate::session::Session;
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use docker_credential::{CredentialRetrievalError, DockerCredential};
 use serde_json::{Value, json};
 use swarm_types::{RegistryAuth, validate::ImageReference};

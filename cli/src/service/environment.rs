@@ -1,6 +1,6 @@
 //! Collects a service's environment from `--env-file`, `--env` and the CLI's own environment.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use swarm_compose::env_file;
 
 /// Looks up an environment variable.

@@ -1,12 +1,12 @@
 //! `service inspect`: prints services with the daemon's defaults filled in.
 
 use super::pretty;
-use crate::absent;
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use crate::inspect::{Form, InspectFlags, Inspection};
+use crate::lenient_json;
 use crate::output::print;
 use crate::query::escape;
-use crate::session::Session;
 use swarm_template::ObjectKind;
 use swarm_types::{Network, Service, Timestamp};
 
@@ -26,7 +26,7 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], session: 
         let mut text = String::new();
         for word in services {
             let json = read(word, session).await?;
-            let mut service: Service = absent::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
+            let mut service: Service = lenient_json::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
             name_networks(&mut service, session).await?;
             text.push_str(&pretty::pretty(&service, now));
             text.push('\n');

@@ -1,10 +1,10 @@
 //! `service ls`: lists services with their replica counts and published ports.
 
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::image;
 use crate::list::{ListFlags, print_rows};
 use crate::query::Filters;
-use crate::session::Session;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{PortConfig, PortProtocol, PublishMode, Service};
 

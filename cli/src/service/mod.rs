@@ -17,13 +17,13 @@ mod scale;
 mod spec;
 pub(crate) mod update;
 
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
 use crate::inspect::InspectFlags;
-use crate::line::Invocation;
 use crate::list::ListFlags;
 use crate::output::print_line;
 use crate::query::escape;
-use crate::session::Session;
 use crate::task_table::TaskFlags;
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 

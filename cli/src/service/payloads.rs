@@ -1,9 +1,9 @@
 //! Resolves the secret and config names on the command line to references with ids.
 
 use super::flags::{CredentialFlag, FileFlag};
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use crate::query::Filters;
-use crate::session::Session;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{ConfigReference, ContainerSpec, SecretReference};

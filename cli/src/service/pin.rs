@@ -3,7 +3,7 @@
 //! The daemon queries the registry. An error or a timeout is only a warning, because the image may exist only on the hosts. Each node then
 //! resolves the tag itself.
 
-use crate::session::Session;
+use crate::cli::Session;
 use serde::Deserialize;
 use std::time::Duration;
 use swarm_types::validate::ImageReference;

@@ -1,9 +1,9 @@
 //! `service ps`: lists the tasks of services.
 
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use crate::node;
 use crate::query::Filters;
-use crate::session::Session;
 use crate::task_table::{TaskFlags, print_tasks};
 use swarm_types::{Service, Task};
 

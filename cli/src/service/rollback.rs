@@ -3,9 +3,9 @@
 use super::flags::WaitFlags;
 use super::progress;
 use super::update::Stored;
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::output::{print_line, warn};
-use crate::session::Session;
 
 /// Restores the previous spec, which the cluster stores, and waits for convergence unless detached. A second rollback undoes the first.
 pub(super) async fn rollback(wait: WaitFlags, service: &str, session: &Session) -> Outcome {

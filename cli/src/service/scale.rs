@@ -2,10 +2,10 @@
 
 use super::progress;
 use super::update::Stored;
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::output::{print_line, warn};
-use crate::session::Session;
 
 /// Scales every service even if some fail, then waits for each unless `detach`.
 pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation, session: &Session) -> Outcome {

@@ -4,12 +4,12 @@ use super::environment::own_variable;
 use super::flags::UpdateFlags;
 use super::payloads::{self, Change};
 use super::{credentials, pin, progress, rollback, spec};
-use crate::absent;
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
+use crate::json_patch;
+use crate::lenient_json;
 use crate::output::{print_line, warn};
-use crate::overlay;
 use crate::query::escape;
-use crate::session::Session;
 use serde::Deserialize;
 use serde_json::Value;
 use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version};
@@ -39,7 +39,7 @@ impl Stored {
     }
 
     pub(crate) fn spec(&self) -> Outcome<ServiceSpec> {
-        absent::read(self.raw.clone()).map_err(|e| Failure::new(format!("cannot read the service's spec: {e}")))
+        lenient_json::read(self.raw.clone()).map_err(|e| Failure::new(format!("cannot read the service's spec: {e}")))
     }
 
     /// Applies the difference between `before` and `after` to the stored spec. Returns the daemon's warnings.
@@ -50,7 +50,7 @@ impl Stored {
         auth: Option<&RegistryAuth>,
         session: &Session,
     ) -> Outcome<Vec<String>> {
-        let spec = overlay::changed(self.raw, before, after)?;
+        let spec = json_patch::changed(self.raw, before, after)?;
         let path = format!("/services/{}/update?registryAuthFrom=spec&version={}", self.id, self.version.index);
         let updated: Updated = session.api.post_with(&path, &spec, auth).await?;
         Ok(updated.warnings.unwrap_or_default())

@@ -2,11 +2,11 @@
 
 use super::rm::NamedNetwork;
 use super::{DeployArgs, files, of_stack};
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use crate::output::{print_line, warn};
 use crate::query::{Filters, escape};
 use crate::service::{credentials, payloads::ids_of, pin, progress, update::Stored};
-use crate::session::Session;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Loads the compose files that the command line names.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use crate::service::environment::{open_error, own_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

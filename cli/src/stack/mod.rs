@@ -2,15 +2,15 @@
 
 mod deploy;
 mod files;
-mod listing;
+mod ls;
 mod rm;
 
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::output::{print, warn};
 use crate::query::Filters;
 use crate::service;
-use crate::session::Session;
 use crate::task_table::{TaskFlags, print_tasks};
 use files::FileFlags;
 use swarm_compose::{NAMESPACE_LABEL, Surroundings};
@@ -122,7 +122,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, session:
         }
         StackCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
-            listing::ls(args.format.as_deref(), session).await
+            ls::ls(args.format.as_deref(), session).await
         }
         StackCommand::Ps(args) => {
             let stack = name(invocation.one_arg(&args.stacks)?)?;

@@ -1,10 +1,10 @@
 //! `stack rm`: removes all objects of a stack.
 
 use super::{nothing_found, of_stack};
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use crate::output::{print_line, warn};
 use crate::query::{Filters, escape};
-use crate::session::Session;
 use serde::Deserialize;
 use std::time::Duration;
 use swarm_types::{Config, Secret, Service, Task, TaskState};

@@ -1,12 +1,12 @@
 //! `ca`: prints and rotates the cluster's root certificate.
 
 use super::{external_ca::external_ca, stored_spec};
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::output::{draw, print, print_line, terminal_width};
 use crate::service::flags::parse::duration;
 use crate::service::progress::{Screen, Shown};
-use crate::session::Session;
 use std::time::Duration;
 use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
@@ -80,7 +80,7 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, session: &Sessio
     if args.ca_cert.is_none() && args.ca_key.is_none() {
         ca.force_rotate += 1;
     }
-    let spec = crate::overlay::changed(raw, &swarm.spec, &spec)?;
+    let spec = crate::json_patch::changed(raw, &swarm.spec, &spec)?;
     session.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     if args.detach.unwrap_or_default() {
         return Ok(());

@@ -1,6 +1,6 @@
 //! Flags that `init`, `join` and `update` share.
 
-use crate::line::values;
+use crate::command_line::values;
 use crate::service::flags::parse::duration;
 use swarm_types::{Availability, ExternalCa, Nanos, SwarmSpec};
 

@@ -5,12 +5,12 @@ mod external_ca;
 mod flags;
 mod unlock;
 
-use crate::failure::{Failure, Outcome};
-use crate::line::Invocation;
-use crate::line::values;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::command_line::values;
+use crate::error::{Failure, Outcome};
 use crate::output::{print, print_line};
 use crate::query::escape;
-use crate::session::Session;
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec, Version};
@@ -253,7 +253,7 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, session: &Session) -
     let (version, raw) = stored_spec(session).await?;
     let mut spec = swarm.spec.clone();
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
-    let spec = crate::overlay::changed(raw, &swarm.spec, &spec)?;
+    let spec = crate::json_patch::changed(raw, &swarm.spec, &spec)?;
     session.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     print_line("Swarm updated.")?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;

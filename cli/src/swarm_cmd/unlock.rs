@@ -1,10 +1,10 @@
 //! `unlock` and `unlock-key`: unlock a manager, and print or rotate the unlock key.
 
 use super::stored_spec;
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, values};
+use crate::cli::Session;
+use crate::command_line::{Invocation, values};
+use crate::error::{Failure, Outcome};
 use crate::output::{print, print_line};
-use crate::session::Session;
 use rustix::termios::{LocalModes, OptionalActions, isatty, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead as _, Write as _};

@@ -1,7 +1,7 @@
 //! `system dial-stdio`: connects standard input and output to the daemon. `ssh://` endpoints run it on the remote host.
 
-use crate::failure::{Failure, Outcome};
-use crate::session::Session;
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, split, stdin, stdout};
 
 /// Copies bytes in both directions until the daemon closes the connection. EOF on standard input only half-closes it.

@@ -1,10 +1,10 @@
 //! `events`: streams host and cluster events, one per line.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::Invocation;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
 use crate::output::{print_line, while_read};
 use crate::query::Filters;
-use crate::session::Session;
 use crate::times;
 use futures_util::StreamExt as _;
 use serde::Deserialize;

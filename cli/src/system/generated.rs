@@ -1,7 +1,7 @@
 //! Generates completion scripts and manual pages from the command tree.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::{Invocation, use_line};
+use crate::command_line::{Invocation, use_line};
+use crate::error::{Failure, Outcome};
 use crate::output::print;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command};

@@ -1,11 +1,11 @@
 //! `info`: prints engine and swarm information in Docker's layout.
 
 use super::{FormatArgs, VERSION};
-use crate::absent;
-use crate::failure::{Failure, Outcome};
-use crate::line::Invocation;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
+use crate::lenient_json;
 use crate::output::{print, warn};
-use crate::session::Session;
 use serde_json::Value as Json;
 use std::fmt::Write as _;
 use swarm_template::{Inspector, ObjectKind, Struct, Value, human};
@@ -47,7 +47,7 @@ impl Info {
             swarm: SwarmInfo,
         }
         let wrong = |e: serde_json::Error| Failure::new(format!("cannot read the daemon's answer: {e}"));
-        let part: Part = absent::read_text(json.as_bytes()).map_err(wrong)?;
+        let part: Part = lenient_json::read_text(json.as_bytes()).map_err(wrong)?;
         Ok(Self { json: serde_json::from_str(json).map_err(wrong)?, swarm: part.swarm })
     }
 

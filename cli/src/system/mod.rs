@@ -11,9 +11,9 @@ pub(crate) use generated::{CompletionArgs, ManArgs, completion, man};
 pub(crate) use info::info;
 pub(crate) use version::version;
 
-use crate::failure::Outcome;
-use crate::line::Invocation;
-use crate::session::Session;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::Outcome;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -1,10 +1,10 @@
 //! `version`: prints the versions of the CLI and the daemon.
 
 use super::{FormatArgs, VERSION};
-use crate::failure::{Failure, Outcome};
-use crate::line::Invocation;
+use crate::cli::Session;
+use crate::command_line::Invocation;
+use crate::error::{Failure, Outcome};
 use crate::output::print;
-use crate::session::Session;
 use serde_json::Value as Json;
 use std::fmt::Write as _;
 use swarm_template::{Functions, List, ObjectKind, Struct, Template, Value, client_functions};

@@ -1,7 +1,7 @@
 //! Runs the `swarm` binary against a fake daemon.
 
+mod command_line;
 mod commands;
-mod lines;
 mod stacks;
 mod streams;
 mod support;

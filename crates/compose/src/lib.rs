@@ -10,13 +10,13 @@ mod interpolate;
 mod load;
 mod merge;
 mod node;
-mod normal;
+mod normalize;
 mod options;
 mod parse;
 mod project;
+mod render;
 pub mod short;
 mod stack;
-mod written;
 mod yaml;
 
 pub use error::ComposeError;

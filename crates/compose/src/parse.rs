@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
-use crate::{ComposeError, normal};
+use crate::{ComposeError, normalize};
 use serde_norway::{Mapping, Value};
 
 /// The newest schema version, and the default.
@@ -45,7 +45,7 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Resul
             interpolate(section, &mut part, lookup)?;
         }
         if section == "services" {
-            normal::services(&mut part, lookup.is_some())?;
+            normalize::services(&mut part, lookup.is_some())?;
         }
         tree.insert(section.into(), part);
     }

@@ -1,6 +1,6 @@
 //! Container and health check flags that `service create` and `service update` share.
 
-use crate::line::values::{self, Words};
+use crate::command_line::values::{self, Words};
 use crate::service::flags::credential::{CredentialFlag, credential_spec};
 use crate::service::flags::parse;
 use swarm_types::Nanos;

@@ -2,7 +2,7 @@
 
 use super::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags, UpdatePolicyFlags};
 use crate::service::flags::file::{self, FileFlag};
-use crate::service::flags::generic;
+use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
 use crate::service::flags::port::Ports;
 use swarm_types::{Mount, NetworkAttachmentConfig, PlacementPreference, Ulimit};
@@ -70,7 +70,7 @@ pub(crate) struct CreateFlags {
     #[arg(long, value_name = "config", value_parser = file::config)]
     pub(crate) config: Vec<FileFlag>,
     /// User defined resources
-    #[arg(long, value_name = "list", value_parser = generic::word)]
+    #[arg(long, value_name = "list", value_parser = generic_resource::word)]
     pub(crate) generic_resource: Vec<String>,
     #[command(flatten)]
     pub(crate) container: ContainerFlags,

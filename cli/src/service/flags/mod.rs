@@ -5,7 +5,7 @@ mod create;
 mod credential;
 pub(crate) mod csv;
 mod file;
-pub(crate) mod generic;
+pub(crate) mod generic_resource;
 mod mount;
 mod network;
 pub(crate) mod parse;

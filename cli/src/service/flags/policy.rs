@@ -1,6 +1,6 @@
 //! Update and rollback policy flags that `service create` and `service update` share.
 
-use crate::line::values;
+use crate::command_line::values;
 use crate::service::flags::parse;
 use swarm_types::{FailureAction, Nanos, UpdateConfig, UpdateOrder};
 

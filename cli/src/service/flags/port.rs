@@ -1,7 +1,7 @@
 //! Parses `--publish`: the short form `[PUBLISHED:]TARGET[/PROTOCOL]` and the long `key=value` form.
 
 use super::csv;
-use crate::line::values;
+use crate::command_line::values;
 use swarm_types::PortConfig;
 
 /// The value of one `--publish`. A range yields several ports.

@@ -1,6 +1,6 @@
 //! Resource, restart, replica and wait flags that the `service` commands share.
 
-use crate::line::values;
+use crate::command_line::values;
 use crate::service::flags::parse;
 use swarm_types::{EndpointMode, Nanos, RestartCondition};
 

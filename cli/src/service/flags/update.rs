@@ -1,9 +1,9 @@
 //! The flags of `service update`.
 
 use super::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags, UpdatePolicyFlags};
-use crate::line::values::{self, Words};
+use crate::command_line::values::{self, Words};
 use crate::service::flags::file::{self, FileFlag};
-use crate::service::flags::generic;
+use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
 use crate::service::flags::port::Ports;
 use swarm_types::{Mount, NetworkAttachmentConfig, PlacementPreference, Ulimit};
@@ -125,7 +125,7 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "list")]
     pub(crate) config_rm: Vec<String>,
     /// Add a Generic resource
-    #[arg(long, value_name = "list", value_parser = generic::word)]
+    #[arg(long, value_name = "list", value_parser = generic_resource::word)]
     pub(crate) generic_resource_add: Vec<String>,
     /// Remove a Generic resource
     #[arg(long, value_name = "list")]

@@ -1,16 +1,16 @@
 //! `service logs`: streams the logs of a service or a task.
 
-mod names;
+mod prefix;
 mod stream;
 
-use crate::failure::{Failure, Outcome};
-use crate::line::values::switch;
+use crate::cli::Session;
+use crate::command_line::values::switch;
+use crate::error::{Failure, Outcome};
 use crate::output::while_read;
 use crate::query::{Filters, escape};
-use crate::session::Session;
-use crate::{absent, times};
+use crate::{lenient_json, times};
 use futures_util::StreamExt as _;
-use names::Names;
+use prefix::Names;
 use std::io::Write as _;
 use stream::{Entry, Line, Lines};
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
@@ -109,7 +109,7 @@ async fn find(word: &str, session: &Session) -> Outcome<Target> {
     let has_terminal = |template: &TaskSpec| template.container_spec.as_ref().is_some_and(|container| container.tty);
     let path = format!("/services/{}", escape(word));
     if let Some(text) = session.api.find_text(&path).await? {
-        let service: Service = absent::read_text(text.as_bytes()).map_err(unreadable)?;
+        let service: Service = lenient_json::read_text(text.as_bytes()).map_err(unreadable)?;
         let replicas = service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
         let width = replicas.map_or(1, |replicas| replicas.to_string().len());
         return Ok(Target { path: format!("{path}/logs"), width, has_terminal: has_terminal(&service.spec.task_template) });
@@ -118,7 +118,7 @@ async fn find(word: &str, session: &Session) -> Outcome<Target> {
     let Some(text) = session.api.find_text(&path).await? else {
         return Err(Failure::new(format!("no such task or service: {word}")));
     };
-    let task: Task = absent::read_text(text.as_bytes()).map_err(unreadable)?;
+    let task: Task = lenient_json::read_text(text.as_bytes()).map_err(unreadable)?;
     Ok(Target { path: format!("{path}/logs"), width: task.slot.to_string().len(), has_terminal: has_terminal(&task.spec) })
 }
 

@@ -1,6 +1,6 @@
 //! Decodes Docker's multiplexed log stream and the attributes of its lines.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use std::collections::BTreeMap;
 
 /// A frame header holds the stream number, three zero bytes and the payload length.

@@ -2,7 +2,7 @@
 
 use super::slots::{BARS_MAX, is_running, line, representatives};
 use super::{job, message::Shown};
-use crate::failure::Failure;
+use crate::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_types::{Service, Task, TaskState, UpdateState};

@@ -3,10 +3,10 @@
 use super::message::Shown;
 use super::screen::Screen;
 use super::tracker::{Step, Tracker};
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
 use crate::output::{draw, print, terminal_width};
 use crate::query::{Filters, escape};
-use crate::session::Session;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{Node, NodeState, Service, Task};

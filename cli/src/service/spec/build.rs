@@ -1,9 +1,9 @@
 //! Builds the spec of a new service from the flags of `service create`.
 
 use super::fields::{default_restart_policy, host_lines, pairs};
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use crate::service::environment::{self, Lookup};
-use crate::service::flags::generic;
+use crate::service::flags::generic_resource;
 use crate::service::flags::port::Ports;
 use crate::service::flags::{CreateFlags, HealthFlags, Policy, ResourceFlags, RestartFlags};
 use swarm_types::capabilities;
@@ -148,7 +148,7 @@ fn health(flags: &HealthFlags) -> Outcome<Option<HealthConfig>> {
     }))
 }
 
-fn resources(flags: &ResourceFlags, generic: &[String]) -> Outcome<ResourceRequirements> {
+fn resources(flags: &ResourceFlags, generic_resource: &[String]) -> Outcome<ResourceRequirements> {
     Ok(ResourceRequirements {
         limits: Some(Limits {
             nano_cpus: flags.limit_cpu.unwrap_or_default(),
@@ -159,7 +159,7 @@ fn resources(flags: &ResourceFlags, generic: &[String]) -> Outcome<ResourceRequi
         reservations: Some(Resources {
             nano_cpus: flags.reserve_cpu.unwrap_or_default(),
             memory_bytes: flags.reserve_memory.unwrap_or_default(),
-            generic_resources: generic::parse(generic)?,
+            generic_resources: generic_resource::parse(generic_resource)?,
         }),
         swap_bytes: flags.memory_swap,
         memory_swappiness: flags.memory_swappiness,

@@ -4,9 +4,9 @@ use super::build::{check_no_updates_of_jobs, ports};
 use super::fields::{default_restart_policy, pairs, set};
 use super::merge_container;
 use super::merge_lists::{merge_pairs, without, without_duplicates};
-use crate::failure::Outcome;
+use crate::error::Outcome;
 use crate::service::environment::{self, Lookup};
-use crate::service::flags::generic;
+use crate::service::flags::generic_resource;
 use crate::service::flags::{Policy, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
 use swarm_types::{
     ContainerSpec, Driver, EndpointSpec, Limits, Placement, PortConfig, ResourceRequirements, Resources, ServiceSpec, TaskSpec,
@@ -57,7 +57,7 @@ fn generic_resources(flags: &UpdateFlags, task: &mut TaskSpec) -> Outcome {
     }
     let resources = task.resources.get_or_insert_with(ResourceRequirements::default);
     let reserved = &mut resources.reservations.get_or_insert_with(Resources::default).generic_resources;
-    generic::merge(reserved, &flags.generic_resource_add, &flags.generic_resource_rm)
+    generic_resource::merge(reserved, &flags.generic_resource_add, &flags.generic_resource_rm)
 }
 
 fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {

@@ -2,7 +2,7 @@
 
 use super::fields::{host_lines, set};
 use super::merge_lists::{merge_env, merge_hosts, merge_pairs, merge_sorted};
-use crate::failure::Outcome;
+use crate::error::Outcome;
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::{HealthFlags, UpdateFlags};
 use std::collections::BTreeMap;

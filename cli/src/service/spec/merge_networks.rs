@@ -1,10 +1,10 @@
 //! Applies `--network-add` and `--network-rm`.
 
-use crate::absent;
-use crate::failure::{Failure, Outcome};
+use crate::cli::Session;
+use crate::error::{Failure, Outcome};
+use crate::lenient_json;
 use crate::query::escape;
 use crate::service::flags::UpdateFlags;
-use crate::session::Session;
 use swarm_types::{Network, ServiceSpec};
 
 /// The spec refers to networks by id. The flags may use names or ids.
@@ -38,6 +38,6 @@ pub(crate) async fn network_id(word: &str, session: &Session) -> Outcome<String>
     let Some(json) = session.api.find_text(&format!("/networks/{}?scope=swarm", escape(word))).await? else {
         return Ok(word.to_owned());
     };
-    let network: Network = absent::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
+    let network: Network = lenient_json::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
     Ok(if network.scope == swarm_types::SCOPE_SWARM { network.id } else { word.to_owned() })
 }

@@ -1,8 +1,8 @@
 //! Tests the spec JSON that flags produce.
 
 use super::{build, merge};
-use crate::line::docker_rules;
-use crate::overlay;
+use crate::command_line::docker_rules;
+use crate::json_patch;
 use crate::service::flags::{CreateFlags, UpdateFlags};
 use clap::{Args, Command, FromArgMatches};
 use serde_json::{Value, json};
@@ -213,7 +213,7 @@ fn updated_from(mut raw: Value, line: &str) -> Result<Value, String> {
     let before: ServiceSpec = serde_json::from_value(raw.clone()).expect("is a spec");
     let mut after = before.clone();
     merge(&parse::<UpdateFlags>(line)?, &mut after, &lookup).map_err(|e| e.to_string())?;
-    overlay::changed(raw, &before, &after).map_err(|e| e.to_string())
+    json_patch::changed(raw, &before, &after).map_err(|e| e.to_string())
 }
 
 fn update(line: &str, pointer: &str) -> Value {

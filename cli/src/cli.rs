@@ -1,8 +1,8 @@
 //! State that all commands share: the API client and the user's configuration.
 
-use crate::absent;
-use crate::failure::{Failure, Outcome};
-use crate::line::values;
+use crate::command_line::values;
+use crate::error::{Failure, Outcome};
+use crate::lenient_json;
 use crate::output::warn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -185,7 +185,7 @@ impl Api {
 }
 
 fn decode<T: DeserializeOwned>(text: &[u8]) -> Outcome<T> {
-    absent::read_text(text).map_err(|e| Failure::new(format!("Error reading JSON: {e}")))
+    lenient_json::read_text(text).map_err(|e| Failure::new(format!("Error reading JSON: {e}")))
 }
 
 fn authorized(request: RequestBuilder, auth: Option<&RegistryAuth>) -> RequestBuilder {

@@ -1,9 +1,9 @@
 //! Builds the prefix of a log line from the names of its service, task and node.
 
 use super::{LogsFlags, stream::Context};
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::query::{Filters, escape};
-use crate::session::Session;
 use std::collections::{BTreeMap, HashMap};
 use swarm_types::{Node, Service, Task};
 

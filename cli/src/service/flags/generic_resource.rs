@@ -1,6 +1,6 @@
 //! Parses and merges generic resource flags: `KIND=N`.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use std::collections::BTreeMap;
 use swarm_types::GenericResource;
 

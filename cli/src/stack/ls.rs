@@ -1,9 +1,9 @@
 //! `stack ls`: counts services by their stack namespace label.
 
-use crate::failure::Outcome;
+use crate::cli::Session;
+use crate::error::Outcome;
 use crate::list::{choose, print_rows};
 use crate::query::Filters;
-use crate::session::Session;
 use std::collections::BTreeMap;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_template::{Formats, Header, Row, natural};

@@ -2,7 +2,7 @@
 //!
 //! A manager may be newer than the CLI. An update therefore sends back the daemon's own JSON, with only the user's changes applied.
 
-use crate::failure::{Failure, Outcome};
+use crate::error::{Failure, Outcome};
 use serde::Serialize;
 use serde_json::{Map, Value};
 

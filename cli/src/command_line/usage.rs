@@ -1,7 +1,7 @@
 //! Reports usage errors with Docker's messages.
 
-use crate::failure::{Failure, Outcome};
-use crate::line::locate;
+use crate::command_line::locate;
+use crate::error::{Failure, Outcome};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
