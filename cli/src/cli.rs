@@ -1,7 +1,7 @@
 //! State that all commands share: the API client and the user's configuration.
 
 use crate::command_line::values;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::lenient_json;
 use crate::output::warn;
 use serde::Serialize;
@@ -18,7 +18,7 @@ const DEFAULT_CONTEXT: &str = "default";
 
 /// The global flags.
 #[derive(clap::Args, Debug, Clone, Default)]
-pub(crate) struct Connection {
+pub(crate) struct GlobalFlags {
     /// Location of client config files (default "~/.docker")
     #[arg(long, value_name = "string")]
     config: Option<PathBuf>,
@@ -32,7 +32,7 @@ pub(crate) struct Connection {
     #[arg(short = 'l', long, value_name = "string")]
     log_level: Option<String>,
     /// Use TLS; implied by --tlsverify
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     tls: Option<bool>,
     /// Trust certs signed only by this CA (default "~/.docker/ca.pem")
     #[arg(long = "tlscacert", value_name = "string")]
@@ -44,11 +44,11 @@ pub(crate) struct Connection {
     #[arg(long = "tlskey", value_name = "string")]
     tls_key: Option<PathBuf>,
     /// Use TLS and verify the remote
-    #[arg(long = "tlsverify", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long = "tlsverify", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     tls_verify: Option<bool>,
 }
 
-pub(crate) struct Session {
+pub(crate) struct Cli {
     pub(crate) api: Api,
     /// From `config.json`.
     pub(crate) config: ConfigFile,
@@ -56,43 +56,43 @@ pub(crate) struct Session {
     pub(crate) context: String,
 }
 
-impl Session {
+impl Cli {
     /// Loads the configuration and resolves the endpoint. The first request opens the connection.
-    pub(crate) fn open(connection: &Connection) -> Outcome<Self> {
+    pub(crate) fn open(globals: &GlobalFlags) -> CliResult<Self> {
         let levels = ["trace", "debug", "info", "warn", "warning", "error", "fatal", "panic"];
-        if let Some(level) = connection.log_level.as_deref().filter(|level| !levels.contains(&level.to_lowercase().as_str())) {
-            return Err(Failure::new(format!("unable to parse logging level: {level}")));
+        if let Some(level) = globals.log_level.as_deref().filter(|level| !levels.contains(&level.to_lowercase().as_str())) {
+            return Err(CliError::new(format!("unable to parse logging level: {level}")));
         }
-        let environment = Environment::of_process();
-        let folder = config_dir(connection.config.as_deref(), &environment);
+        let environment = Environment::from_process();
+        let dir = config_dir(globals.config.as_deref(), &environment);
         // An invalid file must not prevent access to the cluster.
-        let config = ConfigFile::load(&folder).unwrap_or_else(|error| {
+        let config = ConfigFile::load(&dir).unwrap_or_else(|error| {
             warn(&format!("WARNING: {error}"));
             ConfigFile::default()
         });
         let flags = ConnectFlags {
-            hosts: connection.host.clone(),
-            context: connection.context.clone(),
-            tls: connection.tls.unwrap_or_default(),
-            tls_verify: connection.tls_verify,
-            tls_ca_cert: connection.tls_ca_cert.clone(),
-            tls_cert: connection.tls_cert.clone(),
-            tls_key: connection.tls_key.clone(),
+            hosts: globals.host.clone(),
+            context: globals.context.clone(),
+            tls: globals.tls.unwrap_or_default(),
+            tls_verify: globals.tls_verify,
+            tls_ca_cert: globals.tls_ca_cert.clone(),
+            tls_cert: globals.tls_cert.clone(),
+            tls_key: globals.tls_key.clone(),
         };
-        let endpoint = resolve(&flags, &environment, &config, &folder).map_err(|e| Failure::new(e.to_string()))?;
+        let endpoint = resolve(&flags, &environment, &config, &dir).map_err(|e| CliError::new(e.to_string()))?;
         let version =
-            environment.get("DOCKER_API_VERSION").map(str::parse::<ApiVersion>).transpose().map_err(|e| Failure::new(e.to_string()))?;
+            environment.get("DOCKER_API_VERSION").map(str::parse::<ApiVersion>).transpose().map_err(|e| CliError::new(e.to_string()))?;
         let headers = config.http_headers.clone().into_iter().collect();
         let client = Client::with_options(endpoint, ClientOptions { version, headers, user_agent: None });
-        Ok(Self { api: Api { client, version_named: version.is_some() }, context: context(connection, &environment, &config), config })
+        Ok(Self { api: Api { client, version_pinned: version.is_some() }, context: context(globals, &environment, &config), config })
     }
 }
 
 /// Returns the name of the context that [`resolve`] selects.
-fn context(connection: &Connection, environment: &Environment, config: &ConfigFile) -> String {
-    let host = || !connection.host.is_empty() || ["SWARM_HOST", "DOCKER_HOST"].iter().any(|key| environment.get(key).is_some());
+fn context(globals: &GlobalFlags, environment: &Environment, config: &ConfigFile) -> String {
+    let host = || !globals.host.is_empty() || ["SWARM_HOST", "DOCKER_HOST"].iter().any(|key| environment.get(key).is_some());
     let current = Some(config.current_context.as_str()).filter(|name| !name.is_empty());
-    match &connection.context {
+    match &globals.context {
         Some(name) => name.clone(),
         None if host() => DEFAULT_CONTEXT.to_owned(),
         None => environment.get("DOCKER_CONTEXT").or(current).unwrap_or(DEFAULT_CONTEXT).to_owned(),
@@ -103,31 +103,31 @@ fn context(connection: &Connection, environment: &Environment, config: &ConfigFi
 pub(crate) struct Api {
     client: Client,
     /// Whether `DOCKER_API_VERSION` is set.
-    version_named: bool,
+    version_pinned: bool,
 }
 
 impl Api {
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> CliResult<T> {
         decode(&self.client.get(path).send().await?.bytes().await?)
     }
 
     /// Like [`Api::get`], with registry credentials.
-    pub(crate) async fn get_with<T: DeserializeOwned>(&self, path: &str, auth: Option<&RegistryAuth>) -> Outcome<T> {
+    pub(crate) async fn get_with_auth<T: DeserializeOwned>(&self, path: &str, auth: Option<&RegistryAuth>) -> CliResult<T> {
         decode(&authorized(self.client.get(path), auth).send().await?.bytes().await?)
     }
 
     /// Returns the raw response body.
-    pub(crate) async fn get_text(&self, path: &str) -> Outcome<String> {
+    pub(crate) async fn get_text(&self, path: &str) -> CliResult<String> {
         Ok(self.client.get(path).send().await?.text().await?)
     }
 
     /// Streams the response body.
-    pub(crate) async fn get_stream(&self, path: &str) -> Outcome<swarm_client::BodyStream> {
+    pub(crate) async fn get_stream(&self, path: &str) -> CliResult<swarm_client::BodyStream> {
         Ok(self.client.get(path).send().await?.stream())
     }
 
     /// Like [`Api::get_text`], but returns `None` on 404.
-    pub(crate) async fn find_text(&self, path: &str) -> Outcome<Option<String>> {
+    pub(crate) async fn find_text(&self, path: &str) -> CliResult<Option<String>> {
         match self.client.get(path).send().await {
             Ok(response) => Ok(Some(response.text().await?)),
             Err(error) if error.is_not_found() => Ok(None),
@@ -139,31 +139,31 @@ impl Api {
     ///
     /// The path has no API version unless the user pinned one. The agent advertises the version of its engine, but the cluster supports
     /// newer fields, which a request with that version would lose.
-    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Outcome<T> {
-        self.post_with(path, body, None).await
+    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> CliResult<T> {
+        self.post_with_auth(path, body, None).await
     }
 
     /// Like [`Api::post`], with registry credentials.
-    pub(crate) async fn post_with<T>(&self, path: &str, body: &impl Serialize, auth: Option<&RegistryAuth>) -> Outcome<T>
+    pub(crate) async fn post_with_auth<T>(&self, path: &str, body: &impl Serialize, auth: Option<&RegistryAuth>) -> CliResult<T>
     where
         T: DeserializeOwned,
     {
         let request = authorized(self.client.post(path), auth).json(body);
-        let request = if self.version_named { request } else { request.unversioned() };
+        let request = if self.version_pinned { request } else { request.unversioned() };
         Ok(request.fetch().await?)
     }
 
     /// Posts an optional JSON body and discards the response body.
-    pub(crate) async fn post_empty(&self, path: &str, body: Option<&impl Serialize>) -> Outcome {
+    pub(crate) async fn post_empty(&self, path: &str, body: Option<&impl Serialize>) -> CliResult {
         Ok(with_body(self.client.post(path), body).finish().await?)
     }
 
-    pub(crate) async fn delete(&self, path: &str) -> Outcome {
+    pub(crate) async fn delete(&self, path: &str) -> CliResult {
         Ok(self.client.delete(path).finish().await?)
     }
 
     /// Returns the `Swarm` section of `/info`.
-    pub(crate) async fn swarm_info(&self) -> Outcome<SwarmInfo> {
+    pub(crate) async fn swarm_info(&self) -> CliResult<SwarmInfo> {
         #[derive(serde::Deserialize)]
         struct Info {
             #[serde(rename = "Swarm", default)]
@@ -184,8 +184,8 @@ impl Api {
     }
 }
 
-fn decode<T: DeserializeOwned>(text: &[u8]) -> Outcome<T> {
-    lenient_json::read_text(text).map_err(|e| Failure::new(format!("Error reading JSON: {e}")))
+fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
+    lenient_json::from_slice(text).map_err(|e| CliError::new(format!("Error reading JSON: {e}")))
 }
 
 fn authorized(request: RequestBuilder, auth: Option<&RegistryAuth>) -> RequestBuilder {
@@ -202,7 +202,7 @@ fn with_body(request: RequestBuilder, body: Option<&impl Serialize>) -> RequestB
     }
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
         Self::new(error.to_string())
     }

@@ -1,8 +1,8 @@
 //! Defines the command tree and dispatches a command line to its command.
 
-use crate::cli::{Connection, Session};
+use crate::cli::{Cli, GlobalFlags};
 use crate::command_line::{self, Invocation};
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
 use crate::output::{help_width, print, print_line, warn};
@@ -16,18 +16,18 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 /// A Docker Swarm compatible orchestrator.
 #[derive(clap::Parser, Debug)]
 #[command(name = "swarm", override_usage = "[OPTIONS] COMMAND [ARG...]")]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
-    connection: Connection,
+    globals: GlobalFlags,
     /// Print version information and quit
-    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = command_line::values::switch)]
+    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = command_line::values::boolean)]
     version: Option<bool>,
     #[command(subcommand)]
-    command: Root,
+    command: RootCommand,
 }
 
 #[derive(clap::Subcommand, Debug)]
-enum Root {
+enum RootCommand {
     /// Manage Swarm
     #[command(subcommand, override_usage = "COMMAND")]
     Swarm(SwarmCommand),
@@ -66,8 +66,8 @@ enum Root {
     /// Generate the autocompletion script for the specified shell
     #[command(override_usage = "bash|zsh|fish")]
     Completion(CompletionArgs),
-    /// Write the manual pages of all commands into a folder
-    #[command(hide = true, override_usage = "FOLDER")]
+    /// Write the manual pages of all commands into a directory
+    #[command(hide = true, override_usage = "DIRECTORY")]
     Man(ManArgs),
     /// Help about the command
     #[command(hide = true, override_usage = "[COMMAND]")]
@@ -81,7 +81,7 @@ struct HelpArgs {
 }
 
 pub(crate) fn tree() -> clap::Command {
-    let tree = command_line::docker_rules(Line::command());
+    let tree = command_line::with_docker_conventions(CommandLine::command());
     tree.mut_subcommand("service", |service| service.mut_subcommand("update", |update| update.mut_args(without_default)))
 }
 
@@ -95,17 +95,17 @@ fn without_default(arg: clap::Arg) -> clap::Arg {
 }
 
 /// Runs a command line. `words` excludes the binary's name.
-pub(crate) fn run(mut words: Vec<String>) -> Outcome {
+pub(crate) fn run(mut words: Vec<String>) -> CliResult {
     let mut tree = tree();
     command_line::stop_flags_at_first_argument(&tree, &mut words);
     let program = [tree.get_name().to_owned()];
     let parsed = tree.try_get_matches_from_mut(program.iter().chain(&words));
-    let matches = parsed.map_err(|error| command_line::explain(&tree, &words, &error))?;
+    let matches = parsed.map_err(|error| command_line::translate_error(&tree, &words, &error))?;
 
-    let deepest = deepest(&matches);
+    let leaf = leaf_matches(&matches);
     let found = command_line::locate(&tree, &words);
     let help = command_line::render_help(&found.path, found.command, help_width());
-    if deepest.get_flag(command_line::HELP) {
+    if leaf.get_flag(command_line::HELP) {
         return print(&help);
     }
     if matches.get_one::<bool>("version") == Some(&true) {
@@ -116,44 +116,44 @@ pub(crate) fn run(mut words: Vec<String>) -> Outcome {
         warn(help.trim_end());
         return Ok(());
     }
-    let invocation = Invocation::new(&found.path, found.command, deepest, help);
-    let parsed = Line::from_arg_matches(&matches).map_err(|error| command_line::explain(&tree, &words, &error))?;
-    start(parsed, &invocation)
+    let invocation = Invocation::new(&found.path, found.command, leaf, help);
+    let parsed = CommandLine::from_arg_matches(&matches).map_err(|error| command_line::translate_error(&tree, &words, &error))?;
+    dispatch(parsed, &invocation)
 }
 
 /// Returns the matches of the innermost subcommand.
-fn deepest(matches: &ArgMatches) -> &ArgMatches {
-    let mut deepest = matches;
-    while let Some((_, inner)) = deepest.subcommand() {
-        deepest = inner;
+fn leaf_matches(matches: &ArgMatches) -> &ArgMatches {
+    let mut leaf = matches;
+    while let Some((_, inner)) = leaf.subcommand() {
+        leaf = inner;
     }
-    deepest
+    leaf
 }
 
-fn start(line: Line, invocation: &Invocation) -> Outcome {
+fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
     let command = match line.command {
-        Root::Help(args) => return help(&args.command),
-        Root::Completion(args) => return system::completion(&args, invocation, &mut tree()),
-        Root::Man(args) => return system::man(&args, invocation, tree()),
+        RootCommand::Help(args) => return help(&args.command),
+        RootCommand::Completion(args) => return system::completion(&args, invocation, &mut tree()),
+        RootCommand::Man(args) => return system::man(&args, invocation, tree()),
         command => command,
     };
     // Commands are I/O-bound, and a thread pool takes longer to start than most commands take to run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
-        let session = Session::open(&line.connection)?;
+        let cli = Cli::open(&line.globals)?;
         match command {
-            Root::Swarm(command) | Root::Shortcut(command) => swarm_cmd::run(command, invocation, &session).await,
-            Root::Node(command) => node::run(command, invocation, &session).await,
-            Root::Service(command) => service::run(command, invocation, &session).await,
-            Root::Stack(command) => stack::run(command, invocation, &session).await,
-            Root::Secret(command) => payload::run_secret(command, invocation, &session).await,
-            Root::Config(command) => payload::run_config(command, invocation, &session).await,
-            Root::Network(command) => network::run(command, invocation, &session).await,
-            Root::System(command) => system::run(command, invocation, &session).await,
-            Root::Version(args) => system::version(&args, invocation, &session).await,
-            Root::Info(args) => system::info(&args, invocation, &session).await,
-            Root::Events(args) => system::events(&args, invocation, &session).await,
-            Root::Help(_) | Root::Completion(_) | Root::Man(_) => Ok(()),
+            RootCommand::Swarm(command) | RootCommand::Shortcut(command) => swarm_cmd::run(command, invocation, &cli).await,
+            RootCommand::Node(command) => node::run(command, invocation, &cli).await,
+            RootCommand::Service(command) => service::run(command, invocation, &cli).await,
+            RootCommand::Stack(command) => stack::run(command, invocation, &cli).await,
+            RootCommand::Secret(command) => payload::run_secret(command, invocation, &cli).await,
+            RootCommand::Config(command) => payload::run_config(command, invocation, &cli).await,
+            RootCommand::Network(command) => network::run(command, invocation, &cli).await,
+            RootCommand::System(command) => system::run(command, invocation, &cli).await,
+            RootCommand::Version(args) => system::version(&args, invocation, &cli).await,
+            RootCommand::Info(args) => system::info(&args, invocation, &cli).await,
+            RootCommand::Events(args) => system::events(&args, invocation, &cli).await,
+            RootCommand::Help(_) | RootCommand::Completion(_) | RootCommand::Man(_) => Ok(()),
         }
     });
     // A pending read of standard input cannot be cancelled, so the shutdown must not wait for it.
@@ -161,11 +161,11 @@ fn start(line: Line, invocation: &Invocation) -> Outcome {
     outcome
 }
 
-fn help(words: &[String]) -> Outcome {
+fn help(words: &[String]) -> CliResult {
     let tree = tree();
     let found = command_line::locate(&tree, words);
     if found.start < words.len() {
-        return Err(Failure::new(format!("unknown help topic: {}", words.join(" "))));
+        return Err(CliError::new(format!("unknown help topic: {}", words.join(" "))));
     }
     print(&command_line::render_help(&found.path, found.command, help_width()))
 }

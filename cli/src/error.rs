@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub(crate) type Outcome<T = ()> = Result<T, Failure>;
+pub(crate) type CliResult<T = ()> = Result<T, CliError>;
 
 /// Exit code for runtime errors.
 const RUNTIME: u8 = 1;
@@ -15,12 +15,12 @@ const BROKEN_PIPE: u8 = 141;
 
 /// A message for standard error and an exit code. An empty message is not printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub(crate) struct CliError {
     text: String,
     code: u8,
 }
 
-impl Failure {
+impl CliError {
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: RUNTIME }
     }
@@ -45,7 +45,7 @@ impl Failure {
     }
 
     /// Prefixes the message with `subject`. A silent error stays silent.
-    pub(crate) fn about(self, subject: &str) -> Self {
+    pub(crate) fn context(self, subject: &str) -> Self {
         if self.text.is_empty() {
             return self;
         }
@@ -53,7 +53,7 @@ impl Failure {
     }
 
     /// Combines errors, one per line, under the exit code of the first. Returns `Ok` for an empty list.
-    pub(crate) fn join(failures: Vec<Self>) -> Outcome {
+    pub(crate) fn join(failures: Vec<Self>) -> CliResult {
         let mut failures = failures.into_iter();
         let Some(mut all) = failures.next() else {
             return Ok(());
@@ -68,28 +68,28 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for CliError {}
 
-impl From<String> for Failure {
+impl From<String> for CliError {
     fn from(text: String) -> Self {
         Self::new(text)
     }
 }
 
-impl From<&str> for Failure {
+impl From<&str> for CliError {
     fn from(text: &str) -> Self {
         Self::new(text)
     }
 }
 
 /// Converts errors on standard input and standard output.
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for CliError {
     fn from(error: std::io::Error) -> Self {
         match error.kind() {
             std::io::ErrorKind::BrokenPipe => Self::silent(BROKEN_PIPE),
@@ -104,10 +104,10 @@ mod tests {
 
     #[test]
     fn several_failures_are_printed_one_per_line() {
-        assert_eq!(Failure::join(Vec::new()), Ok(()));
-        let joined = Failure::join(vec!["first".into(), Failure::new("second").about("web")]);
-        assert_eq!(joined, Err(Failure::new("first\nweb: second")));
-        let silent = || Failure::silent(BROKEN_PIPE);
-        assert_eq!(Failure::join(vec![silent().about("web"), silent()]), Err(silent()));
+        assert_eq!(CliError::join(Vec::new()), Ok(()));
+        let joined = CliError::join(vec!["first".into(), CliError::new("second").context("web")]);
+        assert_eq!(joined, Err(CliError::new("first\nweb: second")));
+        let silent = || CliError::silent(BROKEN_PIPE);
+        assert_eq!(CliError::join(vec![silent().context("web"), silent()]), Err(silent()));
     }
 }

@@ -3,7 +3,7 @@
 use swarm_types::validate::ImageReference;
 
 /// Returns name and tag without the digest. An invalid or untagged reference is returned unchanged.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn display_name(text: &str) -> String {
     match ImageReference::parse(text) {
         Ok(image) if image.tag.is_some() => ImageReference { digest: None, ..image }.familiar(),
         _ => text.to_owned(),
@@ -18,9 +18,9 @@ mod tests {
 
     #[test]
     fn tables_show_no_digest() {
-        assert_eq!(shown(&format!("nginx:latest@{DIGEST}")), "nginx:latest");
-        assert_eq!(shown(&format!("nginx@{DIGEST}")), format!("nginx@{DIGEST}"));
-        assert_eq!(shown("docker.io/library/redis:7"), "redis:7");
-        assert_eq!(shown("Nginx"), "Nginx");
+        assert_eq!(display_name(&format!("nginx:latest@{DIGEST}")), "nginx:latest");
+        assert_eq!(display_name(&format!("nginx@{DIGEST}")), format!("nginx@{DIGEST}"));
+        assert_eq!(display_name("docker.io/library/redis:7"), "redis:7");
+        assert_eq!(display_name("Nginx"), "Nginx");
     }
 }

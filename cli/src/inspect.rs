@@ -1,6 +1,6 @@
 //! Output of the `inspect` commands: the daemon's JSON or a rendered template.
 
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::print;
 use swarm_template::{MissingKey, ObjectKind, Template, client_functions, json};
 
@@ -9,11 +9,11 @@ pub(crate) struct InspectFlags {
     #[arg(short = 'f', long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
     pub(crate) format: Option<String>,
     /// Print the information in a human friendly format
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
     pub(crate) pretty: Option<bool>,
 }
 
-pub(crate) enum Form {
+pub(crate) enum InspectFormat {
     /// An indented JSON array.
     Indented,
     /// A JSON array on one line.
@@ -23,8 +23,8 @@ pub(crate) enum Form {
     Template(Box<Template>),
 }
 
-impl Form {
-    pub(crate) fn parse(format: &str) -> Outcome<Self> {
+impl InspectFormat {
+    pub(crate) fn parse(format: &str) -> CliResult<Self> {
         match format {
             "" | "raw" => Ok(Self::Indented),
             "json" => Ok(Self::Compact),
@@ -32,45 +32,45 @@ impl Form {
             _ if format.starts_with("pretty") => Err("cannot supply extra formatting options to the pretty template".into()),
             _ => Template::parse(format, &client_functions())
                 .map(|template| Self::Template(Box::new(template)))
-                .map_err(|e| Failure::template(format!("template parsing error: {e}"))),
+                .map_err(|e| CliError::template(format!("template parsing error: {e}"))),
         }
     }
 }
 
 /// Renders an object with its Go types, and falls back to the raw JSON if that fails.
-fn render(template: &Template, kind: ObjectKind, json: &str) -> Outcome<String> {
+fn render(template: &Template, kind: ObjectKind, json: &str) -> CliResult<String> {
     let typed = kind.typed(json).map(|typed| template.render(&typed));
     if let Some(Ok(text)) = typed {
         return Ok(text);
     }
-    let raw = json::parse(json).map_err(|e| Failure::new(e.to_string()))?;
+    let raw = json::parse(json).map_err(|e| CliError::new(e.to_string()))?;
     let plain = template.clone().missing_key(MissingKey::Error).render(&raw);
     // If both attempts fail, the first error is more useful because it names documented types.
     plain.map_err(|error| match typed {
-        Some(Err(first)) => Failure::new(format!("template parsing error: {first}")),
-        _ => Failure::new(format!("template parsing error: {error}")),
+        Some(Err(first)) => CliError::new(format!("template parsing error: {first}")),
+        _ => CliError::new(format!("template parsing error: {error}")),
     })
 }
 
 /// Collects the objects and the errors of one `inspect` command.
-pub(crate) struct Inspection {
+pub(crate) struct InspectOutput {
     template: Option<Box<Template>>,
     compact: bool,
     objects: Vec<String>,
     rendered: String,
-    failures: Vec<Failure>,
+    failures: Vec<CliError>,
 }
 
-impl Inspection {
-    /// The caller handles `Form::Pretty` itself.
-    pub(crate) fn new(form: Form) -> Self {
-        let compact = matches!(form, Form::Compact);
-        let template = if let Form::Template(template) = form { Some(template) } else { None };
+impl InspectOutput {
+    /// The caller handles `InspectFormat::Pretty` itself.
+    pub(crate) fn new(form: InspectFormat) -> Self {
+        let compact = matches!(form, InspectFormat::Compact);
+        let template = if let InspectFormat::Template(template) = form { Some(template) } else { None };
         Self { template, compact, objects: Vec::new(), rendered: String::new(), failures: Vec::new() }
     }
 
     /// Adds the JSON of an object, or the error from fetching it.
-    pub(crate) fn take(&mut self, kind: ObjectKind, json: Outcome<String>) {
+    pub(crate) fn add(&mut self, kind: ObjectKind, json: CliResult<String>) {
         let shown = json.and_then(|json| {
             let Some(template) = &self.template else {
                 self.objects.push(json);
@@ -84,7 +84,7 @@ impl Inspection {
     }
 
     /// Prints the objects and returns the collected errors.
-    pub(crate) fn finish(self) -> Outcome {
+    pub(crate) fn finish(self) -> CliResult {
         let text = match (&self.template, self.compact) {
             (Some(_), _) if self.rendered.is_empty() => Ok("\n".to_owned()),
             (Some(_), _) => Ok(self.rendered),
@@ -92,7 +92,7 @@ impl Inspection {
             (None, true) => swarm_template::json_array_compact(&self.objects),
             (None, false) => swarm_template::json_array(&self.objects),
         };
-        print(&text.map_err(|e| Failure::new(e.to_string()))?)?;
-        Failure::join(self.failures)
+        print(&text.map_err(|e| CliError::new(e.to_string()))?)?;
+        CliError::join(self.failures)
     }
 }

@@ -5,12 +5,12 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub(crate) fn read_text<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
+pub(crate) fn from_slice<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
     // Direct decoding is faster and almost always succeeds.
-    serde_json::from_slice(text).or_else(|_| read(serde_json::from_slice(text)?))
+    serde_json::from_slice(text).or_else(|_| from_value(serde_json::from_slice(text)?))
 }
 
-pub(crate) fn read<T: DeserializeOwned>(mut json: Value) -> serde_json::Result<T> {
+pub(crate) fn from_value<T: DeserializeOwned>(mut json: Value) -> serde_json::Result<T> {
     drop_nulls(&mut json);
     serde_json::from_value(json)
 }
@@ -32,11 +32,11 @@ mod tests {
     use swarm_types::NodeDescription;
 
     #[test]
-    fn null_is_as_good_as_nothing() {
+    fn null_members_count_as_absent() {
         let text = br#"{"Hostname": "h", "Engine": {"Plugins": null, "Labels": null}, "Resources": null}"#;
-        let read: NodeDescription = read_text(text).expect("reads");
+        let read: NodeDescription = from_slice(text).expect("the input is valid");
         let expected = NodeDescription { hostname: "h".into(), ..NodeDescription::default() };
         assert_eq!(read, expected);
-        assert!(read_text::<NodeDescription>(b"{\"Hostname\": 1}").is_err());
+        assert!(from_slice::<NodeDescription>(b"{\"Hostname\": 1}").is_err());
     }
 }

@@ -1,13 +1,13 @@
 //! Flags, format selection and cell formatting that the list commands share.
 
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::print;
 use swarm_template::{Formats, Header, Row, render_rows};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct ListFlags {
     /// Only display IDs
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
     pub(crate) quiet: Option<bool>,
     #[arg(long, value_name = "string", help = FORMAT_HELP)]
     pub(crate) format: Option<String>,
@@ -34,12 +34,12 @@ impl ListFlags {
     }
 
     pub(crate) fn format<'a>(&'a self, default: &'a str) -> &'a str {
-        choose(self.format.as_deref(), default, self.is_quiet())
+        choose_format(self.format.as_deref(), default, self.is_quiet())
     }
 }
 
 /// Returns the `--format` value, else the default from `config.json` unless `quiet`, else `table`.
-pub(crate) fn choose<'a>(given: Option<&'a str>, default: &'a str, quiet: bool) -> &'a str {
+pub(crate) fn choose_format<'a>(given: Option<&'a str>, default: &'a str, quiet: bool) -> &'a str {
     match given.filter(|format| !format.is_empty()) {
         Some(format) => format,
         None if !quiet && !default.is_empty() => default,
@@ -53,8 +53,8 @@ pub(crate) fn print_rows(
     quiet: bool,
     header: &Header,
     rows: impl IntoIterator<Item = Row>,
-) -> Outcome {
-    let text = render_rows(formats.resolve(format, quiet), header, rows).map_err(|e| Failure::new(e.to_string()))?;
+) -> CliResult {
+    let text = render_rows(formats.resolve(format, quiet), header, rows).map_err(|e| CliError::new(e.to_string()))?;
     print(&text)
 }
 
@@ -84,11 +84,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_users_default_does_not_hide_ids() {
-        assert_eq!(choose(None, "{{.Name}}", false), "{{.Name}}");
-        assert_eq!(choose(None, "{{.Name}}", true), "table");
-        assert_eq!(choose(Some("json"), "{{.Name}}", true), "json");
-        assert_eq!(choose(Some(""), "", false), "table");
+    fn quiet_overrides_the_configured_format() {
+        assert_eq!(choose_format(None, "{{.Name}}", false), "{{.Name}}");
+        assert_eq!(choose_format(None, "{{.Name}}", true), "table");
+        assert_eq!(choose_format(Some("json"), "{{.Name}}", true), "json");
+        assert_eq!(choose_format(Some(""), "", false), "table");
     }
 
     #[test]

@@ -24,13 +24,13 @@ mod system;
 mod task_table;
 mod times;
 
-use error::Failure;
+use error::CliError;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let words: Result<Vec<String>, Failure> = std::env::args_os()
+    let words: Result<Vec<String>, CliError> = std::env::args_os()
         .skip(1)
-        .map(|word| word.into_string().map_err(|word| Failure::flags(format!("{} is not valid UTF-8", word.to_string_lossy()))))
+        .map(|word| word.into_string().map_err(|word| CliError::flags(format!("{} is not valid UTF-8", word.to_string_lossy()))))
         .collect();
     match words.and_then(command::run) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,6 +1,6 @@
 //! Writes to standard output and standard error, and measures the terminal.
 
-use crate::error::Outcome;
+use crate::error::CliResult;
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use tokio::io::{Interest, unix::AsyncFd};
@@ -9,19 +9,19 @@ use tokio::io::{Interest, unix::AsyncFd};
 const WIDTH: usize = 80;
 
 /// Prints `text`. Escapes control characters on a terminal, because some names and errors come from other hosts.
-pub(crate) fn print(text: &str) -> Outcome {
-    draw(&if std::io::stdout().is_terminal() { escape_control(text) } else { text.into() })
+pub(crate) fn print(text: &str) -> CliResult {
+    print_raw(&if std::io::stdout().is_terminal() { escape_control(text) } else { text.into() })
 }
 
 /// Prints `text` without escaping. Use it only if the CLI itself generated all control characters.
-pub(crate) fn draw(text: &str) -> Outcome {
+pub(crate) fn print_raw(text: &str) -> CliResult {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()?;
     Ok(())
 }
 
-pub(crate) fn print_line(text: &str) -> Outcome {
+pub(crate) fn print_line(text: &str) -> CliResult {
     print(&format!("{text}\n"))
 }
 
@@ -43,15 +43,15 @@ pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
 
 /// Awaits `next`, but fails with a broken pipe as soon as the reader closes standard output. On an idle stream, the next write would detect
 /// this much later.
-pub(crate) async fn while_read<T>(next: impl Future<Output = T>) -> Outcome<T> {
+pub(crate) async fn unless_stdout_closed<T>(next: impl Future<Output = T>) -> CliResult<T> {
     tokio::select! {
         biased;
         next = next => Ok(next),
-        () = no_reader() => Err(std::io::Error::from(std::io::ErrorKind::BrokenPipe).into()),
+        () = stdout_closed() => Err(std::io::Error::from(std::io::ErrorKind::BrokenPipe).into()),
     }
 }
 
-async fn no_reader() {
+async fn stdout_closed() {
     // SAFETY: nothing here closes standard output or puts another file in its place.
     let out = unsafe { AsyncFd::register_with_interest(rustix::stdio::stdout(), Interest::ERROR) };
     // A regular file cannot be polled and has no reader that could close it.
@@ -81,7 +81,7 @@ mod tests {
     use super::escape_control;
 
     #[test]
-    fn control_characters_are_written_out() {
+    fn control_characters_are_escaped() {
         assert_eq!(escape_control("a\tb\n"), "a\tb\n");
         assert_eq!(escape_control("\u{1b}[2Jh1\r\u{9b}1mü"), "\\u{1b}[2Jh1\\r\\u{9b}1mü");
     }

@@ -29,7 +29,7 @@ impl Filters {
     }
 
     /// Returns `path` with a query string of these filters and the parameters in `more`.
-    pub(crate) fn on(&self, path: &str, more: &[(&str, &str)]) -> String {
+    pub(crate) fn url(&self, path: &str, more: &[(&str, &str)]) -> String {
         let mut parts: Vec<String> = more.iter().map(|(key, value)| format!("{key}={}", escape(value))).collect();
         if !self.0.is_empty() {
             parts.insert(0, format!("filters={}", escape(&self.json())));
@@ -63,15 +63,15 @@ mod tests {
     fn filters_are_sent_as_docker_sends_them() {
         let filters = Filters::parse(&["Name = web".into(), "label=a=b".into(), "name=api".into(), String::new()]);
         assert_eq!(filters.json(), r#"{"label":{"a=b":true},"name":{"api":true,"web":true}}"#);
-        let path = filters.on("/services", &[("status", "true")]);
+        let path = filters.url("/services", &[("status", "true")]);
         let json = "%7B%22label%22%3A%7B%22a%3Db%22%3Atrue%7D%2C%22name%22%3A%7B%22api%22%3Atrue%2C%22web%22%3Atrue%7D%7D";
         assert_eq!(path, format!("/services?filters={json}&status=true"));
-        assert_eq!(Filters::default().on("/nodes", &[]), "/nodes");
+        assert_eq!(Filters::default().url("/nodes", &[]), "/nodes");
         assert_eq!(check_filter("x"), Err("bad format of filter (expected name=value)".into()));
     }
 
     #[test]
-    fn names_may_hold_anything() {
+    fn names_are_percent_encoded() {
         assert_eq!(escape("a/b c"), "a%2Fb%20c");
         assert_eq!(escape("ü"), "%C3%BC");
     }

@@ -1,9 +1,9 @@
 //! The task table that `node ps`, `service ps` and `stack ps` print.
 
-use crate::cli::Session;
-use crate::error::Outcome;
+use crate::cli::Cli;
+use crate::error::CliResult;
 use crate::image;
-use crate::list::{ago, capitalized, choose, print_rows};
+use crate::list::{ago, capitalized, choose_format, print_rows};
 use crate::query::escape;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_template::{Formats, Header, Row, ellipsis, natural};
@@ -12,13 +12,13 @@ use swarm_types::{Node, Service, Task, Timestamp};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct TaskFlags {
     /// Only display task IDs
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
     pub(crate) quiet: Option<bool>,
     /// Do not truncate output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
     pub(crate) no_trunc: Option<bool>,
     /// Do not map IDs to Names
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]
     no_resolve: Option<bool>,
     /// Pretty-print tasks using a Go template
     #[arg(long, value_name = "string")]
@@ -47,11 +47,11 @@ struct Names {
     nodes: BTreeMap<String, String>,
 }
 
-pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, session: &Session) -> Outcome {
+pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) -> CliResult {
     let quiet = flags.quiet.unwrap_or_default();
-    let names = if flags.no_resolve.unwrap_or_default() { Names::default() } else { resolve(&tasks, session).await };
-    let format = choose(flags.format.as_deref(), &session.config.tasks_format, quiet);
-    let cut = !flags.no_trunc.unwrap_or_default();
+    let names = if flags.no_resolve.unwrap_or_default() { Names::default() } else { resolve(&tasks, cli).await };
+    let format = choose_format(flags.format.as_deref(), &cli.config.tasks_format, quiet);
+    let truncate = !flags.no_trunc.unwrap_or_default();
     let now = Timestamp::from_system(std::time::SystemTime::now());
     let header = Header::new([
         ("ID", "ID"),
@@ -63,14 +63,14 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, session: &S
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
     ]);
-    print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, cut, format.starts_with("table"), now))
+    print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, truncate, format.starts_with("table"), now))
 }
 
 /// Fetches the names with at most one request for services and one for nodes.
-async fn resolve(tasks: &[Task], session: &Session) -> Names {
+async fn resolve(tasks: &[Task], cli: &Cli) -> Names {
     let services: BTreeSet<String> = tasks.iter().filter_map(|task| task.service_id).map(|id| id.to_string()).collect();
     let nodes: BTreeSet<String> = tasks.iter().filter_map(|task| task.node_id).map(|id| id.to_string()).collect();
-    let (services, nodes) = futures_util::future::join(all_services(&services, session), all_nodes(&nodes, session)).await;
+    let (services, nodes) = futures_util::future::join(all_services(&services, cli), all_nodes(&nodes, cli)).await;
     Names {
         services: services.into_iter().map(|service| (service.id.to_string(), service.spec.name)).collect(),
         nodes: nodes
@@ -84,23 +84,23 @@ async fn resolve(tasks: &[Task], session: &Session) -> Names {
 }
 
 // Errors are ignored because the object may have been removed. The table then shows its id.
-async fn all_services(ids: &BTreeSet<String>, session: &Session) -> Vec<Service> {
+async fn all_services(ids: &BTreeSet<String>, cli: &Cli) -> Vec<Service> {
     match ids.iter().collect::<Vec<_>>()[..] {
         [] => Vec::new(),
-        [only] => session.api.get(&format!("/services/{}", escape(only))).await.into_iter().collect(),
-        _ => session.api.get("/services").await.unwrap_or_default(),
+        [only] => cli.api.get(&format!("/services/{}", escape(only))).await.into_iter().collect(),
+        _ => cli.api.get("/services").await.unwrap_or_default(),
     }
 }
 
-async fn all_nodes(ids: &BTreeSet<String>, session: &Session) -> Vec<Node> {
+async fn all_nodes(ids: &BTreeSet<String>, cli: &Cli) -> Vec<Node> {
     match ids.iter().collect::<Vec<_>>()[..] {
         [] => Vec::new(),
-        [only] => session.api.get(&format!("/nodes/{}", escape(only))).await.into_iter().collect(),
-        _ => session.api.get("/nodes").await.unwrap_or_default(),
+        [only] => cli.api.get(&format!("/nodes/{}", escape(only))).await.into_iter().collect(),
+        _ => cli.api.get("/nodes").await.unwrap_or_default(),
     }
 }
 
-fn rows(tasks: Vec<Task>, names: &Names, cut: bool, indent: bool, now: Timestamp) -> Vec<Row> {
+fn rows(tasks: Vec<Task>, names: &Names, truncate: bool, indent: bool, now: Timestamp) -> Vec<Row> {
     let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (name(&task, names), task)).collect();
     // Group the tasks by slot, newest first.
     named.sort_by(|(a_name, a), (b_name, b)| natural::compare(a_name, b_name).then_with(|| b.created_at.cmp(&a.created_at)));
@@ -110,7 +110,7 @@ fn rows(tasks: Vec<Task>, names: &Names, cut: bool, indent: bool, now: Timestamp
         .map(|(name, task)| {
             let shown = if indent && name == previous { format!(" \\_ {name}") } else { name.clone() };
             previous = name;
-            row(&shown, &task, names, cut, now)
+            row(&shown, &task, names, truncate, now)
         })
         .collect()
 }
@@ -124,10 +124,10 @@ fn name(task: &Task, names: &Names) -> String {
     }
 }
 
-fn row(name: &str, task: &Task, names: &Names, cut: bool, now: Timestamp) -> Row {
+fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -> Row {
     let image = task.spec.container_spec.as_ref().map(|container| container.image.clone()).unwrap_or_default();
     let node = task.node_id.map(|id| id.to_string()).unwrap_or_default();
-    let error = if cut { ellipsis(&task.status.err, ERROR_WIDTH) } else { task.status.err.clone() };
+    let error = if truncate { ellipsis(&task.status.err, ERROR_WIDTH) } else { task.status.err.clone() };
     let ports: Vec<String> = task
         .status
         .port_status
@@ -137,9 +137,9 @@ fn row(name: &str, task: &Task, names: &Names, cut: bool, now: Timestamp) -> Row
         .collect();
     let state = capitalized(task.status.state.as_str());
     Row::new("task.taskContext")
-        .column("ID", if cut { task.id.short() } else { task.id.as_str() })
+        .column("ID", if truncate { task.id.short() } else { task.id.as_str() })
         .column("Name", name)
-        .column("Image", if cut { image::shown(&image) } else { image })
+        .column("Image", if truncate { image::display_name(&image) } else { image })
         .column("Node", names.nodes.get(&node).cloned().unwrap_or(node))
         .column("DesiredState", capitalized(task.desired_state.as_str()))
         .column("CurrentState", format!("{state} {}", ago(task.status.timestamp, now).to_lowercase()))
@@ -162,14 +162,14 @@ mod tests {
             "Spec": {"ContainerSpec": {"Image": "nginx:1@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}},
             "ServiceID": "s".repeat(25), "Slot": slot, "NodeID": "n".repeat(25), "Status": status, "DesiredState": "running",
         }))
-        .expect("is a task")
+        .expect("the fixture is a task")
     }
 
     fn names() -> Names {
         Names { services: BTreeMap::from([("s".repeat(25), "web".into())]), nodes: BTreeMap::from([("n".repeat(25), "node-1".into())]) }
     }
 
-    fn table(tasks: Vec<Task>, names: &Names, cut: bool) -> String {
+    fn table(tasks: Vec<Task>, names: &Names, truncate: bool) -> String {
         let header = Header::new([
             ("ID", "ID"),
             ("Name", "NAME"),
@@ -180,8 +180,8 @@ mod tests {
             ("Error", "ERROR"),
             ("Ports", "PORTS"),
         ]);
-        let now = Timestamp::parse(NOW).expect("is a time");
-        render_rows(FORMATS.table, &header, rows(tasks, names, cut, true, now)).expect("renders")
+        let now = Timestamp::parse(NOW).expect("the fixture is a time");
+        render_rows(FORMATS.table, &header, rows(tasks, names, truncate, true, now)).expect("the template renders")
     }
 
     fn tasks() -> Vec<Task> {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_of_a_slot_stand_together_newest_first() {
+    fn tasks_are_grouped_by_slot_newest_first() {
         let expected = "\
 ID             NAME        IMAGE     NODE      DESIRED STATE   CURRENT STATE           ERROR                              PORTS
 t3t3t3t3t3t3   web.2       nginx:1   node-1    Running         Running 5 minutes ago                                      *:8080->80/tcp
@@ -207,9 +207,9 @@ t1t1t1t1t1t1   web.10      nginx:1   node-1    Running         Running 5 minutes
     }
 
     #[test]
-    fn uncut_tasks_show_everything() {
+    fn no_trunc_shows_full_values() {
         let text = table(tasks(), &Names::default(), false);
-        let line = text.lines().nth(2).expect("has one");
+        let line = text.lines().nth(2).expect("the text is long enough");
         assert!(line.starts_with(&format!("{}    \\_ {}.2   nginx:1@sha256:", &"t2".repeat(13)[..25], "s".repeat(25))), "{line}");
         assert!(line.contains("\"task: non-zero exit (137): unhealthy\""), "{line}");
     }

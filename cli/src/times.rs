@@ -1,12 +1,12 @@
 //! Parses the values of `--since` and `--until`.
 
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use swarm_template::duration;
 use swarm_types::Timestamp;
 
 /// Converts the value of `flag` to seconds since the Unix epoch, which the API expects.
-pub(crate) fn seconds(flag: &str, text: &str, now: Timestamp) -> Outcome<String> {
-    time(text, now).map_err(|error| Failure::new(format!("invalid value for {flag:?}: {error}")))
+pub(crate) fn unix_seconds(flag: &str, text: &str, now: Timestamp) -> CliResult<String> {
+    time(text, now).map_err(|error| CliError::new(format!("invalid value for {flag:?}: {error}")))
 }
 
 /// Accepts a Unix timestamp, a duration before `now`, or a date with optional time. A date without a zone is local time.
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_numbers_spans_or_dates() {
+    fn times_are_timestamps_durations_or_dates() {
         let now = Timestamp::from_nanos(100_500_000_000);
         assert_eq!(time("12.5", now).as_deref(), Ok("12.5"));
         assert_eq!(time("10s", now).as_deref(), Ok("90.500000000"));

@@ -4,7 +4,7 @@ use clap::{Arg, Command};
 use std::fmt::Write as _;
 
 /// With fewer columns than this, a description starts on the line below its flag.
-const NARROWEST: usize = 24;
+const DESCRIPTION_WIDTH_MIN: usize = 24;
 /// The last line may be this much longer than the others, which avoids a line with a single word.
 const SLOP: usize = 5;
 
@@ -47,12 +47,12 @@ pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
 }
 
 fn commands(path: &str, command: &Command) -> String {
-    let mut shown: Vec<&Command> = command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
-    shown.sort_by_key(|sub| sub.get_name());
-    let widest = shown.iter().map(|sub| sub.get_name().len()).max().unwrap_or(0).max(11);
+    let mut visible: Vec<&Command> = command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
+    visible.sort_by_key(|sub| sub.get_name());
+    let widest = visible.iter().map(|sub| sub.get_name().len()).max().unwrap_or(0).max(11);
     let section = |title: &str, groups: bool| {
         let mut text = String::new();
-        for sub in shown.iter().filter(|sub| sub.has_subcommands() == groups) {
+        for sub in visible.iter().filter(|sub| sub.has_subcommands() == groups) {
             let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
             let _ = write!(text, "\n  {:widest$} {about}", sub.get_name());
         }
@@ -63,12 +63,12 @@ fn commands(path: &str, command: &Command) -> String {
 }
 
 fn flags(command: &Command, width: usize) -> String {
-    let mut shown: Vec<&Arg> = command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_long().is_some()).collect();
-    shown.sort_by_key(|arg| arg.get_long());
-    let names: Vec<String> = shown.iter().map(|arg| name(arg)).collect();
+    let mut visible: Vec<&Arg> = command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_long().is_some()).collect();
+    visible.sort_by_key(|arg| arg.get_long());
+    let names: Vec<String> = visible.iter().map(|arg| name(arg)).collect();
     let widest = names.iter().map(String::len).max().unwrap_or(0);
     let mut lines = Vec::new();
-    for (arg, name) in shown.iter().zip(&names) {
+    for (arg, name) in visible.iter().zip(&names) {
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         lines.push(format!("{name:widest$}   {}", wrap(&help, widest + 3, width)));
     }
@@ -93,18 +93,18 @@ fn name(arg: &Arg) -> String {
 /// Wraps to `width` columns; all lines but the first are indented.
 fn wrap(text: &str, indent: usize, width: usize) -> String {
     let (indent, mut wrapped) = match width.checked_sub(indent) {
-        Some(room) if room >= NARROWEST => (indent, String::new()),
+        Some(available) if available >= DESCRIPTION_WIDTH_MIN => (indent, String::new()),
         _ => (16, format!("\n{}", " ".repeat(16))),
     };
-    let room = width.saturating_sub(indent).max(NARROWEST) - SLOP;
+    let available = width.saturating_sub(indent).max(DESCRIPTION_WIDTH_MIN) - SLOP;
     let next_line = format!("\n{}", " ".repeat(indent));
     for (number, paragraph) in text.split('\n').enumerate() {
         if number > 0 {
             wrapped.push_str(&next_line);
         }
         let mut rest = paragraph;
-        while rest.len() >= room + SLOP {
-            let mut limit = room;
+        while rest.len() >= available + SLOP {
+            let mut limit = available;
             while !rest.is_char_boundary(limit) {
                 limit -= 1;
             }

@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 
 /// The innermost subcommand that a command line names.
-pub(crate) struct Located<'a> {
+pub(crate) struct CommandMatch<'a> {
     pub(crate) command: &'a Command,
     /// The full name, such as `swarm service create`.
     pub(crate) path: String,
@@ -14,8 +14,8 @@ pub(crate) struct Located<'a> {
 }
 
 /// `words` excludes the binary's name.
-pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> Located<'a> {
-    let mut found = Located { command: root, path: root.get_name().to_owned(), start: 0, first_argument: None };
+pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> CommandMatch<'a> {
+    let mut found = CommandMatch { command: root, path: root.get_name().to_owned(), start: 0, first_argument: None };
     let mut index = 0;
     while let Some(word) = words.get(index) {
         if word == "--" {

@@ -7,7 +7,7 @@ pub(crate) mod values;
 
 pub(crate) use help::render as render_help;
 pub(crate) use locate::{locate, stop_flags_at_first_argument};
-pub(crate) use usage::{Invocation, explain, use_line};
+pub(crate) use usage::{Invocation, translate_error, usage_line};
 
 use clap::{Arg, ArgAction, Command};
 
@@ -18,7 +18,7 @@ pub(crate) const HELP: &str = "help";
 ///
 /// The last occurrence of a flag wins, and a value may begin with a hyphen. `--help` is an ordinary flag, so an error in another flag takes
 /// precedence.
-pub(crate) fn docker_rules(command: Command) -> Command {
+pub(crate) fn with_docker_conventions(command: Command) -> Command {
     command
         .disable_help_flag(true)
         .disable_help_subcommand(true)
@@ -31,5 +31,5 @@ pub(crate) fn docker_rules(command: Command) -> Command {
             if takes_next_word && !arg.is_positional() { arg.allow_hyphen_values(true) } else { arg }
         })
         .arg(Arg::new(HELP).long(HELP).short('h').action(ArgAction::SetTrue).hide(true))
-        .mut_subcommands(docker_rules)
+        .mut_subcommands(with_docker_conventions)
 }

@@ -1,7 +1,7 @@
 //! Reports usage errors with Docker's messages.
 
 use crate::command_line::locate;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -22,14 +22,14 @@ impl Invocation {
     pub(crate) fn new(path: &str, command: &Command, matches: &ArgMatches, help: String) -> Self {
         let given = |arg: &Arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
         let has_flags = command.get_arguments().any(|arg| !arg.is_positional() && given(arg));
-        Self { has_flags, help, ..Self::failed(path, command) }
+        Self { has_flags, help, ..Self::without_matches(path, command) }
     }
 
     /// Describes a command whose flags failed to parse.
-    fn failed(path: &str, command: &Command) -> Self {
+    fn without_matches(path: &str, command: &Command) -> Self {
         Self {
             path: path.to_owned(),
-            usage: use_line(path, command),
+            usage: usage_line(path, command),
             about: command.get_about().map(ToString::to_string).unwrap_or_default(),
             has_flags: false,
             help: String::new(),
@@ -37,12 +37,12 @@ impl Invocation {
     }
 
     /// Checks that there are no arguments.
-    pub(crate) fn no_args(&self, args: &[String]) -> Outcome {
+    pub(crate) fn no_args(&self, args: &[String]) -> CliResult {
         if args.is_empty() { Ok(()) } else { Err(self.wrong_args("accepts no arguments")) }
     }
 
     /// Checks that there is exactly one argument, and returns it.
-    pub(crate) fn one_arg<'a>(&self, args: &'a [String]) -> Outcome<&'a str> {
+    pub(crate) fn one_arg<'a>(&self, args: &'a [String]) -> CliResult<&'a str> {
         match args {
             [only] => Ok(only),
             _ => Err(self.wrong_args("requires 1 argument")),
@@ -50,36 +50,36 @@ impl Invocation {
     }
 
     /// Checks that there is at least one argument.
-    pub(crate) fn some_args(&self, args: &[String]) -> Outcome {
+    pub(crate) fn at_least_one_arg(&self, args: &[String]) -> CliResult {
         if args.is_empty() { Err(self.wrong_args("requires at least 1 argument")) } else { Ok(()) }
     }
 
     /// Reports an invalid flag. `text` names the flag.
-    pub(crate) fn flag_error(&self, text: &str) -> Failure {
-        Failure::flags(format!("{text}\n\nUsage:  {}\n\nRun '{} --help' for more information", self.usage, self.path))
+    pub(crate) fn flag_error(&self, text: &str) -> CliError {
+        CliError::flags(format!("{text}\n\nUsage:  {}\n\nRun '{} --help' for more information", self.usage, self.path))
     }
 
     /// Reports a wrong number of arguments.
-    pub(crate) fn wrong_args(&self, what: &str) -> Failure {
+    pub(crate) fn wrong_args(&self, problem: &str) -> CliError {
         let program = self.path.split(' ').next().unwrap_or_default();
-        Failure::new(format!(
-            "{program}: '{}' {what}\n\nUsage:  {}\n\nRun '{} --help' for more information",
+        CliError::new(format!(
+            "{program}: '{}' {problem}\n\nUsage:  {}\n\nRun '{} --help' for more information",
             self.path, self.usage, self.path
         ))
     }
 }
 
 /// Returns the usage line of a command. For a command group it is only the path.
-pub(crate) fn use_line(path: &str, command: &Command) -> String {
+pub(crate) fn usage_line(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let rest = usage.strip_prefix("Usage:").unwrap_or(&usage).trim();
     if command.has_subcommands() && path.contains(' ') || rest.is_empty() { path.to_owned() } else { format!("{path} {rest}") }
 }
 
 /// Translates a clap error into Docker's message.
-pub(crate) fn explain(root: &Command, words: &[String], error: &clap::Error) -> Failure {
+pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Error) -> CliError {
     let found = locate(root, words);
-    let invocation = Invocation::failed(&found.path, found.command);
+    let invocation = Invocation::without_matches(&found.path, found.command);
     let given = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
         Some(ContextValue::Strings(texts)) => texts.join(" "),
@@ -101,9 +101,9 @@ pub(crate) fn explain(root: &Command, words: &[String], error: &clap::Error) -> 
             invocation.flag_error(&missing_value(find_arg(found.command, &arg), &arg, words))
         }
         ErrorKind::ValueValidation => {
-            let why = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
+            let reason = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
             let flag = find_arg(found.command, &arg).map_or(arg, flag_name);
-            invocation.flag_error(&format!("invalid argument {value:?} for \"{flag}\" flag: {why}"))
+            invocation.flag_error(&format!("invalid argument {value:?} for \"{flag}\" flag: {reason}"))
         }
         _ => {
             let text = error.to_string();
@@ -113,10 +113,13 @@ pub(crate) fn explain(root: &Command, words: &[String], error: &clap::Error) -> 
     }
 }
 
-fn unknown_command(group: &Invocation, word: &str) -> Failure {
+fn unknown_command(group: &Invocation, word: &str) -> CliError {
     let program = group.path.split(' ').next().unwrap_or_default();
     let usage = if group.path == program { String::new() } else { format!("Usage:  {}\n\n", group.usage) };
-    Failure::new(format!("{program}: unknown command: {path} {word}\n\n{usage}Run '{path} --help' for more information", path = group.path))
+    CliError::new(format!(
+        "{program}: unknown command: {path} {word}\n\n{usage}Run '{path} --help' for more information",
+        path = group.path
+    ))
 }
 
 fn unknown_flag(arg: &str, words: &[String]) -> String {

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-pub(crate) fn switch(text: &str) -> Result<bool, String> {
+pub(crate) fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
@@ -12,7 +12,7 @@ pub(crate) fn switch(text: &str) -> Result<bool, String> {
 
 /// Parses an unsigned integer. The prefixes `0x`, `0o`, `0b` and `0` select the base.
 pub(crate) fn uint(text: &str) -> Result<u64, String> {
-    digits(text).map_err(|why| number_error("ParseUint", text, &why))
+    digits(text).map_err(|reason| number_error("ParseUint", text, &reason))
 }
 
 /// Like [`uint`], limited to 32 bits.
@@ -29,7 +29,7 @@ pub(crate) fn int(text: &str) -> Result<i64, String> {
         _ => (false, text),
     };
     let number = digits(rest).map(i128::from).map(|n| if negative { -n } else { n });
-    number.and_then(|n| i64::try_from(n).map_err(|_| OUT_OF_RANGE)).map_err(|why| number_error("ParseInt", text, &why))
+    number.and_then(|n| i64::try_from(n).map_err(|_| OUT_OF_RANGE)).map_err(|reason| number_error("ParseInt", text, &reason))
 }
 
 pub(crate) fn float(text: &str) -> Result<f32, String> {
@@ -40,7 +40,7 @@ pub(crate) fn float(text: &str) -> Result<f32, String> {
 pub(crate) fn decimal(text: &str) -> Result<u64, String> {
     let number =
         if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() { text.parse().map_err(|_| OUT_OF_RANGE) } else { Err(SYNTAX) };
-    number.map_err(|why| number_error("ParseUint", text, &why))
+    number.map_err(|reason| number_error("ParseUint", text, &reason))
 }
 
 /// Parses a port number. The error is the bare reason, which `--publish` embeds in its own message.
@@ -55,10 +55,10 @@ pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
 
 /// A command line split into words as a shell does.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Words(pub(crate) Vec<String>);
+pub(crate) struct ShellWords(pub(crate) Vec<String>);
 
-pub(crate) fn words(text: &str) -> Result<Words, String> {
-    shlex::split(text).map(Words).ok_or_else(|| {
+pub(crate) fn shell_words(text: &str) -> Result<ShellWords, String> {
+    shlex::split(text).map(ShellWords).ok_or_else(|| {
         let end = if text.ends_with('\\') { "after escape character" } else { "when expecting closing quote" };
         format!("EOF found {end}")
     })
@@ -67,8 +67,8 @@ pub(crate) fn words(text: &str) -> Result<Words, String> {
 const SYNTAX: &str = "invalid syntax";
 const OUT_OF_RANGE: &str = "value out of range";
 
-fn number_error(function: &str, text: &str, why: &dyn Display) -> String {
-    format!("strconv.{function}: parsing {text:?}: {why}")
+fn number_error(function: &str, text: &str, reason: &dyn Display) -> String {
+    format!("strconv.{function}: parsing {text:?}: {reason}")
 }
 
 /// Parses digits in the base of their prefix. Underscores are allowed only after a prefix.
@@ -114,11 +114,11 @@ mod tests {
     }
 
     #[test]
-    fn switches_and_words_read_as_in_go() {
-        assert_eq!(switch("T"), Ok(true));
-        assert_eq!(switch("maybe"), Err("strconv.ParseBool: parsing \"maybe\": invalid syntax".into()));
-        assert_eq!(words("sh -c 'echo hi'"), Ok(Words(vec!["sh".into(), "-c".into(), "echo hi".into()])));
-        assert_eq!(words(""), Ok(Words(Vec::new())));
-        assert_eq!(words("'open"), Err("EOF found when expecting closing quote".into()));
+    fn booleans_and_shell_words_parse_as_in_go() {
+        assert_eq!(boolean("T"), Ok(true));
+        assert_eq!(boolean("maybe"), Err("strconv.ParseBool: parsing \"maybe\": invalid syntax".into()));
+        assert_eq!(shell_words("sh -c 'echo hi'"), Ok(ShellWords(vec!["sh".into(), "-c".into(), "echo hi".into()])));
+        assert_eq!(shell_words(""), Ok(ShellWords(Vec::new())));
+        assert_eq!(shell_words("'open"), Err("EOF found when expecting closing quote".into()));
     }
 }

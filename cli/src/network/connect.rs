@@ -1,8 +1,8 @@
 //! `network connect` and `network disconnect`: attach and detach standalone containers of this host.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::Outcome;
+use crate::error::CliResult;
 use crate::query::escape;
 use serde_json::{Map, Value, json};
 
@@ -36,7 +36,7 @@ pub(crate) struct ConnectArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct DisconnectArgs {
     /// Force the container to disconnect from a network
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     force: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -60,16 +60,16 @@ fn link(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) async fn connect(args: &ConnectArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn connect(args: &ConnectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [network, container] = &args.args[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let body = json!({"Container": container, "EndpointConfig": endpoint(args)});
-    session.api.post_empty(&format!("/networks/{}/connect", escape(network)), Some(&body)).await
+    cli.api.post_empty(&format!("/networks/{}/connect", escape(network)), Some(&body)).await
 }
 
-pub(super) async fn disconnect(args: &DisconnectArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn disconnect(args: &DisconnectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [network, container] = &args.args[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let body = json!({"Container": container, "Force": args.force.unwrap_or_default()});
-    session.api.post_empty(&format!("/networks/{}/disconnect", escape(network)), Some(&body)).await
+    cli.api.post_empty(&format!("/networks/{}/disconnect", escape(network)), Some(&body)).await
 }
 
 /// Includes only the flags that were set. The engine rejects even empty addresses on networks that assign addresses themselves.
@@ -81,7 +81,7 @@ fn endpoint(args: &ConnectArgs) -> Value {
         addresses.insert("LinkLocalIPs".to_owned(), json!(args.link_local_ip));
     }
     let mut endpoint = Map::new();
-    let mut set = |key: &str, is_given: bool, value: Value| drop(is_given.then(|| endpoint.insert(key.to_owned(), value)));
+    let mut set = |key: &str, is_set: bool, value: Value| drop(is_set.then(|| endpoint.insert(key.to_owned(), value)));
     set("IPAMConfig", !addresses.is_empty(), Value::Object(addresses));
     set("Links", !args.link.is_empty(), json!(args.link));
     set("Aliases", !args.alias.is_empty(), json!(args.alias));
@@ -95,12 +95,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_said_is_sent() {
+    fn unset_flags_are_omitted() {
         assert_eq!(endpoint(&ConnectArgs::default()), json!({}));
         let args = ConnectArgs {
             ip: Some("10.0.0.9".into()),
-            link: vec![link("db").expect("reads")],
-            driver_opt: vec![option("a=b").expect("reads")],
+            link: vec![link("db").expect("the input is valid")],
+            driver_opt: vec![option("a=b").expect("the input is valid")],
             ..ConnectArgs::default()
         };
         let expected = json!({"IPAMConfig": {"IPv4Address": "10.0.0.9"}, "Links": ["db:db"], "DriverOpts": {"a": "b"}});

@@ -1,8 +1,8 @@
 //! `network create`: builds the request from the flags and prints the new network's id.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse::env as parse_env;
 use ipnet::IpNet;
@@ -21,25 +21,25 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "list", value_parser = parse_env)]
     label: Vec<String>,
     /// Restrict external access to the network
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     internal: Option<bool>,
     /// Enable or disable IPv4 address assignment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     ipv4: Option<bool>,
     /// Enable or disable IPv6 address assignment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     ipv6: Option<bool>,
     /// Enable manual container attachment
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     attachable: Option<bool>,
     /// Create swarm routing-mesh network
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     ingress: Option<bool>,
     /// Control the network's scope
     #[arg(long, value_name = "string")]
     scope: Option<String>,
     /// Create a configuration only network
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     config_only: Option<bool>,
     /// The network from which to copy the configuration
     #[arg(long, value_name = "string")]
@@ -66,18 +66,18 @@ pub(crate) struct CreateArgs {
     args: Vec<String>,
 }
 
-pub(super) async fn create(args: &CreateArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn create(args: &CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.args)?;
     let body = request(name, args)?;
-    let created: NetworkCreated = session.api.post("/networks/create", &body).await?;
+    let created: NetworkCreated = cli.api.post("/networks/create", &body).await?;
     if !created.warning.is_empty() {
         warn(&format!("WARNING: {}", created.warning));
     }
     print_line(&created.id)
 }
 
-fn request(name: &str, args: &CreateArgs) -> Outcome<NetworkCreate> {
-    let config = config(args).map_err(Failure::new)?;
+fn request(name: &str, args: &CreateArgs) -> CliResult<NetworkCreate> {
+    let config = config(args).map_err(CliError::new)?;
     Ok(NetworkCreate {
         name: name.to_owned(),
         check_duplicate: true,
@@ -114,28 +114,28 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
         subnets.push((net, IpamConfig { subnet: text.clone(), ..IpamConfig::default() }));
     }
     for text in &args.ip_range {
-        let config = matching(&mut subnets, text).ok_or_else(|| format!("no matching subnet for range {text}"))?;
+        let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for range {text}"))?;
         if !config.ip_range.is_empty() {
             return Err(format!("cannot configure multiple ranges ({text}, {}) on the same subnet ({})", config.ip_range, config.subnet));
         }
         config.ip_range.clone_from(text);
     }
     for text in &args.gateway {
-        let config = matching(&mut subnets, text).ok_or_else(|| format!("no matching subnet for gateway {text}"))?;
+        let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for gateway {text}"))?;
         if !config.gateway.is_empty() {
             return Err(format!("cannot configure multiple gateways ({text}, {}) for the same subnet ({})", config.gateway, config.subnet));
         }
         config.gateway.clone_from(text);
     }
     for (name, text) in &args.aux_address {
-        let config = matching(&mut subnets, text).ok_or_else(|| format!("no matching subnet for aux-address {text}"))?;
+        let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for aux-address {text}"))?;
         config.auxiliary_addresses.insert(name.clone(), text.clone());
     }
     Ok(subnets.into_iter().map(|(_, config)| config).collect())
 }
 
 /// Finds the subnet that contains an address or the start of a range.
-fn matching<'a>(subnets: &'a mut [(IpNet, IpamConfig)], text: &str) -> Option<&'a mut IpamConfig> {
+fn containing_subnet<'a>(subnets: &'a mut [(IpNet, IpamConfig)], text: &str) -> Option<&'a mut IpamConfig> {
     let address: IpAddr = text.split_once('/').map_or(text, |(address, _)| address).parse().ok()?;
     subnets.iter_mut().find(|(net, _)| net.contains(&address)).map(|(_, config)| config)
 }
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_find_their_subnets() {
+    fn addresses_are_grouped_by_subnet() {
         let args = CreateArgs {
             subnet: texts(&["10.1.0.0/16", "fd00::/64"]),
             ip_range: texts(&["10.1.8.0/24"]),
@@ -163,7 +163,7 @@ mod tests {
             aux_address: vec![("router".into(), "10.1.0.2".into())],
             ..CreateArgs::default()
         };
-        let body = request("blue", &args).expect("fits");
+        let body = request("blue", &args).expect("the flags are valid");
         let expected = serde_json::json!({
             "Name": "blue", "CheckDuplicate": true, "Driver": "bridge", "Internal": false, "Attachable": false, "Ingress": false,
             "ConfigOnly": false, "Options": {}, "Labels": {},
@@ -172,11 +172,11 @@ mod tests {
                 {"Subnet": "fd00::/64", "Gateway": "fd00::9"},
             ]},
         });
-        assert_eq!(serde_json::to_value(body).expect("is JSON"), expected);
+        assert_eq!(serde_json::to_value(body).expect("the value serializes"), expected);
     }
 
     #[test]
-    fn what_does_not_fit_together_is_refused_in_dockers_words() {
+    fn inconsistent_addresses_fail_with_docker_messages() {
         type Case = (&'static [&'static str], &'static [&'static str], &'static [&'static str], &'static str);
         let cases: [Case; 6] = [
             (&[], &["10.0.0.0/25"], &[], "every ip-range or gateway must have a corresponding subnet"),

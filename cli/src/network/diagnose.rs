@@ -1,9 +1,9 @@
 //! `network diagnose`: compares the observed and the desired network state of each node.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::Outcome;
-use crate::list::{choose, print_rows};
+use crate::error::CliResult;
+use crate::list::{choose_format, print_rows};
 use crate::output::{print, print_line};
 use crate::query::escape;
 use swarm_template::{Formats, Header, Row};
@@ -29,7 +29,7 @@ const KINDS: [(&str, &str); 8] = [
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DiagnoseArgs {
-    /// Format output: 'table', 'json' (all that is known, a node a line), or a Go template for each row
+    /// Format output: 'table', 'json' (all details, one node per line), or a Go template for each row
     #[arg(long, value_name = "string")]
     format: Option<String>,
     #[arg(hide = true)]
@@ -37,18 +37,18 @@ pub(crate) struct DiagnoseArgs {
 }
 
 /// Prints the observed and desired entry counts of all nodes, followed by the entries that differ.
-pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let query = match args.networks.as_slice() {
         [] => String::new(),
         [network] => format!("?network={}", escape(network)),
         _ => return Err(invocation.wrong_args("requires at most 1 argument")),
     };
-    let nodes: Vec<NodeDiagnosis> = session.api.get(&format!("/swarm/networks/diagnose{query}")).await?;
-    match choose(args.format.as_deref(), "", false) {
+    let nodes: Vec<NodeDiagnosis> = cli.api.get(&format!("/swarm/networks/diagnose{query}")).await?;
+    match choose_format(args.format.as_deref(), "", false) {
         "json" => nodes.iter().try_for_each(|node| print_line(&serde_json::to_string(node).expect("a diagnosis is plain JSON"))),
         format => {
             print_rows(&FORMATS, format, false, &header(), nodes.iter().flat_map(rows))?;
-            if format == "table" { print(&complaints(&nodes)) } else { Ok(()) }
+            if format == "table" { print(&problem_lines(&nodes)) } else { Ok(()) }
         }
     }
 }
@@ -97,20 +97,20 @@ fn status(network: &NetworkDiagnosis) -> String {
 }
 
 /// Returns a blank line and one line per problem, or an empty string if there are no problems.
-fn complaints(nodes: &[NodeDiagnosis]) -> String {
+fn problem_lines(nodes: &[NodeDiagnosis]) -> String {
     let mut lines = Vec::new();
     for node in nodes {
-        let of_node = [&node.error].into_iter().filter(|error| !error.is_empty()).chain(&node.problems);
-        lines.extend(of_node.map(|problem| format!("{}: {problem}", node.hostname)));
+        let node_problems = [&node.error].into_iter().filter(|error| !error.is_empty()).chain(&node.problems);
+        lines.extend(node_problems.map(|problem| format!("{}: {problem}", node.hostname)));
         for network in &node.networks {
-            let place = format!("{}, network {}", node.hostname, network.name);
+            let location = format!("{}, network {}", node.hostname, network.name);
             if !network.error.is_empty() {
-                lines.push(format!("{place}: {}", network.error));
+                lines.push(format!("{location}: {}", network.error));
             }
             for (kind, entries) in &network.entries {
                 let sides = [("missing", &entries.missing), ("unexpected", &entries.unexpected)];
                 let named = sides.into_iter().flat_map(|(side, texts)| texts.iter().map(move |text| (side, text)));
-                lines.extend(named.map(|(side, text)| format!("{place}: {side} in {kind}: {text}")));
+                lines.extend(named.map(|(side, text)| format!("{location}: {side} in {kind}: {text}")));
             }
         }
     }
@@ -123,7 +123,7 @@ mod tests {
     use swarm_template::render_rows;
 
     #[test]
-    fn the_table_counts_and_the_lines_below_name_what_is_wrong() {
+    fn table_shows_counts_and_lists_problems() {
         let entries = |actual: u64, missing: &[&str]| serde_json::json!({"Desired": 2, "Actual": actual, "Missing": missing});
         let nodes: Vec<NodeDiagnosis> = serde_json::from_value(serde_json::json!([
             {"Hostname": "one", "Repaired": 3, "Problems": ["published port 80/tcp cannot be opened: Address in use"], "Networks": [
@@ -131,8 +131,8 @@ mod tests {
             ]},
             {"Hostname": "two", "Error": "the node is down"},
         ]))
-        .expect("diagnoses");
-        let shown = render_rows(FORMATS.table, &header(), nodes.iter().flat_map(rows)).expect("renders");
+        .expect("the fixture is valid");
+        let shown = render_rows(FORMATS.table, &header(), nodes.iter().flat_map(rows)).expect("the template renders");
         let lines: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["one", "front", "wrong", "1/2", "2/2", "3"]);
         assert_eq!(lines[2], ["two", "unknown"]);
@@ -141,7 +141,7 @@ one: published port 80/tcp cannot be opened: Address in use
 one, network front: missing in routes: 10.0.1.4/32 via 169.254.0.2 dev vx0
 two: the node is down
 ";
-        assert_eq!(complaints(&nodes), expected);
-        assert_eq!(complaints(&[]), "");
+        assert_eq!(problem_lines(&nodes), expected);
+        assert_eq!(problem_lines(&[]), "");
     }
 }

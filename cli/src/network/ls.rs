@@ -1,8 +1,8 @@
 //! `network ls`: lists networks by name.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::Outcome;
+use crate::error::CliResult;
 use crate::list::{ListFlags, print_rows};
 use crate::query::Filters;
 use swarm_template::{Formats, Header, Row, natural};
@@ -23,19 +23,19 @@ pub(crate) struct LsArgs {
     #[command(flatten)]
     list: ListFlags,
     /// Do not truncate the output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     no_trunc: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
-pub(super) async fn ls(args: &LsArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn ls(args: &LsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let flags = &args.list;
-    let mut networks: Vec<Network> = session.api.get(&Filters::parse(&flags.filter).on("/networks", &[])).await?;
+    let mut networks: Vec<Network> = cli.api.get(&Filters::parse(&flags.filter).url("/networks", &[])).await?;
     networks.sort_by(|a, b| natural::compare(&a.name, &b.name));
     let full = args.no_trunc.unwrap_or_default();
-    let format = flags.format(&session.config.networks_format);
+    let format = flags.format(&cli.config.networks_format);
     print_rows(&FORMATS, format, flags.is_quiet(), &header(), networks.iter().map(|network| row(network, full)))
 }
 
@@ -76,19 +76,19 @@ mod tests {
     use swarm_template::render_rows;
 
     #[test]
-    fn the_table_is_dockers() {
+    fn table_matches_docker() {
         let network: Network = serde_json::from_value(serde_json::json!({
             "Name": "ingress", "Id": "abcdefghijklmnopqrstuvwxy", "Scope": "swarm", "Driver": "overlay", "Ingress": true,
             "Created": "2024-01-01T00:00:00Z", "Containers": null, "Labels": null, "Options": null,
         }))
-        .expect("is a network");
+        .expect("the fixture is a network");
         let expected = "\
 NETWORK ID     NAME      DRIVER    SCOPE
 abcdefghijkl   ingress   overlay   swarm
 ";
-        assert_eq!(render_rows(FORMATS.table, &header(), [row(&network, false)]).expect("renders"), expected);
+        assert_eq!(render_rows(FORMATS.table, &header(), [row(&network, false)]).expect("the template renders"), expected);
         let format = "{{.ID}} {{.IPv6}} {{.Internal}} {{.CreatedAt}}";
         let expected = "abcdefghijklmnopqrstuvwxy false false 2024-01-01 00:00:00 +0000 UTC\n";
-        assert_eq!(render_rows(format, &header(), [row(&network, true)]).expect("renders"), expected);
+        assert_eq!(render_rows(format, &header(), [row(&network, true)]).expect("the template renders"), expected);
     }
 }

@@ -6,11 +6,11 @@ mod diagnose;
 mod ls;
 mod remove;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::command_line::values;
-use crate::error::Outcome;
-use crate::inspect::{Form, Inspection};
+use crate::error::CliResult;
+use crate::inspect::{InspectFormat, InspectOutput};
 use crate::list::INSPECT_FORMAT_HELP;
 use crate::query::escape;
 use connect::{ConnectArgs, DisconnectArgs};
@@ -40,7 +40,7 @@ pub(crate) enum NetworkCommand {
     /// Remove one or more networks
     #[command(override_usage = "NETWORK [NETWORK...]", alias = "remove")]
     Rm(RmArgs),
-    /// Compare what each node holds of the cluster's networks with what it should hold
+    /// Compare the observed and desired network state of each node
     #[command(override_usage = "[OPTIONS] [NETWORK]")]
     Diagnose(DiagnoseArgs),
     /// Remove all unused networks
@@ -53,35 +53,35 @@ pub(crate) struct InspectArgs {
     #[arg(short = 'f', long, value_name = "string", help = INSPECT_FORMAT_HELP)]
     format: Option<String>,
     /// Verbose output for diagnostics
-    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'v', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     verbose: Option<bool>,
     #[arg(hide = true)]
     networks: Vec<String>,
 }
 
-pub(crate) async fn run(command: NetworkCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run(command: NetworkCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
-        NetworkCommand::Connect(args) => connect::connect(&args, invocation, session).await,
-        NetworkCommand::Disconnect(args) => connect::disconnect(&args, invocation, session).await,
-        NetworkCommand::Create(args) => create::create(&args, invocation, session).await,
-        NetworkCommand::Ls(args) => ls::ls(&args, invocation, session).await,
-        NetworkCommand::Inspect(args) => inspect(&args, invocation, session).await,
-        NetworkCommand::Rm(args) => remove::rm(&args, invocation, session).await,
-        NetworkCommand::Diagnose(args) => diagnose::diagnose(&args, invocation, session).await,
-        NetworkCommand::Prune(args) => remove::prune(&args, invocation, session).await,
+        NetworkCommand::Connect(args) => connect::connect(&args, invocation, cli).await,
+        NetworkCommand::Disconnect(args) => connect::disconnect(&args, invocation, cli).await,
+        NetworkCommand::Create(args) => create::create(&args, invocation, cli).await,
+        NetworkCommand::Ls(args) => ls::ls(&args, invocation, cli).await,
+        NetworkCommand::Inspect(args) => inspect(&args, invocation, cli).await,
+        NetworkCommand::Rm(args) => remove::rm(&args, invocation, cli).await,
+        NetworkCommand::Diagnose(args) => diagnose::diagnose(&args, invocation, cli).await,
+        NetworkCommand::Prune(args) => remove::prune(&args, invocation, cli).await,
     }
 }
 
-async fn inspect(args: &InspectArgs, invocation: &Invocation, session: &Session) -> Outcome {
-    invocation.some_args(&args.networks)?;
-    let form = Form::parse(args.format.as_deref().unwrap_or_default())?;
-    if matches!(form, Form::Pretty) {
+async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.networks)?;
+    let form = InspectFormat::parse(args.format.as_deref().unwrap_or_default())?;
+    if matches!(form, InspectFormat::Pretty) {
         return Err("networks have no pretty format".into());
     }
     let verbose = if args.verbose.unwrap_or_default() { "?verbose=true" } else { "" };
-    let mut inspection = Inspection::new(form);
-    for word in &args.networks {
-        inspection.take(ObjectKind::Network, session.api.get_text(&format!("/networks/{}{verbose}", escape(word))).await);
+    let mut output = InspectOutput::new(form);
+    for name_or_id in &args.networks {
+        output.add(ObjectKind::Network, cli.api.get_text(&format!("/networks/{}{verbose}", escape(name_or_id))).await);
     }
-    inspection.finish()
+    output.finish()
 }

@@ -1,7 +1,7 @@
 //! `node ls`: lists nodes by hostname.
 
-use crate::cli::Session;
-use crate::error::Outcome;
+use crate::cli::Cli;
+use crate::error::CliResult;
 use crate::list::{ListFlags, capitalized, print_rows};
 use crate::query::Filters;
 use swarm_template::{Formats, Header, Row, natural};
@@ -16,12 +16,12 @@ const FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-pub(super) async fn ls(flags: &ListFlags, session: &Session) -> Outcome {
-    let mut nodes: Vec<Node> = session.api.get(&Filters::parse(&flags.filter).on("/nodes", &[])).await?;
+pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
+    let mut nodes: Vec<Node> = cli.api.get(&Filters::parse(&flags.filter).url("/nodes", &[])).await?;
     // Only needed to mark this node and to compare certificates.
-    let info = if nodes.is_empty() || flags.is_quiet() { SwarmInfo::default() } else { session.api.swarm_info().await? };
+    let info = if nodes.is_empty() || flags.is_quiet() { SwarmInfo::default() } else { cli.api.swarm_info().await? };
     nodes.sort_by(|a, b| natural::compare(&a.description.hostname, &b.description.hostname));
-    let format = flags.format(&session.config.nodes_format);
+    let format = flags.format(&cli.config.nodes_format);
     print_rows(&FORMATS, format, flags.is_quiet(), &header(), nodes.iter().map(|node| row(node, &info)))
 }
 
@@ -79,39 +79,39 @@ mod tests {
             "Description": {"Hostname": hostname, "Engine": {"EngineVersion": "28.2.2"}},
             "Status": {"State": state, "Addr": "10.0.0.1"}, "ManagerStatus": manager,
         }))
-        .expect("is a node")
+        .expect("the fixture is a node")
     }
 
-    fn shown(format: &str) -> String {
+    fn render(format: &str) -> String {
         let nodes = [
             node("a", "host-1", "ready", json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"})),
             node("b", "host-2", "ready", json!({"Reachability": "reachable", "Addr": "10.0.0.2:2377"})),
             node("c", "host-10", "down", json!(null)),
         ];
         let info = SwarmInfo { node_id: "a".repeat(25), ..SwarmInfo::default() };
-        render_rows(FORMATS.resolve(format, false), &header(), nodes.iter().map(|node| row(node, &info))).expect("renders")
+        render_rows(FORMATS.resolve(format, false), &header(), nodes.iter().map(|node| row(node, &info))).expect("the template renders")
     }
 
     #[test]
-    fn the_table_is_dockers() {
+    fn table_matches_docker() {
         let expected = "\
 ID                            HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   ENGINE VERSION
 aaaaaaaaaaaaaaaaaaaaaaaaa *   host-1     Ready     Active         Leader           28.2.2
 bbbbbbbbbbbbbbbbbbbbbbbbb     host-2     Ready     Active         Reachable        28.2.2
 ccccccccccccccccccccccccc     host-10    Down      Active                          28.2.2
 ";
-        assert_eq!(shown("table"), expected);
+        assert_eq!(render("table"), expected);
     }
 
     #[test]
     fn json_has_every_column() {
         assert_eq!(
-            shown("json").lines().next().expect("has one"),
+            render("json").lines().next().expect("the text is long enough"),
             concat!(
                 r#"{"Availability":"Active","EngineVersion":"28.2.2","Hostname":"host-1","ID":"aaaaaaaaaaaaaaaaaaaaaaaaa","#,
                 r#""ManagerStatus":"Leader","Self":true,"Status":"Ready","TLSStatus":"Unknown"}"#
             )
         );
-        assert_eq!(shown("{{.Hostname}}: {{.TLSStatus}}").lines().next(), Some("host-1: Unknown"));
+        assert_eq!(render("{{.Hostname}}: {{.TLSStatus}}").lines().next(), Some("host-1: Unknown"));
     }
 }

@@ -5,10 +5,10 @@ mod pretty;
 mod role;
 mod update;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{Failure, Outcome};
-use crate::inspect::{Form, InspectFlags, Inspection};
+use crate::error::{CliError, CliResult};
+use crate::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::list::ListFlags;
 use crate::output::{print, print_line};
 use crate::query::{Filters, escape};
@@ -68,7 +68,7 @@ pub(crate) struct PsArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Force remove a node from the swarm
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     force: Option<bool>,
     #[arg(hide = true)]
     nodes: Vec<String>,
@@ -80,99 +80,99 @@ pub(crate) struct NodesArgs {
     nodes: Vec<String>,
 }
 
-pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         NodeCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
-            ls::ls(&args.list, session).await
+            ls::ls(&args.list, cli).await
         }
-        NodeCommand::Inspect(args) => inspect(&args, invocation, session).await,
-        NodeCommand::Ps(args) => ps(&args, session).await,
-        NodeCommand::Update(args) => update::update(&args, invocation, session).await,
-        NodeCommand::Rm(args) => rm(&args, invocation, session).await,
+        NodeCommand::Inspect(args) => inspect(&args, invocation, cli).await,
+        NodeCommand::Ps(args) => ps(&args, cli).await,
+        NodeCommand::Update(args) => update::update(&args, invocation, cli).await,
+        NodeCommand::Rm(args) => rm(&args, invocation, cli).await,
         NodeCommand::Promote(args) => {
-            invocation.some_args(&args.nodes)?;
-            role::change(&args.nodes, swarm_types::Role::Manager, session).await
+            invocation.at_least_one_arg(&args.nodes)?;
+            role::set_role(&args.nodes, swarm_types::Role::Manager, cli).await
         }
         NodeCommand::Demote(args) => {
-            invocation.some_args(&args.nodes)?;
-            role::change(&args.nodes, swarm_types::Role::Worker, session).await
+            invocation.at_least_one_arg(&args.nodes)?;
+            role::set_role(&args.nodes, swarm_types::Role::Worker, cli).await
         }
     }
 }
 
 /// Replaces `self` with the id of the daemon's node. Other references are returned unchanged.
-pub(crate) async fn reference(word: &str, session: &Session) -> Outcome<String> {
-    if word != "self" {
-        return Ok(word.to_owned());
+pub(crate) async fn resolve_self(name_or_id: &str, cli: &Cli) -> CliResult<String> {
+    if name_or_id != "self" {
+        return Ok(name_or_id.to_owned());
     }
-    let info = session.api.swarm_info().await?;
+    let info = cli.api.swarm_info().await?;
     if info.node_id.is_empty() {
         // A manager-only request fails with the daemon's explanation of why this host has no node id.
-        let _: Vec<Node> = session.api.get("/nodes").await?;
+        let _: Vec<Node> = cli.api.get("/nodes").await?;
         return Err("node ID not found in /info".into());
     }
     Ok(info.node_id)
 }
 
-async fn inspect(args: &InspectArgs, invocation: &Invocation, session: &Session) -> Outcome {
-    invocation.some_args(&args.nodes)?;
+async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.nodes)?;
     let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
-    let form = Form::parse(format)?;
-    if matches!(form, Form::Pretty) {
+    let form = InspectFormat::parse(format)?;
+    if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
-        for word in &args.nodes {
-            let reference = reference(word, session).await?;
-            let node: Node = session.api.get(&format!("/nodes/{}", escape(&reference))).await?;
+        for name_or_id in &args.nodes {
+            let reference = resolve_self(name_or_id, cli).await?;
+            let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
         }
         return print(&text);
     }
-    let mut inspection = Inspection::new(form);
-    for word in &args.nodes {
-        let json = match reference(word, session).await {
-            Ok(reference) => session.api.get_text(&format!("/nodes/{}", escape(&reference))).await,
+    let mut output = InspectOutput::new(form);
+    for name_or_id in &args.nodes {
+        let json = match resolve_self(name_or_id, cli).await {
+            Ok(reference) => cli.api.get_text(&format!("/nodes/{}", escape(&reference))).await,
             Err(failure) => Err(failure),
         };
-        inspection.take(ObjectKind::Node, json);
+        output.add(ObjectKind::Node, json);
     }
-    inspection.finish()
+    output.finish()
 }
 
-async fn ps(args: &PsArgs, session: &Session) -> Outcome {
+async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
     let me = ["self".to_owned()];
     let nodes = if args.nodes.is_empty() { &me[..] } else { &args.nodes };
     let mut tasks: Vec<Task> = Vec::new();
     let mut failures = Vec::new();
-    for word in nodes {
-        match tasks_of(word, args, session).await {
+    for name_or_id in nodes {
+        match node_tasks(name_or_id, args, cli).await {
             Ok(more) => tasks.extend(more),
             Err(failure) => failures.push(failure),
         }
     }
     if failures.is_empty() || !tasks.is_empty() {
-        failures.extend(print_tasks(&args.tasks, tasks, session).await.err());
+        failures.extend(print_tasks(&args.tasks, tasks, cli).await.err());
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }
 
-async fn tasks_of(word: &str, args: &PsArgs, session: &Session) -> Outcome<Vec<Task>> {
-    let reference = reference(word, session).await?;
-    let node: Node = session.api.get(&format!("/nodes/{}", escape(&reference))).await?;
+async fn node_tasks(name_or_id: &str, args: &PsArgs, cli: &Cli) -> CliResult<Vec<Task>> {
+    let reference = resolve_self(name_or_id, cli).await?;
+    let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
     let mut filters = Filters::parse(&args.tasks.filter);
     filters.add("node", node.id.as_str());
-    session.api.get(&filters.on("/tasks", &[])).await
+    cli.api.get(&filters.url("/tasks", &[])).await
 }
 
-async fn rm(args: &RmArgs, invocation: &Invocation, session: &Session) -> Outcome {
-    invocation.some_args(&args.nodes)?;
+async fn rm(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.nodes)?;
     let force = if args.force.unwrap_or_default() { "?force=1" } else { "" };
     let mut failures = Vec::new();
     for node in &args.nodes {
-        match session.api.delete(&format!("/nodes/{}{force}", escape(node))).await {
+        match cli.api.delete(&format!("/nodes/{}{force}", escape(node))).await {
             Ok(()) => print_line(node)?,
             Err(failure) => failures.push(failure),
         }
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }

@@ -93,7 +93,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_manager_with_everything() {
+    fn renders_all_fields_of_a_manager() {
         let node: Node = serde_json::from_value(json!({
             "ID": "a".repeat(25), "Version": {"Index": 1},
             "CreatedAt": "2024-01-02T03:04:05.123456789Z", "UpdatedAt": "2024-01-02T03:04:05Z",
@@ -108,7 +108,7 @@ mod tests {
             "Status": {"State": "ready", "Message": "all well", "Addr": "10.0.0.1"},
             "ManagerStatus": {"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"},
         }))
-        .expect("is a node");
+        .expect("the fixture is a node");
         let expected = "ID:\t\t\taaaaaaaaaaaaaaaaaaaaaaaaa
 Name:\t\t\tfirst
 Labels:

@@ -1,8 +1,8 @@
 //! `node update`: changes the availability, role and labels of a node.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::query::escape;
 use crate::service::flags::parse;
@@ -30,7 +30,7 @@ pub(crate) struct UpdateArgs {
 
 /// The fields of a node that an update needs. The spec stays raw JSON to preserve unknown fields.
 #[derive(Debug, Deserialize)]
-pub(super) struct Stored {
+pub(super) struct StoredNode {
     #[serde(rename = "ID")]
     pub(super) id: NodeId,
     #[serde(rename = "Version")]
@@ -42,25 +42,25 @@ pub(super) struct Stored {
 }
 
 /// Reads a node by name or id.
-pub(super) async fn stored(node: &str, session: &Session) -> Outcome<Stored> {
-    session.api.get(&format!("/nodes/{}", escape(node))).await
+pub(super) async fn read_node(node: &str, cli: &Cli) -> CliResult<StoredNode> {
+    cli.api.get(&format!("/nodes/{}", escape(node))).await
 }
 
 /// Writes the spec back. Fails if the node changed after it was read.
-pub(super) async fn store(node: &Stored, session: &Session) -> Outcome {
+pub(super) async fn write_node(node: &StoredNode, cli: &Cli) -> CliResult {
     let path = format!("/nodes/{}/update?version={}", node.id, node.version.index);
-    session.api.post_empty(&path, Some(&node.spec)).await
+    cli.api.post_empty(&path, Some(&node.spec)).await
 }
 
-pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.nodes)?;
-    let mut node = stored(name, session).await?;
+    let mut node = read_node(name, cli).await?;
     merge(args, &mut node.spec)?;
-    store(&node, session).await?;
+    write_node(&node, cli).await?;
     print_line(name)
 }
 
-fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> Outcome {
+fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> CliResult {
     // The daemon validates the values.
     for (key, word) in [("Role", &args.role), ("Availability", &args.availability)] {
         if let Some(word) = word {
@@ -71,14 +71,14 @@ fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> Outcome {
     if labels.is_null() {
         *labels = Map::new().into();
     }
-    let labels = labels.as_object_mut().ok_or("the node's labels are no object")?;
+    let labels = labels.as_object_mut().ok_or("the node's labels are not a JSON object")?;
     for label in &args.label_add {
         let (key, value) = label.split_once('=').unwrap_or((label, ""));
         labels.insert(key.to_owned(), value.into());
     }
     for key in &args.label_rm {
         if labels.remove(key).is_none() {
-            return Err(Failure::new(format!("key {key} doesn't exist in node's labels")));
+            return Err(CliError::new(format!("key {key} doesn't exist in node's labels")));
         }
     }
     Ok(())
@@ -95,14 +95,14 @@ mod tests {
 
     fn merged(args: &UpdateArgs, spec: Value) -> Result<Value, String> {
         let Value::Object(mut spec) = spec else {
-            return Err("no object".into());
+            return Err("not an object".into());
         };
         merge(args, &mut spec).map_err(|e| e.to_string())?;
         Ok(spec.into())
     }
 
     #[test]
-    fn only_what_was_given_changes() {
+    fn fields_without_flags_stay_unchanged() {
         let spec = json!({"Role": "worker", "Availability": "active", "Labels": {"a": "1", "b": "2"}, "Newer": 1});
         let args = UpdateArgs {
             availability: Some("drain".into()),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_to_remove_must_be_there() {
+    fn removing_a_missing_label_fails() {
         let args = UpdateArgs { label_rm: vec!["x".into()], ..args() };
         assert_eq!(merged(&args, json!({"Labels": null})), Err("key x doesn't exist in node's labels".into()));
     }

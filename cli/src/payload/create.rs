@@ -1,9 +1,9 @@
 //! `secret create` and `config create`.
 
-use super::Kind;
-use crate::cli::Session;
+use super::PayloadKind;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::service::{environment::open_error, flags::parse};
 use std::fs::File;
@@ -11,8 +11,8 @@ use std::io::{self, Read};
 use swarm_types::{Driver, Labels, PayloadSpec};
 
 /// The read limits exceed the daemon's size limits, so the daemon rejects oversized data with its own message.
-const SECRET_BYTES_READ: u64 = 2 * 500 * 1024;
-const CONFIG_BYTES_READ: u64 = 2 * 1000 * 1024;
+const SECRET_BYTES_MAX: u64 = 2 * 500 * 1024;
+const CONFIG_BYTES_MAX: u64 = 2 * 1000 * 1024;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct SecretCreateArgs {
@@ -42,7 +42,7 @@ pub(crate) struct ConfigCreateArgs {
 }
 
 /// Creates a secret and prints its id.
-pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let (name, file) = match args.args.as_slice() {
         [name] => (name, ""),
         [name, file] => (name, file.as_str()),
@@ -59,37 +59,37 @@ pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, ses
         name: name.clone(),
         labels: labels(&args.label),
         data: data.into(),
-        driver: driver.map(named),
-        templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(named),
+        driver: driver.map(driver_named),
+        templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(driver_named),
     };
-    post(Kind::Secret, &spec, session).await
+    post(PayloadKind::Secret, &spec, cli).await
 }
 
 /// Creates a config and prints its id.
-pub(super) async fn config(args: &ConfigCreateArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn config(args: &ConfigCreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
-    let data = read(file, CONFIG_BYTES_READ).map_err(|why| Failure::new(format!("error reading content from {file:?}: {why}")))?;
+    let data = read(file, CONFIG_BYTES_MAX).map_err(|reason| CliError::new(format!("error reading content from {file:?}: {reason}")))?;
     let spec = PayloadSpec {
         name: name.clone(),
         labels: labels(&args.label),
         data: data.into(),
         driver: None,
-        templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(named),
+        templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(driver_named),
     };
-    post(Kind::Config, &spec, session).await
+    post(PayloadKind::Config, &spec, cli).await
 }
 
-async fn post(kind: Kind, spec: &PayloadSpec, session: &Session) -> Outcome {
+async fn post(kind: PayloadKind, spec: &PayloadSpec, cli: &Cli) -> CliResult {
     #[derive(serde::Deserialize)]
-    struct Created {
+    struct CreateResponse {
         #[serde(rename = "ID")]
         id: String,
     }
-    let created: Created = session.api.post(&format!("{}/create", kind.path()), spec).await?;
+    let created: CreateResponse = cli.api.post(&format!("{}/create", kind.path()), spec).await?;
     print_line(&created.id)
 }
 
-fn named(name: &str) -> Driver {
+fn driver_named(name: &str) -> Driver {
     Driver { name: name.to_owned(), ..Driver::default() }
 }
 
@@ -97,12 +97,12 @@ fn labels(given: &[String]) -> Labels {
     given.iter().map(|label| label.split_once('=').unwrap_or((label, ""))).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-fn secret_bytes(file: &str) -> Outcome<Vec<u8>> {
+fn secret_bytes(file: &str) -> CliResult<Vec<u8>> {
     let shown = if file == "-" { "STDIN" } else { file };
-    match read(file, SECRET_BYTES_READ) {
-        Ok(bytes) if bytes.is_empty() => Err(Failure::new(format!("error reading from {shown}: data is empty"))),
+    match read(file, SECRET_BYTES_MAX) {
+        Ok(bytes) if bytes.is_empty() => Err(CliError::new(format!("error reading from {shown}: data is empty"))),
         Ok(bytes) => Ok(bytes),
-        Err(why) => Err(Failure::new(format!("error reading from {shown}: {why}"))),
+        Err(reason) => Err(CliError::new(format!("error reading from {shown}: {reason}"))),
     }
 }
 

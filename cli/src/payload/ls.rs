@@ -1,8 +1,8 @@
 //! `secret ls` and `config ls`.
 
-use super::Kind;
-use crate::cli::Session;
-use crate::error::Outcome;
+use super::PayloadKind;
+use crate::cli::Cli;
+use crate::error::CliResult;
 use crate::list::{ListFlags, ago, print_rows};
 use crate::query::Filters;
 use std::time::SystemTime;
@@ -19,17 +19,17 @@ const SECRET_FORMATS: Formats = Formats {
 const CONFIG_FORMATS: Formats =
     Formats { table: "table {{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}", raw: None, raw_quiet: None, quiet: "{{.ID}}" };
 
-pub(super) async fn secrets(flags: &ListFlags, session: &Session) -> Outcome {
-    let mut secrets: Vec<Secret> = session.api.get(&Filters::parse(&flags.filter).on(Kind::Secret.path(), &[])).await?;
+pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
+    let mut secrets: Vec<Secret> = cli.api.get(&Filters::parse(&flags.filter).url(PayloadKind::Secret.path(), &[])).await?;
     secrets.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
-    let (format, now) = (flags.format(&session.config.secret_format), Timestamp::from_system(SystemTime::now()));
+    let (format, now) = (flags.format(&cli.config.secret_format), Timestamp::from_system(SystemTime::now()));
     print_rows(&SECRET_FORMATS, format, flags.is_quiet(), &header(), secrets.iter().map(|secret| secret_row(secret, now)))
 }
 
-pub(super) async fn configs(flags: &ListFlags, session: &Session) -> Outcome {
-    let mut configs: Vec<Config> = session.api.get(&Filters::parse(&flags.filter).on(Kind::Config.path(), &[])).await?;
+pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
+    let mut configs: Vec<Config> = cli.api.get(&Filters::parse(&flags.filter).url(PayloadKind::Config.path(), &[])).await?;
     configs.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
-    let (format, now) = (flags.format(&session.config.config_format), Timestamp::from_system(SystemTime::now()));
+    let (format, now) = (flags.format(&cli.config.config_format), Timestamp::from_system(SystemTime::now()));
     print_rows(&CONFIG_FORMATS, format, flags.is_quiet(), &header(), configs.iter().map(|config| config_row(config, now)))
 }
 
@@ -70,25 +70,25 @@ mod tests {
     use swarm_template::render_rows;
 
     #[test]
-    fn the_tables_are_dockers() {
+    fn tables_match_docker() {
         let object = json!({
             "ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z", "UpdatedAt": "2024-01-01T02:00:00Z",
             "Spec": {"Name": "key", "Labels": {"x": "1"}},
         });
-        let now: Timestamp = serde_json::from_value(json!("2024-01-01T03:00:00Z")).expect("is a time");
-        let secret: Secret = serde_json::from_value(object.clone()).expect("is a secret");
+        let now: Timestamp = serde_json::from_value(json!("2024-01-01T03:00:00Z")).expect("the fixture is a time");
+        let secret: Secret = serde_json::from_value(object.clone()).expect("the fixture is a secret");
         let expected = "\
 ID                          NAME      DRIVER    CREATED       UPDATED
 aaaaaaaaaaaaaaaaaaaaaaaaa   key                 3 hours ago   About an hour ago
 ";
-        assert_eq!(render_rows(SECRET_FORMATS.table, &header(), [secret_row(&secret, now)]).expect("renders"), expected);
-        let config: Config = serde_json::from_value(object).expect("is a config");
+        assert_eq!(render_rows(SECRET_FORMATS.table, &header(), [secret_row(&secret, now)]).expect("the template renders"), expected);
+        let config: Config = serde_json::from_value(object).expect("the fixture is a config");
         let expected = "\
 ID                          NAME      CREATED       UPDATED
 aaaaaaaaaaaaaaaaaaaaaaaaa   key       3 hours ago   About an hour ago
 ";
-        assert_eq!(render_rows(CONFIG_FORMATS.table, &header(), [config_row(&config, now)]).expect("renders"), expected);
+        assert_eq!(render_rows(CONFIG_FORMATS.table, &header(), [config_row(&config, now)]).expect("the template renders"), expected);
         let format = "{{.Labels}} {{.Label \"x\"}}";
-        assert_eq!(render_rows(format, &header(), [config_row(&config, now)]).expect("renders"), "x=1 1\n");
+        assert_eq!(render_rows(format, &header(), [config_row(&config, now)]).expect("the template renders"), "x=1 1\n");
     }
 }

@@ -4,10 +4,10 @@ mod create;
 mod ls;
 mod pretty;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
-use crate::inspect::{Form, InspectFlags, Inspection};
+use crate::error::{CliError, CliResult};
+use crate::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::lenient_json;
 use crate::list::ListFlags;
 use crate::output::{print, print_line};
@@ -70,12 +70,12 @@ pub(crate) struct RmArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum PayloadKind {
     Secret,
     Config,
 }
 
-impl Kind {
+impl PayloadKind {
     fn path(self) -> &'static str {
         match self {
             Self::Secret => "/secrets",
@@ -84,65 +84,65 @@ impl Kind {
     }
 }
 
-pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
-        SecretCommand::Create(args) => create::secret(&args, invocation, session).await,
-        SecretCommand::Ls(args) => ls(Kind::Secret, &args, invocation, session).await,
-        SecretCommand::Inspect(args) => inspect(Kind::Secret, &args, invocation, session).await,
-        SecretCommand::Rm(args) => rm(Kind::Secret, &args, invocation, session).await,
+        SecretCommand::Create(args) => create::secret(&args, invocation, cli).await,
+        SecretCommand::Ls(args) => ls(PayloadKind::Secret, &args, invocation, cli).await,
+        SecretCommand::Inspect(args) => inspect(PayloadKind::Secret, &args, invocation, cli).await,
+        SecretCommand::Rm(args) => rm(PayloadKind::Secret, &args, invocation, cli).await,
     }
 }
 
-pub(crate) async fn run_config(command: ConfigCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run_config(command: ConfigCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
-        ConfigCommand::Create(args) => create::config(&args, invocation, session).await,
-        ConfigCommand::Ls(args) => ls(Kind::Config, &args, invocation, session).await,
-        ConfigCommand::Inspect(args) => inspect(Kind::Config, &args, invocation, session).await,
-        ConfigCommand::Rm(args) => rm(Kind::Config, &args, invocation, session).await,
+        ConfigCommand::Create(args) => create::config(&args, invocation, cli).await,
+        ConfigCommand::Ls(args) => ls(PayloadKind::Config, &args, invocation, cli).await,
+        ConfigCommand::Inspect(args) => inspect(PayloadKind::Config, &args, invocation, cli).await,
+        ConfigCommand::Rm(args) => rm(PayloadKind::Config, &args, invocation, cli).await,
     }
 }
 
-async fn ls(kind: Kind, args: &LsArgs, invocation: &Invocation, session: &Session) -> Outcome {
+async fn ls(kind: PayloadKind, args: &LsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     match kind {
-        Kind::Secret => ls::secrets(&args.list, session).await,
-        Kind::Config => ls::configs(&args.list, session).await,
+        PayloadKind::Secret => ls::secrets(&args.list, cli).await,
+        PayloadKind::Config => ls::configs(&args.list, cli).await,
     }
 }
 
-async fn inspect(kind: Kind, args: &InspectArgs, invocation: &Invocation, session: &Session) -> Outcome {
-    invocation.some_args(&args.objects)?;
+async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.objects)?;
     let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
-    let form = Form::parse(format)?;
-    let path = |word: &String| format!("{}/{}", kind.path(), escape(word));
-    if matches!(form, Form::Pretty) {
+    let form = InspectFormat::parse(format)?;
+    let path = |name_or_id: &String| format!("{}/{}", kind.path(), escape(name_or_id));
+    if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
-        for word in &args.objects {
-            let json = session.api.get_text(&path(word)).await?;
-            let read = |error: serde_json::Error| Failure::new(error.to_string());
+        for name_or_id in &args.objects {
+            let json = cli.api.get_text(&path(name_or_id)).await?;
+            let read = |error: serde_json::Error| CliError::new(error.to_string());
             text.push_str(&match kind {
-                Kind::Secret => pretty::secret(&lenient_json::read_text(json.as_bytes()).map_err(read)?),
-                Kind::Config => pretty::config(&lenient_json::read_text(json.as_bytes()).map_err(read)?),
+                PayloadKind::Secret => pretty::secret(&lenient_json::from_slice(json.as_bytes()).map_err(read)?),
+                PayloadKind::Config => pretty::config(&lenient_json::from_slice(json.as_bytes()).map_err(read)?),
             });
         }
         return print(&text);
     }
-    let object_kind = if kind == Kind::Secret { ObjectKind::Secret } else { ObjectKind::Config };
-    let mut inspection = Inspection::new(form);
-    for word in &args.objects {
-        inspection.take(object_kind, session.api.get_text(&path(word)).await);
+    let object_kind = if kind == PayloadKind::Secret { ObjectKind::Secret } else { ObjectKind::Config };
+    let mut output = InspectOutput::new(form);
+    for name_or_id in &args.objects {
+        output.add(object_kind, cli.api.get_text(&path(name_or_id)).await);
     }
-    inspection.finish()
+    output.finish()
 }
 
-async fn rm(kind: Kind, args: &RmArgs, invocation: &Invocation, session: &Session) -> Outcome {
-    invocation.some_args(&args.objects)?;
+async fn rm(kind: PayloadKind, args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.objects)?;
     let mut failures = Vec::new();
     for object in &args.objects {
-        match session.api.delete(&format!("{}/{}", kind.path(), escape(object))).await {
+        match cli.api.delete(&format!("{}/{}", kind.path(), escape(object))).await {
             Ok(()) => print_line(object)?,
             Err(failure) => failures.push(failure),
         }
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }

@@ -1,7 +1,7 @@
 //! Looks up registry credentials in `config.json` and its credential helpers.
 
-use crate::cli::Session;
-use crate::error::{Failure, Outcome};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
 use docker_credential::{CredentialRetrievalError, DockerCredential};
 use serde_json::{Value, json};
 use swarm_types::{RegistryAuth, validate::ImageReference};
@@ -10,16 +10,16 @@ use swarm_types::{RegistryAuth, validate::ImageReference};
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
 /// Returns the credentials for the image's registry, or `None` if none are stored.
-pub(crate) fn of_image(image: &str, session: &Session) -> Outcome<Option<RegistryAuth>> {
+pub(crate) fn for_image(image: &str, cli: &Cli) -> CliResult<Option<RegistryAuth>> {
     // The daemon rejects invalid image references.
     let Ok(image) = ImageReference::parse(image) else { return Ok(None) };
     let server = if image.domain == "docker.io" { DOCKER_HUB } else { &image.domain };
-    Ok(of_server(server, &session.config.other)?.map(|json| RegistryAuth::of_json(&json)))
+    Ok(for_server(server, &cli.config.other)?.map(|json| RegistryAuth::of_json(&json)))
 }
 
 /// Returns the credentials as the Engine API's JSON.
-fn of_server(server: &str, config: &impl serde::Serialize) -> Outcome<Option<Value>> {
-    let config = serde_json::to_vec(config).map_err(|error| Failure::new(error.to_string()))?;
+fn for_server(server: &str, config: &impl serde::Serialize) -> CliResult<Option<Value>> {
+    let config = serde_json::to_vec(config).map_err(|error| CliError::new(error.to_string()))?;
     // `docker login` stores bare host names. Older versions and other tools stored URLs.
     for key in [server.to_owned(), format!("https://{server}"), format!("http://{server}")] {
         match docker_credential::get_credential_from_reader(config.as_slice(), &key) {
@@ -30,7 +30,7 @@ fn of_server(server: &str, config: &impl serde::Serialize) -> Outcome<Option<Val
             Err(CredentialRetrievalError::NoCredentialConfigured) => {}
             // Credential helpers report an unknown registry with this text.
             Err(CredentialRetrievalError::HelperFailure { stdout, .. }) if stdout.contains("credentials not found") => {}
-            Err(error) => return Err(Failure::new(format!("error getting credentials - err: {error}"))),
+            Err(error) => return Err(CliError::new(format!("error getting credentials - err: {error}"))),
         }
     }
     Ok(None)
@@ -41,22 +41,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stored_for_a_registry_is_found() {
+    fn stored_credentials_are_found() {
         // me:p:w
         let config = json!({"auths": {"localhost:5000": {"auth": "bWU6cDp3"}, "https://old.example": {"auth": "bWU6cDp3"}}});
         for server in ["localhost:5000", "old.example"] {
-            let found = of_server(server, &config).expect("is readable").expect("is there");
+            let found = for_server(server, &config).expect("the config is valid").expect("it exists");
             assert_eq!(found, json!({"username": "me", "password": "p:w", "serveraddress": server}));
         }
-        assert_eq!(of_server("elsewhere", &config).expect("is readable"), None);
-        assert_eq!(of_server("elsewhere", &json!({})).expect("is readable"), None);
+        assert_eq!(for_server("elsewhere", &config).expect("the config is valid"), None);
+        assert_eq!(for_server("elsewhere", &json!({})).expect("the config is valid"), None);
         let broken = json!({"auths": {"r": {"auth": "%"}}});
-        assert!(of_server("r", &broken).is_err());
+        assert!(for_server("r", &broken).is_err());
     }
 
     #[test]
-    fn a_helper_that_is_not_there_is_an_error() {
+    fn a_missing_helper_is_an_error() {
         let config = json!({"credHelpers": {"r.example": "no-such-helper-anywhere"}});
-        assert!(of_server("r.example", &config).expect_err("nobody answers").to_string().starts_with("error getting credentials"));
+        assert!(for_server("r.example", &config).expect_err("the helper is missing").to_string().starts_with("error getting credentials"));
     }
 }

@@ -1,7 +1,7 @@
 //! `service ls`: lists services with their replica counts and published ports.
 
-use crate::cli::Session;
-use crate::error::Outcome;
+use crate::cli::Cli;
+use crate::error::CliResult;
 use crate::image;
 use crate::list::{ListFlags, print_rows};
 use crate::query::Filters;
@@ -15,22 +15,22 @@ const FORMATS: Formats = Formats {
     quiet: "{{.ID}}",
 };
 
-pub(super) async fn ls(flags: &ListFlags, session: &Session) -> Outcome {
-    let services = matching(flags, &Filters::parse(&flags.filter), session).await?;
-    show(flags, &services, session)
+pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
+    let services = fetch_services(flags, &Filters::parse(&flags.filter), cli).await?;
+    print_services(flags, &services, cli)
 }
 
 /// Fetches the services that match `filters`, sorted by name.
-pub(crate) async fn matching(flags: &ListFlags, filters: &Filters, session: &Session) -> Outcome<Vec<Service>> {
+pub(crate) async fn fetch_services(flags: &ListFlags, filters: &Filters, cli: &Cli) -> CliResult<Vec<Service>> {
     // `--quiet` prints only ids, so the daemon need not count tasks.
     let more: &[(&str, &str)] = if flags.is_quiet() { &[] } else { &[("status", "true")] };
-    let mut services: Vec<Service> = session.api.get(&filters.on("/services", more)).await?;
+    let mut services: Vec<Service> = cli.api.get(&filters.url("/services", more)).await?;
     services.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
     Ok(services)
 }
 
-pub(crate) fn show(flags: &ListFlags, services: &[Service], session: &Session) -> Outcome {
-    let format = flags.format(&session.config.services_format);
+pub(crate) fn print_services(flags: &ListFlags, services: &[Service], cli: &Cli) -> CliResult {
+    let format = flags.format(&cli.config.services_format);
     print_rows(&FORMATS, format, flags.is_quiet(), &header(), services.iter().map(row))
 }
 
@@ -45,7 +45,7 @@ fn row(service: &Service) -> Row {
         .column("Name", service.spec.name.as_str())
         .column("Mode", mode(service))
         .column("Replicas", replicas(service))
-        .column("Image", container.map(|container| image::shown(&container.image)).unwrap_or_default())
+        .column("Image", container.map(|container| image::display_name(&container.image)).unwrap_or_default())
         .column("Ports", ports(&service.endpoint.ports))
 }
 
@@ -83,14 +83,14 @@ fn replicas(service: &Service) -> String {
 
 /// Consecutive published ports and their target ports.
 #[derive(Clone, Copy)]
-struct Range {
+struct PortRange {
     published: (u32, u32),
     target: (u32, u32),
     protocol: PortProtocol,
 }
 
-impl Range {
-    fn of(port: &PortConfig) -> Self {
+impl PortRange {
+    fn new(port: &PortConfig) -> Self {
         Self {
             published: (port.published_port, port.published_port),
             target: (port.target_port, port.target_port),
@@ -99,7 +99,7 @@ impl Range {
     }
 
     /// Extends the range if `port` continues it, either with the next target port or with the range's single target port.
-    fn take(&mut self, port: &PortConfig) -> bool {
+    fn try_extend(&mut self, port: &PortConfig) -> bool {
         let follows = |port: u32, end: u32| port.checked_sub(end).is_some_and(|step| step <= 1);
         let many_targets = self.target.0 != self.target.1;
         let fits = port.protocol == self.protocol
@@ -114,10 +114,10 @@ impl Range {
     }
 
     fn text(&self) -> String {
-        let shown = |(first, last): (u32, u32)| {
+        let render = |(first, last): (u32, u32)| {
             if last > first { format!("{first}-{last}") } else { first.to_string() }
         };
-        format!("*:{}->{}/{}", shown(self.published), shown(self.target), self.protocol)
+        format!("*:{}->{}/{}", render(self.published), render(self.target), self.protocol)
     }
 }
 
@@ -126,13 +126,13 @@ fn ports(ports: &[PortConfig]) -> String {
     let mut ports: Vec<&PortConfig> =
         ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port > 0).collect();
     ports.sort_by_key(|port| (port.protocol.as_str(), port.published_port));
-    let mut ranges: Vec<Range> = Vec::new();
+    let mut ranges: Vec<PortRange> = Vec::new();
     for port in ports {
-        if !ranges.last_mut().is_some_and(|range| range.take(port)) {
-            ranges.push(Range::of(port));
+        if !ranges.last_mut().is_some_and(|range| range.try_extend(port)) {
+            ranges.push(PortRange::new(port));
         }
     }
-    ranges.iter().map(Range::text).collect::<Vec<_>>().join(", ")
+    ranges.iter().map(PortRange::text).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -144,7 +144,7 @@ mod tests {
     fn service(id: &str, name: &str, more: &Value, status: &Value) -> Service {
         let mut spec = json!({"Name": name, "TaskTemplate": {"ContainerSpec": {
             "Image": "nginx:1@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}}});
-        for (key, value) in more.as_object().expect("is an object") {
+        for (key, value) in more.as_object().expect("the fixture is an object") {
             spec[key] = value.clone();
         }
         serde_json::from_value(json!({
@@ -153,11 +153,11 @@ mod tests {
             "Endpoint": {"Ports": [{"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"},
                 {"Protocol": "tcp", "TargetPort": 81, "PublishedPort": 8081, "PublishMode": "host"}]},
         }))
-        .expect("is a service")
+        .expect("the fixture is a service")
     }
 
     #[test]
-    fn the_table_is_dockers() {
+    fn table_matches_docker() {
         let services = [
             service("a", "agent", &json!({"Mode": {"Global": {}}}), &json!({"RunningTasks": 2, "DesiredTasks": 3})),
             service(
@@ -180,16 +180,16 @@ aaaaaaaaaaaa   agent     global           2/3                    nginx:1        
 bbbbbbbbbbbb   web       replicated       1/5 (max 2 per node)   reg.local:5000/web:v1   *:8080->80/tcp
 cccccccccccc   job       replicated job   2/2 (4/9 completed)    nginx:1                 *:8080->80/tcp
 ";
-        assert_eq!(render_rows(FORMATS.table, &header(), services.iter().map(row)).expect("renders"), expected);
+        assert_eq!(render_rows(FORMATS.table, &header(), services.iter().map(row)).expect("the template renders"), expected);
     }
 
-    fn shown(given: &[(u32, u32, &str)]) -> String {
+    fn render(given: &[(u32, u32, &str)]) -> String {
         let configs: Vec<PortConfig> = given
             .iter()
             .map(|(published_port, target_port, protocol)| PortConfig {
                 published_port: *published_port,
                 target_port: *target_port,
-                protocol: protocol.parse().expect("is one"),
+                protocol: protocol.parse().expect("the fixture is valid"),
                 ..PortConfig::default()
             })
             .collect();
@@ -197,12 +197,12 @@ cccccccccccc   job       replicated job   2/2 (4/9 completed)    nginx:1        
     }
 
     #[test]
-    fn ports_that_follow_each_other_are_one_range() {
-        assert_eq!(shown(&[(80, 80, "tcp"), (81, 80, "tcp")]), "*:80-81->80/tcp");
-        assert_eq!(shown(&[(81, 81, "tcp"), (80, 80, "tcp")]), "*:80-81->80-81/tcp");
-        assert_eq!(shown(&[(80, 80, "tcp"), (81, 81, "tcp"), (82, 80, "tcp")]), "*:80-81->80-81/tcp, *:82->80/tcp");
-        assert_eq!(shown(&[(53, 53, "udp"), (53, 53, "tcp")]), "*:53->53/tcp, *:53->53/udp");
-        assert_eq!(shown(&[(80, 80, "tcp"), (90, 81, "tcp")]), "*:80->80/tcp, *:90->81/tcp");
-        assert_eq!(shown(&[]), "");
+    fn consecutive_ports_form_a_range() {
+        assert_eq!(render(&[(80, 80, "tcp"), (81, 80, "tcp")]), "*:80-81->80/tcp");
+        assert_eq!(render(&[(81, 81, "tcp"), (80, 80, "tcp")]), "*:80-81->80-81/tcp");
+        assert_eq!(render(&[(80, 80, "tcp"), (81, 81, "tcp"), (82, 80, "tcp")]), "*:80-81->80-81/tcp, *:82->80/tcp");
+        assert_eq!(render(&[(53, 53, "udp"), (53, 53, "tcp")]), "*:53->53/tcp, *:53->53/udp");
+        assert_eq!(render(&[(80, 80, "tcp"), (90, 81, "tcp")]), "*:80->80/tcp, *:90->81/tcp");
+        assert_eq!(render(&[]), "");
     }
 }

@@ -1,6 +1,6 @@
 //! The `service` commands.
 
-mod create;
+pub(crate) mod create;
 pub(crate) mod credentials;
 pub(crate) mod environment;
 pub(crate) mod flags;
@@ -17,9 +17,9 @@ mod scale;
 mod spec;
 pub(crate) mod update;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::inspect::InspectFlags;
 use crate::list::ListFlags;
 use crate::output::print_line;
@@ -129,54 +129,54 @@ pub(crate) struct RmArgs {
     services: Vec<String>,
 }
 
-pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         ServiceCommand::Create(args) => {
-            invocation.some_args(&args.command)?;
-            create::create(&args.flags, &args.command, session).await
+            invocation.at_least_one_arg(&args.command)?;
+            create::create(&args.flags, &args.command, cli).await
         }
         ServiceCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
-            ls::ls(&args.list, session).await
+            ls::ls(&args.list, cli).await
         }
         ServiceCommand::Logs(args) => {
             let target = invocation.one_arg(&args.target)?;
-            logs::logs(&args.flags, target, session).await
+            logs::logs(&args.flags, target, cli).await
         }
         ServiceCommand::Ps(args) => {
-            invocation.some_args(&args.services)?;
-            ps::ps(&args.tasks, &args.services, session).await
+            invocation.at_least_one_arg(&args.services)?;
+            ps::ps(&args.tasks, &args.services, cli).await
         }
         ServiceCommand::Inspect(args) => {
-            invocation.some_args(&args.services)?;
-            inspect::inspect(&args.inspect, &args.services, session).await
+            invocation.at_least_one_arg(&args.services)?;
+            inspect::inspect(&args.inspect, &args.services, cli).await
         }
         ServiceCommand::Update(args) => {
             let service = invocation.one_arg(&args.services)?;
-            update::update(&args.flags, service, session).await
+            update::update(&args.flags, service, cli).await
         }
         ServiceCommand::Scale(args) => {
-            invocation.some_args(&args.services)?;
-            scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, session).await
+            invocation.at_least_one_arg(&args.services)?;
+            scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, cli).await
         }
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;
-            rollback::rollback(args.wait, service, session).await
+            rollback::rollback(args.wait, service, cli).await
         }
         ServiceCommand::Rm(args) => {
-            invocation.some_args(&args.services)?;
-            rm(&args.services, session).await
+            invocation.at_least_one_arg(&args.services)?;
+            rm(&args.services, cli).await
         }
     }
 }
 
-async fn rm(services: &[String], session: &Session) -> Outcome {
+async fn rm(services: &[String], cli: &Cli) -> CliResult {
     let mut failures = Vec::new();
     for service in services {
-        match session.api.delete(&format!("/services/{}", escape(service))).await {
+        match cli.api.delete(&format!("/services/{}", escape(service))).await {
             Ok(()) => print_line(service)?,
             Err(failure) => failures.push(failure),
         }
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }

@@ -3,14 +3,14 @@
 //! The daemon queries the registry. An error or a timeout is only a warning, because the image may exist only on the hosts. Each node then
 //! resolves the tag itself.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use serde::Deserialize;
 use std::time::Duration;
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, Placement, Platform, RegistryAuth, TaskSpec};
 
 /// After this timeout the command continues without a digest.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Response of `GET /distribution/{name}/json`.
 #[derive(Debug, Deserialize)]
@@ -36,7 +36,7 @@ struct ImagePlatform {
 }
 
 /// Adds the default tag and, if `resolve`, the digest and the platforms. Returns a warning if the registry lookup fails.
-pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&RegistryAuth>, session: &Session) -> Option<String> {
+pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&RegistryAuth>, cli: &Cli) -> Option<String> {
     let container = task.container_spec.get_or_insert_with(ContainerSpec::default);
     // The daemon rejects invalid image references.
     let mut image = ImageReference::parse(&container.image).ok()?.with_default_tag();
@@ -46,13 +46,13 @@ pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&Regist
     }
     // A valid image reference needs no escaping in a path.
     let path = format!("/distribution/{}/json", container.image);
-    let asked = tokio::time::timeout(ANSWER_MAX, session.api.get_with::<Distribution>(&path, auth)).await;
-    let Ok(Ok(answer)) = asked else {
+    let result = tokio::time::timeout(REGISTRY_TIMEOUT, cli.api.get_with_auth::<Distribution>(&path, auth)).await;
+    let Ok(Ok(distribution)) = result else {
         return Some(warning(&container.image));
     };
-    image.digest.get_or_insert(answer.descriptor.digest);
+    image.digest.get_or_insert(distribution.descriptor.digest);
     container.image = image.familiar();
-    let platforms = platforms(answer.platforms.unwrap_or_default());
+    let platforms = platforms(distribution.platforms.unwrap_or_default());
     if !platforms.is_empty() {
         task.placement.get_or_insert_with(Placement::default).platforms = platforms;
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warning_is_dockers() {
+    fn warning_matches_docker() {
         assert_eq!(
             warning("web:1"),
             "image web:1 could not be accessed on a registry to record

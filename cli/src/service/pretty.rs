@@ -15,7 +15,7 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     let spec = &service.spec;
     let task = &spec.task_template;
     let container = task.container_spec.clone().unwrap_or_default();
-    let mut out = Out(String::new());
+    let mut out = LineWriter(String::new());
     out.line(&format!("ID:\t\t{}", service.id));
     out.line(&format!("Name:\t\t{}", spec.name));
     out.pairs("Labels:", " ", "=", &spec.labels);
@@ -48,16 +48,16 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
 }
 
 /// Builds text in which a line break precedes each line.
-struct Out(String);
+struct LineWriter(String);
 
-impl Out {
+impl LineWriter {
     fn line(&mut self, text: &str) {
         self.0.push('\n');
         self.0.push_str(text);
     }
 
     /// Adds a line unless `text` is empty.
-    fn some(&mut self, label: &str, text: &str) {
+    fn non_empty(&mut self, label: &str, text: &str) {
         if !text.is_empty() {
             self.line(&format!("{label}{text}"));
         }
@@ -78,7 +78,7 @@ impl Out {
     }
 }
 
-fn mode(out: &mut Out, service: &Service) {
+fn mode(out: &mut LineWriter, service: &Service) {
     let mode = &service.spec.mode;
     if mode.global.is_some() {
         out.line("Service Mode:\tGlobal");
@@ -92,7 +92,7 @@ fn mode(out: &mut Out, service: &Service) {
     }
 }
 
-fn update_status(out: &mut Out, status: &UpdateStatus, now: Timestamp) {
+fn update_status(out: &mut LineWriter, status: &UpdateStatus, now: Timestamp) {
     out.line("UpdateStatus:");
     out.line(&format!(" State:\t\t{}", status.state));
     if let Some(started) = status.started_at {
@@ -104,7 +104,7 @@ fn update_status(out: &mut Out, status: &UpdateStatus, now: Timestamp) {
     out.line(&format!(" Message:\t{}", status.message));
 }
 
-fn placement(out: &mut Out, task: &TaskSpec) {
+fn placement(out: &mut LineWriter, task: &TaskSpec) {
     out.line("Placement:");
     let Some(placement) = &task.placement else {
         return;
@@ -126,7 +126,7 @@ fn placement(out: &mut Out, task: &TaskSpec) {
     }
 }
 
-fn update_config(out: &mut Out, title: &str, order: &str, config: &UpdateConfig) {
+fn update_config(out: &mut LineWriter, title: &str, order: &str, config: &UpdateConfig) {
     out.line(title);
     out.line(&format!(" Parallelism:\t{}", config.parallelism));
     if config.delay > 0 {
@@ -140,21 +140,21 @@ fn update_config(out: &mut Out, title: &str, order: &str, config: &UpdateConfig)
     out.line(&format!(" {order}{}", config.order.map_or("", |order| order.as_str())));
 }
 
-fn container_part(out: &mut Out, container: &ContainerSpec) {
+fn container_part(out: &mut LineWriter, container: &ContainerSpec) {
     let words = |words: &[String]| words.iter().map(|word| format!("{word} ")).collect::<String>();
     out.line("ContainerSpec:");
     out.line(&format!(" Image:\t\t{}", container.image));
-    out.some(" Args:\t\t", &words(&container.args));
-    out.some(" Env:\t\t", &words(&container.env));
-    out.some(" Dir:\t\t", &container.dir);
+    out.non_empty(" Args:\t\t", &words(&container.args));
+    out.non_empty(" Env:\t\t", &words(&container.env));
+    out.non_empty(" Dir:\t\t", &container.dir);
     if let Some(init) = container.init {
         out.line(&format!(" Init:\t\t{init}"));
     }
-    out.some(" User: ", &container.user);
+    out.non_empty(" User: ", &container.user);
     if !container.capability_add.is_empty() || !container.capability_drop.is_empty() {
         out.line("Capabilities:");
-        out.some(" Add: ", &container.capability_add.join(", "));
-        out.some(" Drop: ", &container.capability_drop.join(", "));
+        out.non_empty(" Add: ", &container.capability_add.join(", "));
+        out.non_empty(" Drop: ", &container.capability_drop.join(", "));
     }
     out.pairs("SysCtls:", " ", ": ", &container.sysctls);
     let ulimits = container.ulimits.iter().map(|u| (u.name.clone(), format!("{}:{}", u.soft, u.hard))).collect();
@@ -166,7 +166,7 @@ fn container_part(out: &mut Out, container: &ContainerSpec) {
     files(out, "Secrets:", secrets.collect());
 }
 
-fn mounts(out: &mut Out, mounts: &[Mount]) {
+fn mounts(out: &mut LineWriter, mounts: &[Mount]) {
     if mounts.is_empty() {
         return;
     }
@@ -179,7 +179,7 @@ fn mounts(out: &mut Out, mounts: &[Mount]) {
     }
 }
 
-fn files(out: &mut Out, title: &str, files: Vec<(Option<&swarm_types::FileTarget>, &String)>) {
+fn files(out: &mut LineWriter, title: &str, files: Vec<(Option<&swarm_types::FileTarget>, &String)>) {
     if files.is_empty() {
         return;
     }
@@ -190,17 +190,17 @@ fn files(out: &mut Out, title: &str, files: Vec<(Option<&swarm_types::FileTarget
     }
 }
 
-fn log_driver(out: &mut Out, task: &TaskSpec) {
+fn log_driver(out: &mut LineWriter, task: &TaskSpec) {
     let Some(driver) = &task.log_driver else {
         return;
     };
     out.line("Log Driver:");
-    out.some(" Name:\t\t", &driver.name);
+    out.non_empty(" Name:\t\t", &driver.name);
     out.pairs(" LogOpts:", "  ", ":       ", &driver.options);
     out.line("");
 }
 
-fn resources(out: &mut Out, task: &TaskSpec) {
+fn resources(out: &mut LineWriter, task: &TaskSpec) {
     let Some(resources) = &task.resources else {
         return;
     };
@@ -214,7 +214,7 @@ fn resources(out: &mut Out, task: &TaskSpec) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a few digits are shown")]
-fn amounts(out: &mut Out, title: &str, nano_cpus: i64, memory_bytes: i64, pids: i64) {
+fn amounts(out: &mut LineWriter, title: &str, nano_cpus: i64, memory_bytes: i64, pids: i64) {
     if nano_cpus <= 0 && memory_bytes <= 0 && pids <= 0 {
         return;
     }
@@ -230,7 +230,7 @@ fn amounts(out: &mut Out, title: &str, nano_cpus: i64, memory_bytes: i64, pids: 
     }
 }
 
-fn ports(out: &mut Out, service: &Service) {
+fn ports(out: &mut LineWriter, service: &Service) {
     if service.endpoint.ports.is_empty() {
         return;
     }
@@ -244,7 +244,7 @@ fn ports(out: &mut Out, service: &Service) {
     out.0.push(' ');
 }
 
-fn healthcheck(out: &mut Out, health: &HealthConfig) {
+fn healthcheck(out: &mut LineWriter, health: &HealthConfig) {
     out.line(" Healthcheck:");
     out.line(&format!("  Interval = {}", duration::format(health.interval)));
     out.line(&format!("  Retries = {}", health.retries));
@@ -265,19 +265,19 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn shown(service: serde_json::Value) -> String {
+    fn render(service: serde_json::Value) -> String {
         let mut json = json!({"ID": "a".repeat(25), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z",
             "UpdatedAt": "2024-01-01T00:00:00Z"});
-        for (key, value) in service.as_object().expect("is an object") {
+        for (key, value) in service.as_object().expect("the fixture is an object") {
             json[key] = value.clone();
         }
-        let service: Service = serde_json::from_value(json).expect("is a service");
-        pretty(&service, Timestamp::parse("2024-01-01T01:00:00Z").expect("is a time"))
+        let service: Service = serde_json::from_value(json).expect("the fixture is a service");
+        pretty(&service, Timestamp::parse("2024-01-01T01:00:00Z").expect("the fixture is a time"))
     }
 
     #[test]
-    fn a_plain_global_service() {
-        let text = shown(json!({"Spec": {"Name": "agent", "TaskTemplate": {"ContainerSpec": {"Image": "nginx"}},
+    fn renders_a_minimal_global_service() {
+        let text = render(json!({"Spec": {"Name": "agent", "TaskTemplate": {"ContainerSpec": {"Image": "nginx"}},
             "Mode": {"Global": {}}, "EndpointSpec": {"Mode": "vip"}}}));
         assert_eq!(
             text,
@@ -286,10 +286,10 @@ mod tests {
     }
 
     #[test]
-    fn a_service_with_everything() {
+    fn renders_all_fields_of_a_service() {
         let update = json!({"Parallelism": 1, "Delay": 10_000_000_000_i64, "FailureAction": "pause",
             "Monitor": 5_000_000_000_i64, "MaxFailureRatio": 0.5, "Order": "stop-first"});
-        let text = shown(json!({
+        let text = render(json!({
             "Spec": {
                 "Name": "web", "Labels": {"a": "b", "c": ""},
                 "TaskTemplate": {

@@ -1,60 +1,60 @@
 //! `service ps`: lists the tasks of services.
 
-use crate::cli::Session;
-use crate::error::{Failure, Outcome};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
 use crate::node;
 use crate::query::Filters;
 use crate::task_table::{TaskFlags, print_tasks};
 use swarm_types::{Service, Task};
 
 /// Unknown services are reported after the table.
-pub(super) async fn ps(flags: &TaskFlags, services: &[String], session: &Session) -> Outcome {
+pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> CliResult {
     let mut by_id = Filters::default();
     let mut by_name = Filters::default();
     for service in services {
         by_id.add("id", service);
         by_name.add("name", service);
     }
-    let (by_id, by_name) = (by_id.on("/services", &[]), by_name.on("/services", &[]));
+    let (by_id, by_name) = (by_id.url("/services", &[]), by_name.url("/services", &[]));
     let (by_id, by_name) =
-        futures_util::future::try_join(session.api.get::<Vec<Service>>(&by_id), session.api.get::<Vec<Service>>(&by_name)).await?;
+        futures_util::future::try_join(cli.api.get::<Vec<Service>>(&by_id), cli.api.get::<Vec<Service>>(&by_name)).await?;
     let mut filters = Filters::parse(&flags.filter);
     let mut missing = Vec::new();
     let mut found = false;
-    for word in services {
-        match find(word, &by_id, &by_name)? {
+    for name_or_id in services {
+        match find(name_or_id, &by_id, &by_name)? {
             Some(id) => {
                 filters.add("service", &id);
                 found = true;
             }
-            None => missing.push(Failure::new(format!("no such service: {word}"))),
+            None => missing.push(CliError::new(format!("no such service: {name_or_id}"))),
         }
     }
     if found {
-        for word in filters.take("node") {
-            filters.add("node", &node::reference(&word, session).await?);
+        for name_or_id in filters.take("node") {
+            filters.add("node", &node::resolve_self(&name_or_id, cli).await?);
         }
-        let tasks: Vec<Task> = session.api.get(&filters.on("/tasks", &[])).await?;
+        let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
         // Docker prints full ids here, but truncated ids in `node ps` and `stack ps`.
         let mut flags = flags.clone();
         if flags.quiet == Some(true) {
             flags.no_trunc = Some(true);
         }
-        print_tasks(&flags, tasks, session).await?;
+        print_tasks(&flags, tasks, cli).await?;
     }
-    Failure::join(missing)
+    CliError::join(missing)
 }
 
 /// Resolves a full id, a name or an id prefix, in that order.
-fn find(word: &str, by_id: &[Service], by_name: &[Service]) -> Outcome<Option<String>> {
-    let exact = by_id.iter().find(|service| service.id.as_str() == word);
-    let named = || by_name.iter().find(|service| service.spec.name == word);
+fn find(name_or_id: &str, by_id: &[Service], by_name: &[Service]) -> CliResult<Option<String>> {
+    let exact = by_id.iter().find(|service| service.id.as_str() == name_or_id);
+    let named = || by_name.iter().find(|service| service.spec.name == name_or_id);
     if let Some(service) = exact.or_else(named) {
         return Ok(Some(service.id.to_string()));
     }
-    let mut starting = by_id.iter().filter(|service| service.id.as_str().starts_with(word));
+    let mut starting = by_id.iter().filter(|service| service.id.as_str().starts_with(name_or_id));
     match (starting.next(), starting.next()) {
-        (Some(_), Some(_)) => Err(Failure::new(format!("multiple services found with provided prefix: {word}"))),
+        (Some(_), Some(_)) => Err(CliError::new(format!("multiple services found with provided prefix: {name_or_id}"))),
         (only, _) => Ok(only.map(|service| service.id.to_string())),
     }
 }
@@ -69,16 +69,16 @@ mod tests {
             "ID": format!("{id:0<25}"), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z",
             "UpdatedAt": "2024-01-01T00:00:00Z", "Spec": {"Name": name},
         }))
-        .expect("is a service")
+        .expect("the fixture is a service")
     }
 
-    fn found(word: &str) -> Result<Option<String>, String> {
+    fn found(name_or_id: &str) -> Result<Option<String>, String> {
         let all = [service("abc1", "web"), service("abc2", "api"), service("xyz", "abc")];
-        find(word, &all, &all).map_err(|e| e.to_string())
+        find(name_or_id, &all, &all).map_err(|e| e.to_string())
     }
 
     #[test]
-    fn a_name_comes_before_the_beginning_of_an_id() {
+    fn a_name_takes_precedence_over_an_id_prefix() {
         assert_eq!(found("abc"), Ok(Some(format!("{:0<25}", "xyz"))));
         assert_eq!(found("abc1"), Ok(Some(format!("{:0<25}", "abc1"))));
         assert_eq!(found("ab"), Err("multiple services found with provided prefix: ab".into()));

@@ -1,42 +1,42 @@
 //! `service scale`: sets the replica counts of services.
 
 use super::progress;
-use super::update::Stored;
-use crate::cli::Session;
+use super::update::StoredService;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 
 /// Scales every service even if some fail, then waits for each unless `detach`.
-pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation, session: &Session) -> Outcome {
-    let pairs = args.iter().map(|arg| specifier(arg, invocation)).collect::<Outcome<Vec<_>>>()?;
+pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation, cli: &Cli) -> CliResult {
+    let pairs = args.iter().map(|arg| specifier(arg, invocation)).collect::<CliResult<Vec<_>>>()?;
     let mut failures = Vec::new();
     let mut scaled = Vec::new();
     for (service, replicas) in pairs {
-        match scale_one(service, replicas, session).await {
+        match scale_one(service, replicas, cli).await {
             Ok(replicas) => {
                 print_line(&format!("{service} scaled to {replicas}"))?;
                 scaled.push(service);
             }
-            Err(failure) => failures.push(failure.about(service)),
+            Err(failure) => failures.push(failure.context(service)),
         }
     }
-    if !detach && let Err(failure) = progress::wait_for_all(&scaled, false, session).await {
+    if !detach && let Err(failure) = progress::wait_for_all(&scaled, false, cli).await {
         failures.push(failure);
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }
 
-fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> Outcome<(&'a str, &'a str)> {
+fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> CliResult<(&'a str, &'a str)> {
     arg.split_once('=').filter(|(service, replicas)| !service.is_empty() && !replicas.is_empty()).ok_or_else(|| {
         let Invocation { path, usage, about, .. } = invocation;
-        Failure::new(format!("invalid scale specifier '{arg}'.\nSee '{path} --help'.\n\nUsage:  {usage}\n\n{about}"))
+        CliError::new(format!("invalid scale specifier '{arg}'.\nSee '{path} --help'.\n\nUsage:  {usage}\n\n{about}"))
     })
 }
 
-async fn scale_one(service: &str, replicas: &str, session: &Session) -> Outcome<u64> {
-    let replicas = values::decimal(replicas).map_err(|why| Failure::new(format!("invalid replicas value {replicas}: {why}")))?;
-    let stored = Stored::read(service, session).await?;
+async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
+    let replicas = values::decimal(replicas).map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
+    let stored = StoredService::read(service, cli).await?;
     let before = stored.spec()?;
     let mut after = before.clone();
     if let Some(replicated) = &mut after.mode.replicated {
@@ -46,7 +46,7 @@ async fn scale_one(service: &str, replicas: &str, session: &Session) -> Outcome<
     } else {
         return Err("scale can only be used with replicated or replicated-job mode".into());
     }
-    for warning in stored.store(&before, &after, None, session).await? {
+    for warning in stored.store(&before, &after, None, cli).await? {
         warn(&warning);
     }
     Ok(replicas)

@@ -1,52 +1,41 @@
 //! `stack deploy`: creates and updates the objects of a stack.
 
 use super::rm::NamedNetwork;
-use super::{DeployArgs, files, of_stack};
-use crate::cli::Session;
-use crate::error::{Failure, Outcome};
+use super::{DeployArgs, files, with_stack_filter};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::query::{Filters, escape};
-use crate::service::{credentials, payloads::ids_of, pin, progress, update::Stored};
-use serde::{Deserialize, Serialize};
+use crate::service::{create::CreateResponse, credentials, payloads::ids_by_name, pin, progress, update::StoredService};
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fmt;
 use swarm_compose::{IMAGE_LABEL, Stack, StackNetwork, StackService};
 use swarm_types::validate::PREDEFINED_NETWORKS;
 use swarm_types::{LocalNodeState, NetworkCreated, PayloadSpec, RegistryAuth, SCOPE_SWARM, Service, ServiceSpec, Version};
 
 /// When to query the registry for an image's digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Resolve {
+pub(super) enum ResolveImage {
     Always,
     /// Only if the compose file names a different image than before.
     Changed,
     Never,
 }
 
-pub(super) fn resolve_mode(text: &str) -> Result<Resolve, String> {
+pub(super) fn resolve_mode(text: &str) -> Result<ResolveImage, String> {
     match text {
-        "always" => Ok(Resolve::Always),
-        "changed" => Ok(Resolve::Changed),
-        "never" => Ok(Resolve::Never),
+        "always" => Ok(ResolveImage::Always),
+        "changed" => Ok(ResolveImage::Changed),
+        "never" => Ok(ResolveImage::Never),
         other => Err(format!("Invalid option {other} for flag --resolve-image")),
     }
 }
 
-impl fmt::Display for Resolve {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Always => "always",
-            Self::Changed => "changed",
-            Self::Never => "never",
-        })
-    }
-}
-
 /// Creates missing objects and updates existing ones. After an error, the objects created so far remain.
-pub(super) async fn deploy(args: &DeployArgs, name: &str, session: &Session) -> Outcome {
+pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
     let project = args.files.load(true)?;
-    let stack = project.stack(name, &files::surroundings(&[])).map_err(|error| Failure::new(error.to_string()))?;
+    let stack = project.stack(name, &files::load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
     stack.warnings.iter().for_each(|warning| warn(warning));
     if args.detach.is_none() {
         warn(
@@ -54,85 +43,85 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, session: &Session) -> 
              In a future release, --detach=false will become the default.",
         );
     }
-    let info = session.api.swarm_info().await?;
+    let info = cli.api.swarm_info().await?;
     if info.local_node_state != LocalNodeState::Active || !info.control_available {
         return Err("this node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again".into());
     }
-    let there = existing(name, session).await?;
+    let deployed = deployed_services(name, cli).await?;
     if args.prune.unwrap_or_default() {
-        prune(&stack, &there, session).await?;
+        prune(&stack, &deployed, cli).await?;
     }
-    check_external(&stack.external_networks, session).await?;
-    create_networks(&stack.networks, name, session).await?;
+    check_external(&stack.external_networks, cli).await?;
+    create_networks(&stack.networks, name, cli).await?;
     for (kind, specs) in [("secret", &stack.secrets), ("config", &stack.configs)] {
         for spec in specs {
-            store_payload(kind, spec, session).await?;
+            store_payload(kind, spec, cli).await?;
         }
     }
     let mut ids = Vec::with_capacity(stack.services.len());
-    let payloads = Payloads::read(&stack, session).await?;
+    let payloads = PayloadIds::read(&stack, cli).await?;
     for service in stack.services {
-        ids.push(store_service(service, &there, &payloads, args, session).await?);
+        ids.push(store_service(service, &deployed, &payloads, args, cli).await?);
     }
     if args.detach.unwrap_or(true) {
         return Ok(());
     }
-    progress::wait_for_all(&ids, args.quiet.unwrap_or_default(), session).await
+    progress::wait_for_all(&ids, args.quiet.unwrap_or_default(), cli).await
 }
 
 /// Returns the deployed services of the stack by name.
-async fn existing(name: &str, session: &Session) -> Outcome<BTreeMap<String, Service>> {
-    let services: Vec<Service> = session.api.get(&of_stack(Filters::default(), name).on("/services", &[])).await?;
+async fn deployed_services(name: &str, cli: &Cli) -> CliResult<BTreeMap<String, Service>> {
+    let services: Vec<Service> = cli.api.get(&with_stack_filter(Filters::default(), name).url("/services", &[])).await?;
     Ok(services.into_iter().map(|service| (service.spec.name.clone(), service)).collect())
 }
 
 /// Removes services that the compose files no longer define.
-async fn prune(stack: &Stack, there: &BTreeMap<String, Service>, session: &Session) -> Outcome {
+async fn prune(stack: &Stack, deployed: &BTreeMap<String, Service>, cli: &Cli) -> CliResult {
     let mut failures = Vec::new();
-    for (name, service) in there.iter().filter(|(name, _)| stack.services.iter().all(|wanted| wanted.spec.name != **name)) {
+    for (name, service) in deployed.iter().filter(|(name, _)| stack.services.iter().all(|desired| desired.spec.name != **name)) {
         print_line(&format!("Removing service {name}"))?;
-        if let Err(failure) = session.api.delete(&format!("/services/{}", service.id)).await {
+        if let Err(failure) = cli.api.delete(&format!("/services/{}", service.id)).await {
             failures.push(failure);
         }
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }
 
 /// Checks that the external networks exist and have swarm scope.
-async fn check_external(names: &[String], session: &Session) -> Outcome {
+async fn check_external(names: &[String], cli: &Cli) -> CliResult {
     #[derive(Deserialize)]
-    struct Found {
+    struct NetworkScope {
         #[serde(rename = "Scope", default)]
         scope: String,
     }
     for name in names.iter().filter(|name| !PREDEFINED_NETWORKS.contains(&name.as_str())) {
-        let Some(text) = session.api.find_text(&format!("/networks/{}", escape(name))).await? else {
-            return Err(Failure::new(format!(
+        let Some(text) = cli.api.find_text(&format!("/networks/{}", escape(name))).await? else {
+            return Err(CliError::new(format!(
                 "network {name:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
             )));
         };
-        let found: Found = serde_json::from_str(&text).map_err(|error| Failure::new(format!("Error reading JSON: {error}")))?;
-        if found.scope != SCOPE_SWARM {
-            return Err(Failure::new(format!(
+        let network: NetworkScope = serde_json::from_str(&text).map_err(|error| CliError::new(format!("Error reading JSON: {error}")))?;
+        if network.scope != SCOPE_SWARM {
+            return Err(CliError::new(format!(
                 "network {name:?} is declared as external, but it is not in the right scope: {:?} instead of {SCOPE_SWARM:?}",
-                found.scope
+                network.scope
             )));
         }
     }
     Ok(())
 }
 
-async fn create_networks(networks: &[StackNetwork], stack: &str, session: &Session) -> Outcome {
+async fn create_networks(networks: &[StackNetwork], stack: &str, cli: &Cli) -> CliResult {
     if networks.is_empty() {
         return Ok(());
     }
-    let there: Vec<NamedNetwork> = session.api.get(&of_stack(Filters::default(), stack).on("/networks", &[])).await?;
-    for network in networks.iter().filter(|network| there.iter().all(|there| there.name != network.name)) {
+    let deployed: Vec<NamedNetwork> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/networks", &[])).await?;
+    for network in networks.iter().filter(|network| deployed.iter().all(|other| other.name != network.name)) {
         print_line(&format!("Creating network {}", network.name))?;
         let mut create = network.create.clone();
         create.name.clone_from(&network.name);
-        let made: Outcome<NetworkCreated> = session.api.post("/networks/create", &create).await;
-        made.map_err(|failure| failure.about(&format!("failed to create network {}", network.name)))?;
+        let created: CliResult<NetworkCreated> = cli.api.post("/networks/create", &create).await;
+        created.map_err(|failure| failure.context(&format!("failed to create network {}", network.name)))?;
     }
     Ok(())
 }
@@ -147,38 +136,38 @@ struct StoredPayload {
 }
 
 /// Creates or updates a secret or config. Only the labels can change: the daemon rejects different data.
-async fn store_payload(kind: &str, spec: &PayloadSpec, session: &Session) -> Outcome {
+async fn store_payload(kind: &str, spec: &PayloadSpec, cli: &Cli) -> CliResult {
     let name = &spec.name;
-    let Some(text) = session.api.find_text(&format!("/{kind}s/{}", escape(name))).await? else {
+    let Some(text) = cli.api.find_text(&format!("/{kind}s/{}", escape(name))).await? else {
         print_line(&format!("Creating {kind} {name}"))?;
-        let made: Outcome<Value> = session.api.post(&format!("/{kind}s/create"), spec).await;
-        return made.map(drop).map_err(|failure| failure.about(&format!("failed to create {kind} {name}")));
+        let created: CliResult<Value> = cli.api.post(&format!("/{kind}s/create"), spec).await;
+        return created.map(drop).map_err(|failure| failure.context(&format!("failed to create {kind} {name}")));
     };
-    let stored: StoredPayload = serde_json::from_str(&text).map_err(|error| Failure::new(format!("Error reading JSON: {error}")))?;
+    let stored: StoredPayload = serde_json::from_str(&text).map_err(|error| CliError::new(format!("Error reading JSON: {error}")))?;
     let path = format!("/{kind}s/{}/update?version={}", stored.id, stored.version.index);
-    let updated = session.api.post_empty(&path, Some(spec)).await;
-    updated.map_err(|failure| failure.about(&format!("failed to update {kind} {name}")))
+    let updated = cli.api.post_empty(&path, Some(spec)).await;
+    updated.map_err(|failure| failure.context(&format!("failed to update {kind} {name}")))
 }
 
 /// Ids, by name, of the secrets and configs that the stack's services use.
 #[derive(Default)]
-struct Payloads {
+struct PayloadIds {
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
 }
 
-impl Payloads {
-    async fn read(stack: &Stack, session: &Session) -> Outcome<Self> {
+impl PayloadIds {
+    async fn read(stack: &Stack, cli: &Cli) -> CliResult<Self> {
         let containers = || stack.services.iter().filter_map(|service| service.spec.task_template.container_spec.as_ref());
         let secrets = containers().flat_map(|container| &container.secrets).map(|secret| secret.secret_name.as_str());
         let configs = containers().flat_map(|container| &container.configs).map(|config| config.config_name.as_str());
-        Ok(Self { secrets: ids_of("secret", secrets, session).await?, configs: ids_of("config", configs, session).await? })
+        Ok(Self { secrets: ids_by_name("secret", secrets, cli).await?, configs: ids_by_name("config", configs, cli).await? })
     }
 
-    fn fill_in(&self, service: &mut StackService) -> Outcome {
+    fn fill_in(&self, service: &mut StackService) -> CliResult {
         let key = service.key.clone();
         let Some(container) = service.spec.task_template.container_spec.as_mut() else { return Ok(()) };
-        let missing = |kind: &str, name: &str| Failure::new(format!("service {key}: {kind} not found: {name}"));
+        let missing = |kind: &str, name: &str| CliError::new(format!("service {key}: {kind} not found: {name}"));
         for secret in &mut container.secrets {
             let id = self.secrets.get(&secret.secret_name).ok_or_else(|| missing("secret", &secret.secret_name))?;
             secret.secret_id.clone_from(id);
@@ -194,53 +183,53 @@ impl Payloads {
 /// Creates or updates a service and returns its id.
 async fn store_service(
     mut service: StackService,
-    there: &BTreeMap<String, Service>,
-    payloads: &Payloads,
+    deployed: &BTreeMap<String, Service>,
+    payloads: &PayloadIds,
     args: &DeployArgs,
-    session: &Session,
-) -> Outcome<String> {
+    cli: &Cli,
+) -> CliResult<String> {
     payloads.fill_in(&mut service)?;
     let StackService { spec, .. } = &mut service;
     let name = spec.name.clone();
     let resolve = args.resolve_image;
     let image = spec.task_template.container_spec.as_ref().filter(|_| args.with_registry_auth.unwrap_or_default());
     let auth = match image {
-        Some(container) => credentials::of_image(&container.image, session)?,
+        Some(container) => credentials::for_image(&container.image, cli)?,
         None => None,
     };
     let auth = auth.as_ref();
-    let Some(stored) = there.get(&name) else {
+    let Some(stored) = deployed.get(&name) else {
         print_line(&format!("Creating service {name}"))?;
-        let warning = pin::pin(&mut spec.task_template, resolve != Resolve::Never, auth, session).await;
-        let answer: Outcome<Answer> = session.api.post_with("/services/create", spec, auth).await;
-        let answer = answer.map_err(|failure| failure.about(&format!("failed to create service {name}")))?;
-        answer.warnings.into_iter().flatten().chain(warning).for_each(|warning| warn(&warning));
-        return Ok(answer.id);
+        let warning = pin::pin(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
+        let response: CliResult<CreateResponse> = cli.api.post_with_auth("/services/create", spec, auth).await;
+        let response = response.map_err(|failure| failure.context(&format!("failed to create service {name}")))?;
+        response.warnings.into_iter().flatten().chain(warning).for_each(|warning| warn(&warning));
+        return Ok(response.id);
     };
     print_line(&format!("Updating service {name} (id: {})", stored.id))?;
     // The fields that are carried over must come from the version being replaced, so read the service again.
-    let fresh = Stored::read(stored.id.as_str(), session).await?;
+    let fresh = StoredService::read(stored.id.as_str(), cli).await?;
     let before = fresh.spec()?;
-    let warning = keep_image(spec, &before, resolve, auth, session).await;
+    let warning = resolve_updated_image(spec, &before, resolve, auth, cli).await;
     // Resetting the counter of an earlier `--force` would make the next `--force` ineffective.
     spec.task_template.force_update = before.task_template.force_update;
-    let warnings = fresh.replace(spec, auth, session).await;
-    let warnings = warnings.map_err(|failure| failure.about(&format!("failed to update service {name}")))?;
+    let warnings = fresh.replace(spec, auth, cli).await;
+    let warnings = warnings.map_err(|failure| failure.context(&format!("failed to update service {name}")))?;
     warnings.into_iter().chain(warning).for_each(|warning| warn(&warning));
     Ok(stored.id.to_string())
 }
 
 /// Pins the image. If the image is unchanged and `resolve` allows it, reuses the deployed digest and platforms instead.
-async fn keep_image(
+async fn resolve_updated_image(
     spec: &mut ServiceSpec,
     before: &ServiceSpec,
-    resolve: Resolve,
+    resolve: ResolveImage,
     auth: Option<&RegistryAuth>,
-    session: &Session,
+    cli: &Cli,
 ) -> Option<String> {
     let same = before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL);
-    if resolve == Resolve::Always || !same {
-        return pin::pin(&mut spec.task_template, resolve != Resolve::Never, auth, session).await;
+    if resolve == ResolveImage::Always || !same {
+        return pin::pin(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
     }
     let (kept, task) = (&before.task_template, &mut spec.task_template);
     if let (Some(kept), Some(container)) = (&kept.container_spec, &mut task.container_spec) {
@@ -252,12 +241,4 @@ async fn keep_image(
         placement.platforms.clone_from(&kept.platforms);
     }
     None
-}
-
-#[derive(Debug, Deserialize, Serialize)]
-struct Answer {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "Warnings", default)]
-    warnings: Option<Vec<String>>,
 }

@@ -1,10 +1,10 @@
 //! Loads the compose files that the command line names.
 
-use crate::error::{Failure, Outcome};
-use crate::service::environment::{open_error, own_variable};
+use crate::error::{CliError, CliResult};
+use crate::service::environment::{open_error, process_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use swarm_compose::{Project, Source, Surroundings, load};
+use swarm_compose::{LoadOptions, Project, Source, load};
 
 /// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
@@ -21,7 +21,7 @@ pub(super) struct FileFlags {
 
 impl FileFlags {
     /// Loads and merges the files. Later files override earlier ones.
-    pub(super) fn load(&self, interpolate: bool) -> Outcome<Project> {
+    pub(super) fn load(&self, interpolate: bool) -> CliResult<Project> {
         if self.compose_file.iter().all(|file| file.is_empty()) {
             return Err("specify a Compose file (with --compose-file)".into());
         }
@@ -30,20 +30,20 @@ impl FileFlags {
             sources.push(source(file, at == 0)?);
         }
         let profiles = self.profiles();
-        let around = Surroundings { interpolate, ..surroundings(&profiles) };
-        load(&sources, &around).map_err(|error| Failure::new(error.to_string()))
+        let load_options = LoadOptions { interpolate, ..load_options(&profiles) };
+        load(&sources, &load_options).map_err(|error| CliError::new(error.to_string()))
     }
 
     fn profiles(&self) -> Vec<String> {
-        let of_environment = own_variable(PROFILES).unwrap_or_default();
+        let of_environment = process_variable(PROFILES).unwrap_or_default();
         let named = of_environment.split(',').filter(|profile| !profile.is_empty()).map(str::to_owned);
         self.profile.iter().cloned().chain(named).collect()
     }
 }
 
 /// Gives the compose loader access to this host's environment variables and files.
-pub(super) fn surroundings(profiles: &[String]) -> Surroundings<'_> {
-    Surroundings { variables: &own_variable, read: &read, interpolate: true, profiles }
+pub(super) fn load_options(profiles: &[String]) -> LoadOptions<'_> {
+    LoadOptions { variables: &process_variable, read: &read, interpolate: true, profiles }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
@@ -54,15 +54,15 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Reads a file. `-` means standard input, but only as the first file.
-fn source(file: &str, first: bool) -> Outcome<Source> {
+fn source(file: &str, first: bool) -> CliResult<Source> {
     let here = std::env::current_dir()?;
     if file == "-" && first {
         let mut text = String::new();
         std::io::stdin().read_to_string(&mut text)?;
-        return Ok(Source { name: "stdin".into(), folder: here, text });
+        return Ok(Source { name: "stdin".into(), dir: here, text });
     }
-    let bytes = std::fs::read(file).map_err(|error| Failure::new(open_error(file, &error)))?;
-    let text = String::from_utf8(bytes).map_err(|error| Failure::new(format!("failed to parse {file}: {error}")))?;
-    let folder = here.join(Path::new(file).parent().unwrap_or(Path::new("")));
-    Ok(Source { name: file.to_owned(), folder: folder.components().collect::<PathBuf>(), text })
+    let bytes = std::fs::read(file).map_err(|error| CliError::new(open_error(file, &error)))?;
+    let text = String::from_utf8(bytes).map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;
+    let dir = here.join(Path::new(file).parent().unwrap_or(Path::new("")));
+    Ok(Source { name: file.to_owned(), dir: dir.components().collect::<PathBuf>(), text })
 }

@@ -1,8 +1,8 @@
 //! `stack ls`: counts services by their stack namespace label.
 
-use crate::cli::Session;
-use crate::error::Outcome;
-use crate::list::{choose, print_rows};
+use crate::cli::Cli;
+use crate::error::CliResult;
+use crate::list::{choose_format, print_rows};
 use crate::query::Filters;
 use std::collections::BTreeMap;
 use swarm_compose::NAMESPACE_LABEL;
@@ -11,10 +11,10 @@ use swarm_types::Service;
 
 const FORMATS: Formats = Formats { table: "table {{.Name}}\t{{.Services}}", raw: None, raw_quiet: None, quiet: "{{.Name}}" };
 
-pub(super) async fn ls(format: Option<&str>, session: &Session) -> Outcome {
+pub(super) async fn ls(format: Option<&str>, cli: &Cli) -> CliResult {
     let mut filters = Filters::default();
     filters.add("label", NAMESPACE_LABEL);
-    let services: Vec<Service> = session.api.get(&filters.on("/services", &[])).await?;
+    let services: Vec<Service> = cli.api.get(&filters.url("/services", &[])).await?;
     let mut stacks: BTreeMap<&str, usize> = BTreeMap::new();
     for name in services.iter().filter_map(|service| service.spec.labels.get(NAMESPACE_LABEL)) {
         *stacks.entry(name).or_default() += 1;
@@ -25,5 +25,5 @@ pub(super) async fn ls(format: Option<&str>, session: &Session) -> Outcome {
     let rows = stacks
         .into_iter()
         .map(|(name, count)| Row::new("formatter.stackContext").column("Name", name).column("Services", count.to_string()));
-    print_rows(&FORMATS, choose(format, "", false), false, &header, rows)
+    print_rows(&FORMATS, choose_format(format, "", false), false, &header, rows)
 }

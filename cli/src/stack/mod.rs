@@ -5,15 +5,15 @@ mod files;
 mod ls;
 mod rm;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::{print, warn};
 use crate::query::Filters;
 use crate::service;
 use crate::task_table::{TaskFlags, print_tasks};
 use files::FileFlags;
-use swarm_compose::{NAMESPACE_LABEL, Surroundings};
+use swarm_compose::{LoadOptions, NAMESPACE_LABEL};
 use swarm_types::Task;
 
 #[derive(clap::Subcommand, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct ConfigArgs {
     #[command(flatten)]
     files: FileFlags,
     /// Skip interpolation and output only merged config
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     skip_interpolation: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -54,19 +54,19 @@ pub(crate) struct DeployArgs {
     #[command(flatten)]
     files: FileFlags,
     /// Exit immediately instead of waiting for the stack services to converge (default true)
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     detach: Option<bool>,
     /// Prune services that are no longer referenced
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     prune: Option<bool>,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     quiet: Option<bool>,
     /// Query the registry to resolve image digest and supported platforms ("always", "changed", "never") (default "always")
     #[arg(long, value_name = "string", default_value = "always", value_parser = deploy::resolve_mode)]
-    resolve_image: deploy::Resolve,
+    resolve_image: deploy::ResolveImage,
     /// Send registry authentication details to Swarm agents
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     with_registry_auth: Option<bool>,
     #[arg(hide = true)]
     stacks: Vec<String>,
@@ -91,7 +91,7 @@ pub(crate) struct PsArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Do not wait for stack removal (default true)
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     detach: Option<bool>,
     #[arg(hide = true)]
     stacks: Vec<String>,
@@ -105,74 +105,74 @@ pub(crate) struct ServicesArgs {
     stacks: Vec<String>,
 }
 
-pub(crate) async fn run(command: StackCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         StackCommand::Config(args) => {
             invocation.no_args(&args.args)?;
             let interpolate = !args.skip_interpolation.unwrap_or_default();
             let project = args.files.load(interpolate)?;
-            let said = |error: swarm_compose::ComposeError| Failure::new(error.to_string());
-            project.open_ports().map_err(said)?.iter().for_each(|warning| warn(warning));
-            let around = Surroundings { interpolate, ..files::surroundings(&[]) };
-            print(&project.to_yaml(&around).map_err(said)?)
+            let to_cli_error = |error: swarm_compose::ComposeError| CliError::new(error.to_string());
+            project.host_ip_warnings().map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
+            let load_options = LoadOptions { interpolate, ..files::load_options(&[]) };
+            print(&project.to_yaml(&load_options).map_err(to_cli_error)?)
         }
         StackCommand::Deploy(args) => {
-            let stack = name(invocation.one_arg(&args.stacks)?)?;
-            deploy::deploy(&args, stack, session).await
+            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
+            deploy::deploy(&args, stack, cli).await
         }
         StackCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
-            ls::ls(args.format.as_deref(), session).await
+            ls::ls(args.format.as_deref(), cli).await
         }
         StackCommand::Ps(args) => {
-            let stack = name(invocation.one_arg(&args.stacks)?)?;
-            ps(&args.tasks, stack, session).await
+            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
+            ps(&args.tasks, stack, cli).await
         }
         StackCommand::Rm(args) => {
-            invocation.some_args(&args.stacks)?;
-            args.stacks.iter().try_for_each(|stack| name(stack).map(drop))?;
-            rm::rm(&args.stacks, args.detach.unwrap_or(true), session).await
+            invocation.at_least_one_arg(&args.stacks)?;
+            args.stacks.iter().try_for_each(|stack| check_name(stack).map(drop))?;
+            rm::rm(&args.stacks, args.detach.unwrap_or(true), cli).await
         }
         StackCommand::Services(args) => {
-            let stack = name(invocation.one_arg(&args.stacks)?)?;
-            services(&args.list, stack, session).await
+            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
+            services(&args.list, stack, cli).await
         }
     }
 }
 
 /// Rejects a name that consists only of quotes and whitespace.
-fn name(stack: &str) -> Outcome<&str> {
+fn check_name(stack: &str) -> CliResult<&str> {
     if stack.trim_matches(|c: char| c == '\'' || c == '"' || c.is_whitespace()).is_empty() {
-        return Err(Failure::new(format!("invalid stack name: {stack:?}")));
+        return Err(CliError::new(format!("invalid stack name: {stack:?}")));
     }
     Ok(stack)
 }
 
 /// Adds a filter for the stack's namespace label.
-fn of_stack(mut filters: Filters, stack: &str) -> Filters {
+fn with_stack_filter(mut filters: Filters, stack: &str) -> Filters {
     filters.add("label", &format!("{NAMESPACE_LABEL}={stack}"));
     filters
 }
 
-async fn ps(flags: &TaskFlags, stack: &str, session: &Session) -> Outcome {
-    let mut filters = of_stack(Filters::parse(&flags.filter), stack);
-    for word in filters.take("node") {
-        filters.add("node", &crate::node::reference(&word, session).await?);
+async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
+    let mut filters = with_stack_filter(Filters::parse(&flags.filter), stack);
+    for name_or_id in filters.take("node") {
+        filters.add("node", &crate::node::resolve_self(&name_or_id, cli).await?);
     }
-    let tasks: Vec<Task> = session.api.get(&filters.on("/tasks", &[])).await?;
+    let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
     if tasks.is_empty() {
-        return Err(Failure::new(format!("nothing found in stack: {stack}")));
+        return Err(CliError::new(format!("nothing found in stack: {stack}")));
     }
-    print_tasks(flags, tasks, session).await
+    print_tasks(flags, tasks, cli).await
 }
 
-async fn services(flags: &crate::list::ListFlags, stack: &str, session: &Session) -> Outcome {
-    let services = service::ls::matching(flags, &of_stack(Filters::parse(&flags.filter), stack), session).await?;
+async fn services(flags: &crate::list::ListFlags, stack: &str, cli: &Cli) -> CliResult {
+    let services = service::ls::fetch_services(flags, &with_stack_filter(Filters::parse(&flags.filter), stack), cli).await?;
     if services.is_empty() {
         warn(&nothing_found(stack));
         return Ok(());
     }
-    service::ls::show(flags, &services, session)
+    service::ls::print_services(flags, &services, cli)
 }
 
 fn nothing_found(stack: &str) -> String {
@@ -184,10 +184,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blank_names_are_refused() {
-        assert!(name("web").is_ok());
+    fn blank_names_are_rejected() {
+        assert!(check_name("web").is_ok());
         for text in ["", "  ", "''", "\"\""] {
-            assert_eq!(name(text).map_err(|e| e.to_string()), Err(format!("invalid stack name: {text:?}")));
+            assert_eq!(check_name(text).map_err(|e| e.to_string()), Err(format!("invalid stack name: {text:?}")));
         }
     }
 }

@@ -1,15 +1,15 @@
 //! `stack rm`: removes all objects of a stack.
 
-use super::{nothing_found, of_stack};
-use crate::cli::Session;
-use crate::error::{Failure, Outcome};
+use super::{nothing_found, with_stack_filter};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::query::{Filters, escape};
 use serde::Deserialize;
 use std::time::Duration;
 use swarm_types::{Config, Secret, Service, Task, TaskState};
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Deserialize)]
 pub(super) struct NamedNetwork {
@@ -19,68 +19,68 @@ pub(super) struct NamedNetwork {
     pub(super) name: String,
 }
 
-struct Doomed {
+struct StackObject {
     kind: &'static str,
     name: String,
     path: String,
 }
 
 /// Removes the stacks in turn and continues after errors.
-pub(super) async fn rm(stacks: &[String], detach: bool, session: &Session) -> Outcome {
+pub(super) async fn rm(stacks: &[String], detach: bool, cli: &Cli) -> CliResult {
     let mut failures = Vec::new();
     for stack in stacks {
-        match remove(stack, detach, session).await {
+        match remove(stack, detach, cli).await {
             Ok(()) => {}
             Err(failure) => failures.push(failure),
         }
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }
 
-async fn remove(stack: &str, detach: bool, session: &Session) -> Outcome {
-    let doomed = everything(stack, session).await?;
-    if doomed.is_empty() {
+async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
+    let objects = list_objects(stack, cli).await?;
+    if objects.is_empty() {
         warn(&nothing_found(stack));
         return Ok(());
     }
     let mut failed = false;
-    for Doomed { kind, name, path } in &doomed {
+    for StackObject { kind, name, path } in &objects {
         print_line(&format!("Removing {kind} {name}"))?;
-        if let Err(failure) = session.api.delete(path).await {
+        if let Err(failure) = cli.api.delete(path).await {
             warn(&format!("Failed to remove {kind} {name}: {failure}"));
             failed = true;
         }
     }
     if failed {
-        return Err(Failure::new(format!("failed to remove some resources from stack: {stack}")));
+        return Err(CliError::new(format!("failed to remove some resources from stack: {stack}")));
     }
-    if detach { Ok(()) } else { wait_for_tasks(stack, session).await }
+    if detach { Ok(()) } else { wait_for_tasks(stack, cli).await }
 }
 
 /// Lists the objects of a stack in removal order. Services come first because they use the others.
-async fn everything(stack: &str, session: &Session) -> Outcome<Vec<Doomed>> {
-    let list = |path: &str| of_stack(Filters::default(), stack).on(path, &[]);
+async fn list_objects(stack: &str, cli: &Cli) -> CliResult<Vec<StackObject>> {
+    let list = |path: &str| with_stack_filter(Filters::default(), stack).url(path, &[]);
     let (services, secrets, configs, networks) = (list("/services"), list("/secrets"), list("/configs"), list("/networks"));
-    let mut services: Vec<Service> = session.api.get(&services).await?;
+    let mut services: Vec<Service> = cli.api.get(&services).await?;
     services.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
-    let secrets: Vec<Secret> = session.api.get(&secrets).await?;
-    let configs: Vec<Config> = session.api.get(&configs).await?;
-    let networks: Vec<NamedNetwork> = session.api.get(&networks).await?;
-    let doomed = |kind: &'static str, name: String, id: &str| Doomed { kind, name, path: format!("/{kind}s/{}", escape(id)) };
-    let mut all: Vec<Doomed> = services.into_iter().map(|s| doomed("service", s.spec.name, s.id.as_str())).collect();
-    all.extend(secrets.into_iter().map(|s| doomed("secret", s.spec.name, s.id.as_str())));
-    all.extend(configs.into_iter().map(|c| doomed("config", c.spec.name, c.id.as_str())));
-    all.extend(networks.into_iter().map(|n| doomed("network", n.name, &n.id)));
+    let secrets: Vec<Secret> = cli.api.get(&secrets).await?;
+    let configs: Vec<Config> = cli.api.get(&configs).await?;
+    let networks: Vec<NamedNetwork> = cli.api.get(&networks).await?;
+    let object = |kind: &'static str, name: String, id: &str| StackObject { kind, name, path: format!("/{kind}s/{}", escape(id)) };
+    let mut all: Vec<StackObject> = services.into_iter().map(|s| object("service", s.spec.name, s.id.as_str())).collect();
+    all.extend(secrets.into_iter().map(|s| object("secret", s.spec.name, s.id.as_str())));
+    all.extend(configs.into_iter().map(|c| object("config", c.spec.name, c.id.as_str())));
+    all.extend(networks.into_iter().map(|n| object("network", n.name, &n.id)));
     Ok(all)
 }
 
 /// Waits until all tasks of the stack have stopped.
-async fn wait_for_tasks(stack: &str, session: &Session) -> Outcome {
+async fn wait_for_tasks(stack: &str, cli: &Cli) -> CliResult {
     loop {
-        let tasks: Vec<Task> = session.api.get(&of_stack(Filters::default(), stack).on("/tasks", &[])).await?;
+        let tasks: Vec<Task> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/tasks", &[])).await?;
         if tasks.iter().all(|task| task.status.state > TaskState::Running) {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,17 +1,17 @@
 //! `ca`: prints and rotates the cluster's root certificate.
 
 use super::{external_ca::external_ca, stored_spec};
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{Failure, Outcome};
-use crate::output::{draw, print, print_line, terminal_width};
+use crate::error::{CliError, CliResult};
+use crate::output::{print, print_line, print_raw, terminal_width};
 use crate::service::flags::parse::duration;
-use crate::service::progress::{Screen, Shown};
+use crate::service::progress::{ProgressMessage, Screen};
 use std::time::Duration;
 use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
 
-const PERIOD: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct CaArgs {
@@ -25,16 +25,16 @@ pub(crate) struct CaArgs {
     #[arg(long, value_name = "duration", value_parser = duration)]
     cert_expiry: Option<Nanos>,
     /// Exit immediately instead of waiting for the root rotation to converge
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     detach: Option<bool>,
     /// Specifications of one or more certificate signing endpoints
     #[arg(long, value_name = "external-ca", value_parser = external_ca)]
     external_ca: Vec<ExternalCa>,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     quiet: Option<bool>,
     /// Rotate the swarm CA - if no certificate or key are provided, new ones will be generated
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     rotate: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -45,9 +45,9 @@ fn pem_file(path: &str) -> Result<String, String> {
     if text.contains("-----BEGIN ") { Ok(text) } else { Err("file contents must be in PEM format".to_owned()) }
 }
 
-pub(super) async fn run(args: &CaArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    let swarm: Swarm = session.api.get("/swarm").await?;
+    let swarm: Swarm = cli.api.get("/swarm").await?;
     if !args.rotate.unwrap_or_default() {
         let given = [
             ("ca-cert", args.ca_cert.is_some()),
@@ -55,20 +55,20 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, session: &Sessio
             ("cert-expiry", args.cert_expiry.is_some()),
             ("external-ca", !args.external_ca.is_empty()),
         ];
-        if let Some((name, _)) = given.iter().find(|(_, is_given)| *is_given) {
-            return Err(Failure::new(format!("`--{name}` flag requires the `--rotate` flag to update the CA")));
+        if let Some((name, _)) = given.iter().find(|(_, is_set)| *is_set) {
+            return Err(CliError::new(format!("`--{name}` flag requires the `--rotate` flag to update the CA")));
         }
         return show(&swarm);
     }
     match (&args.ca_cert, &args.ca_key) {
         (Some(_), None) if args.external_ca.is_empty() => {
-            let told = "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well";
-            return Err(Failure::new(told));
+            let message = "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well";
+            return Err(CliError::new(message));
         }
-        (None, Some(_)) => return Err(Failure::new("the --ca-key flag requires that a --ca-cert flag be provided as well")),
+        (None, Some(_)) => return Err(CliError::new("the --ca-key flag requires that a --ca-cert flag be provided as well")),
         _ => {}
     }
-    let (version, raw) = stored_spec(session).await?;
+    let (version, raw) = stored_spec(cli).await?;
     let mut spec = swarm.spec.clone();
     let ca = &mut spec.ca_config;
     ca.node_cert_expiry = args.cert_expiry.unwrap_or(ca.node_cert_expiry);
@@ -80,41 +80,41 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, session: &Sessio
     if args.ca_cert.is_none() && args.ca_key.is_none() {
         ca.force_rotate += 1;
     }
-    let spec = crate::json_patch::changed(raw, &swarm.spec, &spec)?;
-    session.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
+    let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
+    cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     if args.detach.unwrap_or_default() {
         return Ok(());
     }
-    match until_rotated(args.quiet.unwrap_or_default(), session).await? {
+    match until_rotated(args.quiet.unwrap_or_default(), cli).await? {
         Some(swarm) => show(&swarm),
         None => Ok(()),
     }
 }
 
-fn show(swarm: &Swarm) -> Outcome {
+fn show(swarm: &Swarm) -> CliResult {
     let root = swarm.tls_info.trust_root.trim();
     if root.is_empty() {
-        return Err(Failure::new("No CA information available"));
+        return Err(CliError::new("No CA information available"));
     }
     print_line(root)
 }
 
 /// Waits for the rotation to finish. Returns `None` on SIGINT; the rotation then continues in the cluster.
-async fn until_rotated(quiet: bool, session: &Session) -> Outcome<Option<Swarm>> {
+async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
     loop {
-        let swarm: Swarm = session.api.get("/swarm").await?;
-        let nodes: Vec<Node> = session.api.get("/nodes").await?;
+        let swarm: Swarm = cli.api.get("/swarm").await?;
+        let nodes: Vec<Node> = cli.api.get("/nodes").await?;
         if !quiet {
-            let text: String = progress(&swarm, &nodes).iter().map(|shown| screen.draw(shown)).collect();
-            draw(&text)?;
+            let text: String = progress(&swarm, &nodes).iter().map(|message| screen.draw(message)).collect();
+            print_raw(&text)?;
         }
         if !swarm.root_rotation_in_progress && nodes.iter().all(|node| trusts(&swarm.tls_info, node)) {
             return Ok(Some(swarm));
         }
         tokio::select! {
-            () = tokio::time::sleep(PERIOD) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = interrupt.recv() => {
                 if !quiet {
                     print("Operation continuing in background.\nUse `swarm node ls` to check progress.\n")?;
@@ -126,25 +126,25 @@ async fn until_rotated(quiet: bool, session: &Session) -> Outcome<Option<Swarm>>
 }
 
 /// Whether the node's certificate has the desired issuer.
-fn is_issued(wanted: &TlsInfo, node: &Node) -> bool {
-    let own = &node.description.tls_info;
-    own.cert_issuer_public_key == wanted.cert_issuer_public_key && own.cert_issuer_subject == wanted.cert_issuer_subject
+fn has_issuer(desired: &TlsInfo, node: &Node) -> bool {
+    let observed = &node.description.tls_info;
+    observed.cert_issuer_public_key == desired.cert_issuer_public_key && observed.cert_issuer_subject == desired.cert_issuer_subject
 }
 
-fn trusts(wanted: &TlsInfo, node: &Node) -> bool {
-    node.description.tls_info.trust_root == wanted.trust_root
+fn trusts(desired: &TlsInfo, node: &Node) -> bool {
+    node.description.tls_info.trust_root == desired.trust_root
 }
 
-fn progress(swarm: &Swarm, nodes: &[Node]) -> Vec<Shown> {
-    let wanted = &swarm.tls_info;
+fn progress(swarm: &Swarm, nodes: &[Node]) -> Vec<ProgressMessage> {
+    let desired = &swarm.tls_info;
     let all = nodes.len();
-    let count = |is_done: fn(&TlsInfo, &Node) -> bool| nodes.iter().filter(|node| is_done(wanted, node)).count();
-    let line = |id: &str, text: String| Shown::Line { id: id.to_owned(), text, bar: None };
-    let mut shown = vec![line("  rotated TLS certificates", format!("{} out of {all} nodes", count(is_issued)))];
+    let count = |is_done: fn(&TlsInfo, &Node) -> bool| nodes.iter().filter(|node| is_done(desired, node)).count();
+    let line = |id: &str, text: String| ProgressMessage::Line { id: id.to_owned(), text, bar: None };
+    let mut messages = vec![line("  rotated TLS certificates", format!("{} out of {all} nodes", count(has_issuer)))];
     // The trust root stays the old one until all nodes have new certificates.
     let trusting = if swarm.root_rotation_in_progress { 0 } else { count(trusts) };
-    shown.push(line("  rotated CA certificates", format!("{trusting} out of {all} nodes")));
-    shown
+    messages.push(line("  rotated CA certificates", format!("{trusting} out of {all} nodes")));
+    messages
 }
 
 #[cfg(test)]
@@ -169,8 +169,8 @@ mod tests {
             cert_issuer_public_key: issuer.to_owned(),
             ..TlsInfo::default()
         };
-        let wanted = info("new", "root");
-        assert!(is_issued(&wanted, &node("new", "old")) && !is_issued(&wanted, &node("old", "root")));
-        assert!(trusts(&wanted, &node("new", "root")) && !trusts(&wanted, &node("new", "old")));
+        let desired = info("new", "root");
+        assert!(has_issuer(&desired, &node("new", "old")) && !has_issuer(&desired, &node("old", "root")));
+        assert!(trusts(&desired, &node("new", "root")) && !trusts(&desired, &node("new", "old")));
     }
 }

@@ -39,11 +39,11 @@ mod tests {
 
     #[test]
     fn protocol_and_url_are_needed() {
-        let ca = external_ca("protocol=CFSSL,url=https://ca,a=b").expect("reads");
+        let ca = external_ca("protocol=CFSSL,url=https://ca,a=b").expect("the input is valid");
         assert_eq!((ca.protocol.as_str(), ca.url.as_str(), ca.options["a"].as_str()), ("cfssl", "https://ca", "b"));
-        assert_eq!(external_ca("url=x").expect_err("has none"), "the external-ca option needs a protocol= parameter");
-        assert_eq!(external_ca("protocol=cfssl").expect_err("has none"), "the external-ca option needs a url= parameter");
+        assert_eq!(external_ca("url=x").expect_err("a parameter is missing"), "the external-ca option needs a protocol= parameter");
+        assert_eq!(external_ca("protocol=cfssl").expect_err("a parameter is missing"), "the external-ca option needs a url= parameter");
         assert_eq!(external_ca("protocol=x").expect_err("is unknown"), "unrecognized external CA protocol x");
-        assert_eq!(external_ca("x").expect_err("is no pair"), "invalid field 'x' must be a key=value pair");
+        assert_eq!(external_ca("x").expect_err("the field has no value"), "invalid field 'x' must be a key=value pair");
     }
 }

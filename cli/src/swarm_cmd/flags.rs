@@ -8,7 +8,7 @@ use swarm_types::{Availability, ExternalCa, Nanos, SwarmSpec};
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct SpecFlags {
     /// Enable manager autolocking (requiring an unlock key to start a stopped manager)
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) autolock: Option<bool>,
     /// Task history retention limit (default 5)
     #[arg(long, value_name = "int", value_parser = values::int)]
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_out_of_a_listen_address_is_filled_in() {
+    fn listen_address_has_default_host_and_port() {
         assert_eq!(listen_addr("10.0.0.1"), Ok("10.0.0.1:2377".into()));
         assert_eq!(listen_addr("eth0:4000"), Ok("eth0:4000".into()));
         assert_eq!(listen_addr(":4000"), Ok("0.0.0.0:4000".into()));

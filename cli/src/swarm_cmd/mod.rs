@@ -5,16 +5,16 @@ mod external_ca;
 mod flags;
 mod unlock;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::command_line::values;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
 use crate::query::escape;
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec, Version};
-use unlock::{UnlockArgs, UnlockKeyArgs, print_how_to_unlock};
+use unlock::{UnlockArgs, UnlockKeyArgs, print_unlock_instructions};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SwarmCommand {
@@ -58,7 +58,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "uint32", value_parser = values::uint32)]
     default_addr_pool_mask_length: Option<u32>,
     /// Force create a new cluster from current state
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     force_new_cluster: Option<bool>,
     #[command(flatten)]
     spec: SpecFlags,
@@ -80,10 +80,10 @@ pub(crate) struct JoinArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct JoinTokenArgs {
     /// Rotate join token
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     rotate: Option<bool>,
     /// Only display token
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     quiet: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -92,7 +92,7 @@ pub(crate) struct JoinTokenArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct LeaveArgs {
     /// Force this node to leave the swarm, ignoring warnings
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     force: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -106,27 +106,27 @@ pub(crate) struct UpdateArgs {
     args: Vec<String>,
 }
 
-pub(crate) async fn run(command: SwarmCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run(command: SwarmCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
-        SwarmCommand::Ca(args) => ca::run(&args, invocation, session).await,
-        SwarmCommand::Init(args) => init(&args, invocation, session).await,
-        SwarmCommand::Join(args) => join(args, invocation, session).await,
-        SwarmCommand::JoinToken(args) => join_token(&args, invocation, session).await,
-        SwarmCommand::Leave(args) => leave(&args, invocation, session).await,
-        SwarmCommand::Unlock(args) => unlock::unlock(&args, invocation, session).await,
-        SwarmCommand::UnlockKey(args) => unlock::unlock_key(&args, invocation, session).await,
-        SwarmCommand::Update(args) => update(&args, invocation, session).await,
+        SwarmCommand::Ca(args) => ca::run(&args, invocation, cli).await,
+        SwarmCommand::Init(args) => init(&args, invocation, cli).await,
+        SwarmCommand::Join(args) => join(args, invocation, cli).await,
+        SwarmCommand::JoinToken(args) => join_token(&args, invocation, cli).await,
+        SwarmCommand::Leave(args) => leave(&args, invocation, cli).await,
+        SwarmCommand::Unlock(args) => unlock::unlock(&args, invocation, cli).await,
+        SwarmCommand::UnlockKey(args) => unlock::unlock_key(&args, invocation, cli).await,
+        SwarmCommand::Update(args) => update(&args, invocation, cli).await,
     }
 }
 
 #[derive(Clone, Copy)]
-enum Joining {
+enum JoinRole {
     Worker,
     Manager,
 }
 
-impl Joining {
-    fn word(self) -> &'static str {
+impl JoinRole {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Worker => "worker",
             Self::Manager => "manager",
@@ -142,7 +142,7 @@ impl Joining {
     }
 }
 
-fn init_request(args: &InitArgs) -> Outcome<InitRequest> {
+fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
     let mut spec = SwarmSpec::default();
     args.spec.merge(&mut spec, "");
     Ok(InitRequest {
@@ -159,28 +159,28 @@ fn init_request(args: &InitArgs) -> Outcome<InitRequest> {
     })
 }
 
-async fn init(args: &InitArgs, invocation: &Invocation, session: &Session) -> Outcome {
+async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let request = init_request(args)?;
-    let node: NodeId = session.api.post("/swarm/init", &request).await.map_err(|failure| {
+    let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(|failure| {
         let text = failure.to_string();
         let lost = ["could not choose an IP address to advertise", "could not find the system's IP address"];
         if lost.iter().any(|lost| text.contains(lost)) {
-            Failure::new(format!("{text} - specify one with --advertise-addr"))
+            CliError::new(format!("{text} - specify one with --advertise-addr"))
         } else {
             failure
         }
     })?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
-    print_how_to_join(session, node.as_str(), Joining::Worker).await?;
+    print_join_instructions(cli, node.as_str(), JoinRole::Worker).await?;
     print_line("To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.")?;
     if request.auto_lock_managers {
-        print_how_to_unlock(session).await?;
+        print_unlock_instructions(cli).await?;
     }
     Ok(())
 }
 
-async fn join(args: JoinArgs, invocation: &Invocation, session: &Session) -> Outcome {
+async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let remote = invocation.one_arg(&args.args)?.to_owned();
     let request = JoinRequest {
         listen_addr: args.node.listen_addr(),
@@ -190,87 +190,87 @@ async fn join(args: JoinArgs, invocation: &Invocation, session: &Session) -> Out
         join_token: args.token.unwrap_or_default(),
         availability: args.node.availability.as_ref().map_or(Ok(swarm_types::Availability::default()), |_| args.node.availability())?,
     };
-    session.api.post_empty("/swarm/join", Some(&request)).await?;
-    let info = session.api.swarm_info().await?;
+    cli.api.post_empty("/swarm/join", Some(&request)).await?;
+    let info = cli.api.swarm_info().await?;
     let role = if info.control_available { "manager" } else { "worker" };
     print_line(&format!("This node joined a swarm as a {role}."))
 }
 
-async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, session: &Session) -> Outcome {
-    let joining = match invocation.one_arg(&args.args)? {
-        "worker" => Joining::Worker,
-        "manager" => Joining::Manager,
-        other => return Err(Failure::new(format!("unknown role {other}"))),
+async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let role = match invocation.one_arg(&args.args)? {
+        "worker" => JoinRole::Worker,
+        "manager" => JoinRole::Manager,
+        other => return Err(CliError::new(format!("unknown role {other}"))),
     };
     let quiet = args.quiet.unwrap_or_default();
     if args.rotate.unwrap_or_default() {
-        let rotate = match joining {
-            Joining::Worker => "rotateWorkerToken",
-            Joining::Manager => "rotateManagerToken",
+        let rotate = match role {
+            JoinRole::Worker => "rotateWorkerToken",
+            JoinRole::Manager => "rotateManagerToken",
         };
-        let (version, spec) = stored_spec(session).await?;
+        let (version, spec) = stored_spec(cli).await?;
         let path = format!("/swarm/update?version={}&{rotate}=true", version.index);
-        session.api.post_empty(&path, Some(&spec)).await?;
+        cli.api.post_empty(&path, Some(&spec)).await?;
         if !quiet {
-            print(&format!("Successfully rotated {} join token.\n\n", joining.word()))?;
+            print(&format!("Successfully rotated {} join token.\n\n", role.as_str()))?;
         }
     }
     if quiet {
-        let swarm: Swarm = session.api.get("/swarm").await?;
-        return print_line(&joining.token(&swarm));
+        let swarm: Swarm = cli.api.get("/swarm").await?;
+        return print_line(&role.token(&swarm));
     }
-    let info = session.api.swarm_info().await?;
-    print_how_to_join(session, &info.node_id, joining).await
+    let info = cli.api.swarm_info().await?;
+    print_join_instructions(cli, &info.node_id, role).await
 }
 
 /// Prints the join command if `node` is a manager.
-async fn print_how_to_join(session: &Session, node: &str, joining: Joining) -> Outcome {
-    let node: Node = session.api.get(&format!("/nodes/{}", escape(node))).await?;
-    let swarm: Swarm = session.api.get("/swarm").await?;
+async fn print_join_instructions(cli: &Cli, node: &str, role: JoinRole) -> CliResult {
+    let node: Node = cli.api.get(&format!("/nodes/{}", escape(node))).await?;
+    let swarm: Swarm = cli.api.get("/swarm").await?;
     let Some(manager) = node.manager_status else {
         return Ok(());
     };
-    print(&how_to_join(joining, &joining.token(&swarm), &manager.addr))
+    print(&join_instructions(role, &role.token(&swarm), &manager.addr))
 }
 
-fn how_to_join(joining: Joining, token: &str, address: &str) -> String {
-    format!("To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n", joining.word())
+fn join_instructions(role: JoinRole, token: &str, address: &str) -> String {
+    format!("To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n", role.as_str())
 }
 
-async fn leave(args: &LeaveArgs, invocation: &Invocation, session: &Session) -> Outcome {
+async fn leave(args: &LeaveArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let path = if args.force.unwrap_or_default() { "/swarm/leave?force=1" } else { "/swarm/leave" };
-    session.api.post_empty(path, None::<&()>).await?;
+    cli.api.post_empty(path, None::<&()>).await?;
     print_line("Node left the swarm.")
 }
 
-async fn update(args: &UpdateArgs, invocation: &Invocation, session: &Session) -> Outcome {
+async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     if !invocation.has_flags {
         return print(&invocation.help);
     }
-    let swarm: Swarm = session.api.get("/swarm").await?;
-    let (version, raw) = stored_spec(session).await?;
+    let swarm: Swarm = cli.api.get("/swarm").await?;
+    let (version, raw) = stored_spec(cli).await?;
     let mut spec = swarm.spec.clone();
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
-    let spec = crate::json_patch::changed(raw, &swarm.spec, &spec)?;
-    session.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
+    let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
+    cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     print_line("Swarm updated.")?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;
     if args.spec.autolock == Some(true) && !was_locked {
-        print_how_to_unlock(session).await?;
+        print_unlock_instructions(cli).await?;
     }
     Ok(())
 }
 
 /// Returns the cluster's version and its spec as raw JSON.
-async fn stored_spec(session: &Session) -> Outcome<(Version, serde_json::Value)> {
+async fn stored_spec(cli: &Cli) -> CliResult<(Version, serde_json::Value)> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Stored {
+    struct StoredSwarm {
         version: Version,
         spec: serde_json::Value,
     }
-    let stored: Stored = session.api.get("/swarm").await?;
+    let stored: StoredSwarm = cli.api.get("/swarm").await?;
     Ok((stored.version, stored.spec))
 }

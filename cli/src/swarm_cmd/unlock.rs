@@ -1,9 +1,9 @@
 //! `unlock` and `unlock-key`: unlock a manager, and print or rotate the unlock key.
 
 use super::stored_spec;
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
 use rustix::termios::{LocalModes, OptionalActions, isatty, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,10 @@ pub(crate) struct UnlockArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct UnlockKeyArgs {
     /// Rotate unlock key
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     rotate: Option<bool>,
     /// Only display token
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     quiet: Option<bool>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -31,32 +31,32 @@ pub(crate) struct UnlockKeyArgs {
 /// Request body of `POST /swarm/unlock` and response body of `GET /swarm/unlockkey`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Key {
+struct UnlockKeyBody {
     unlock_key: String,
 }
 
-pub(super) async fn unlock(args: &UnlockArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn unlock(args: &UnlockArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    match session.api.swarm_info().await?.local_node_state {
-        LocalNodeState::Inactive => return Err(Failure::new("error: this node is not part of a swarm")),
+    match cli.api.swarm_info().await?.local_node_state {
+        LocalNodeState::Inactive => return Err(CliError::new("error: this node is not part of a swarm")),
         LocalNodeState::Locked => {}
         LocalNodeState::Pending | LocalNodeState::Active | LocalNodeState::Error => {
-            return Err(Failure::new("error: swarm is not locked"));
+            return Err(CliError::new("error: swarm is not locked"));
         }
     }
-    let key = Key { unlock_key: read_key()? };
-    session.api.post_empty("/swarm/unlock", Some(&key)).await
+    let key = UnlockKeyBody { unlock_key: read_key()? };
+    cli.api.post_empty("/swarm/unlock", Some(&key)).await
 }
 
 /// Reads the key from standard input, with terminal echo disabled.
-fn read_key() -> Outcome<String> {
+fn read_key() -> CliResult<String> {
     let stdin = std::io::stdin();
     let read = || -> std::io::Result<String> {
         let mut line = String::new();
         stdin.lock().read_line(&mut line)?;
         Ok(line.trim().to_owned())
     };
-    let failed = |error: &dyn std::fmt::Display| Failure::new(format!("could not read the unlock key: {error}"));
+    let failed = |error: &dyn std::fmt::Display| CliError::new(format!("could not read the unlock key: {error}"));
     if !isatty(&stdin) {
         return read().map_err(|error| failed(&error));
     }
@@ -72,35 +72,35 @@ fn read_key() -> Outcome<String> {
     key.map_err(|error| failed(&error))
 }
 
-pub(super) async fn unlock_key(args: &UnlockKeyArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(super) async fn unlock_key(args: &UnlockKeyArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let quiet = args.quiet.unwrap_or_default();
     if args.rotate.unwrap_or_default() {
-        let swarm: Swarm = session.api.get("/swarm").await?;
+        let swarm: Swarm = cli.api.get("/swarm").await?;
         if !swarm.spec.encryption_config.auto_lock_managers {
-            return Err(Failure::new("cannot rotate because autolock is not turned on"));
+            return Err(CliError::new("cannot rotate because autolock is not turned on"));
         }
-        let (version, spec) = stored_spec(session).await?;
+        let (version, spec) = stored_spec(cli).await?;
         let path = format!("/swarm/update?version={}&rotateManagerUnlockKey=true", version.index);
-        session.api.post_empty(&path, Some(&spec)).await?;
+        cli.api.post_empty(&path, Some(&spec)).await?;
         if !quiet {
             print("Successfully rotated manager unlock key.\n\n")?;
         }
     }
-    let Key { unlock_key } = session.api.get("/swarm/unlockkey").await?;
+    let UnlockKeyBody { unlock_key } = cli.api.get("/swarm/unlockkey").await?;
     if unlock_key.is_empty() {
-        return Err(Failure::new("no unlock key is set"));
+        return Err(CliError::new("no unlock key is set"));
     }
-    if quiet { print_line(&unlock_key) } else { print(&how_to_unlock(&unlock_key)) }
+    if quiet { print_line(&unlock_key) } else { print(&unlock_instructions(&unlock_key)) }
 }
 
-pub(super) async fn print_how_to_unlock(session: &Session) -> Outcome {
-    let Key { unlock_key } = session.api.get("/swarm/unlockkey").await?;
+pub(super) async fn print_unlock_instructions(cli: &Cli) -> CliResult {
+    let UnlockKeyBody { unlock_key } = cli.api.get("/swarm/unlockkey").await?;
     print("\n")?;
-    print(&how_to_unlock(&unlock_key))
+    print(&unlock_instructions(&unlock_key))
 }
 
-fn how_to_unlock(key: &str) -> String {
+fn unlock_instructions(key: &str) -> String {
     format!(
         "To unlock a swarm manager after it restarts, run the `swarm unlock`\ncommand and provide the following key:\n\n    {key}\n\n\
          Please remember to store this key in a password manager, since without it you\nwill not be able to restart the manager.\n"

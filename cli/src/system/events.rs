@@ -1,9 +1,9 @@
 //! `events`: streams host and cluster events, one per line.
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
-use crate::output::{print_line, while_read};
+use crate::error::{CliError, CliResult};
+use crate::output::{print_line, unless_stdout_closed};
 use crate::query::Filters;
 use crate::times;
 use futures_util::StreamExt as _;
@@ -29,33 +29,33 @@ pub(crate) struct EventsArgs {
     args: Vec<String>,
 }
 
-pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    let form = Form::parse(args.format.as_deref().unwrap_or_default())?;
+    let form = EventFormat::parse(args.format.as_deref().unwrap_or_default())?;
     let now = Timestamp::from_system(std::time::SystemTime::now());
     let mut bounds = Vec::new();
     for (name, given) in [("since", &args.since), ("until", &args.until)] {
         if let Some(text) = given.as_deref().filter(|text| !text.is_empty()) {
-            bounds.push((name, times::seconds(name, text, now)?));
+            bounds.push((name, times::unix_seconds(name, text, now)?));
         }
     }
     let bounds: Vec<(&str, &str)> = bounds.iter().map(|(name, text)| (*name, text.as_str())).collect();
-    let mut stream = session.api.get_stream(&Filters::parse(&args.filter).on("/events", &bounds)).await?;
-    let mut held = Vec::new();
-    while let Some(piece) = while_read(stream.next()).await? {
-        held.extend_from_slice(&piece?);
-        while let Some(end) = held.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = held.drain(..=end).collect();
+    let mut stream = cli.api.get_stream(&Filters::parse(&args.filter).url("/events", &bounds)).await?;
+    let mut buffer = Vec::new();
+    while let Some(chunk) = unless_stdout_closed(stream.next()).await? {
+        buffer.extend_from_slice(&chunk?);
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = buffer.drain(..=end).collect();
             let line = String::from_utf8_lossy(&line);
             if !line.trim().is_empty() {
-                print_line(&form.show(line.trim())?)?;
+                print_line(&form.render(line.trim())?)?;
             }
         }
     }
     Ok(())
 }
 
-enum Form {
+enum EventFormat {
     /// The default, human-readable line.
     Line,
     /// The daemon's JSON, unchanged.
@@ -87,25 +87,25 @@ struct Actor {
     attributes: Option<BTreeMap<String, String>>,
 }
 
-impl Form {
-    fn parse(format: &str) -> Outcome<Self> {
+impl EventFormat {
+    fn parse(format: &str) -> CliResult<Self> {
         match format {
             "" => Ok(Self::Line),
             "json" | "{{json .}}" => Ok(Self::Json),
             _ => Template::parse(format, &client_functions())
                 .map(|template| Self::Template(Box::new(template)))
-                .map_err(|error| Failure::template(format!("Error parsing format: {error}"))),
+                .map_err(|error| CliError::template(format!("Error parsing format: {error}"))),
         }
     }
 
-    fn show(&self, json: &str) -> Outcome<String> {
-        let unreadable = |error: String| Failure::new(format!("Error reading JSON: {error}"));
+    fn render(&self, json: &str) -> CliResult<String> {
+        let unreadable = |error: String| CliError::new(format!("Error reading JSON: {error}"));
         match self {
             Self::Json => Ok(json.to_owned()),
             Self::Line => Ok(line(&serde_json::from_str(json).map_err(|error| unreadable(error.to_string()))?)),
             Self::Template(template) => {
                 let event = ObjectKind::Event.typed(json).ok_or_else(|| unreadable(format!("not an event: {json}")))?;
-                template.render(&event).map_err(|error| Failure::template(error.to_string()))
+                template.render(&event).map_err(|error| CliError::template(error.to_string()))
             }
         }
     }
@@ -130,14 +130,14 @@ mod tests {
 
     #[test]
     fn events_are_lines_json_or_templates() {
-        let show = |format| Form::parse(format).and_then(|form| form.show(JSON));
-        let shown = show("").expect("shows");
+        let show = |format| EventFormat::parse(format).and_then(|form| form.render(JSON));
+        let shown = show("").expect("the event renders");
         assert!(shown.contains(".000000034") && shown.ends_with(" service update abc (name=web, replicas.new=2)"), "{shown}");
         assert_eq!(show("json").as_deref(), Ok(JSON));
         assert_eq!(
             show("{{.Type}}/{{.Action}} {{.Actor.ID}} {{index .Actor.Attributes \"name\"}} {{.TimeNano}}").as_deref(),
             Ok("service/update abc web 12000000034")
         );
-        assert!(show("{{.Nothing}}").is_err() && Form::parse("{{").is_err());
+        assert!(show("{{.Nothing}}").is_err() && EventFormat::parse("{{").is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Generates completion scripts and manual pages from the command tree.
 
-use crate::command_line::{Invocation, use_line};
-use crate::error::{Failure, Outcome};
+use crate::command_line::{Invocation, usage_line};
+use crate::error::{CliError, CliResult};
 use crate::output::print;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command};
@@ -20,53 +20,54 @@ pub(crate) struct ManArgs {
     args: Vec<String>,
 }
 
-pub(crate) fn completion(args: &CompletionArgs, invocation: &Invocation, tree: &mut Command) -> Outcome {
+pub(crate) fn completion(args: &CompletionArgs, invocation: &Invocation, tree: &mut Command) -> CliResult {
     let shell = match invocation.one_arg(&args.args)? {
         "bash" => Shell::Bash,
         "zsh" => Shell::Zsh,
         "fish" => Shell::Fish,
         other => {
-            return Err(Failure::new(format!("unsupported shell {other:?}: use bash, zsh or fish")));
+            return Err(CliError::new(format!("unsupported shell {other:?}: use bash, zsh or fish")));
         }
     };
     print(&script(shell, tree))
 }
 
 /// Writes a manual page for every command into a directory, which is created if necessary.
-pub(crate) fn man(args: &ManArgs, invocation: &Invocation, tree: Command) -> Outcome {
-    let folder = invocation.one_arg(&args.args)?;
-    fs::create_dir_all(folder).map_err(|error| Failure::new(format!("could not make {folder}: {error}")))?;
-    clap_mangen::generate_to(called(tree, "swarm"), folder).map_err(|error| Failure::new(format!("could not write to {folder}: {error}")))
+pub(crate) fn man(args: &ManArgs, invocation: &Invocation, tree: Command) -> CliResult {
+    let dir = invocation.one_arg(&args.args)?;
+    fs::create_dir_all(dir).map_err(|error| CliError::new(format!("could not create {dir}: {error}")))?;
+    clap_mangen::generate_to(with_full_usage(tree, "swarm"), dir)
+        .map_err(|error| CliError::new(format!("could not write to {dir}: {error}")))
 }
 
 /// Adds the possible values that a flag's help lists, such as `("active", "pause", "drain")`.
-fn with_words(command: Command) -> Command {
+fn with_possible_values(command: Command) -> Command {
     let words = |help: &str| -> Vec<String> {
         let listed = help.split_once("(\"").and_then(|(_, rest)| rest.split_once("\")")).map(|(listed, _)| listed);
         listed.into_iter().flat_map(|listed| listed.split("\", \"")).map(str::to_owned).collect()
     };
-    let with_words = |arg: Arg| match arg.get_help().map(|help| words(&help.to_string())) {
+    let with_possible_values = |arg: Arg| match arg.get_help().map(|help| words(&help.to_string())) {
         Some(words) if words.len() > 1 => arg.value_parser(PossibleValuesParser::new(words)),
         _ => arg,
     };
-    command.mut_args(with_words).mut_subcommands(self::with_words)
+    command.mut_args(with_possible_values).mut_subcommands(self::with_possible_values)
 }
 
 /// Prefixes each usage line with the command's path, as the help renderer does.
-fn called(command: Command, path: &str) -> Command {
-    let mut usage = use_line(path, &command);
+fn with_full_usage(command: Command, path: &str) -> Command {
+    let mut usage = usage_line(path, &command);
     if usage == path && command.has_subcommands() {
         usage.push_str(" COMMAND");
     }
     command.override_usage(usage).mut_subcommands(|sub| {
         let path = format!("{path} {}", sub.get_name());
-        called(sub, &path)
+        with_full_usage(sub, &path)
     })
 }
 
 fn script(shell: Shell, tree: &mut Command) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut with_words(tree.clone()), "swarm", &mut script);
+    clap_complete::generate(shell, &mut with_possible_values(tree.clone()), "swarm", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
@@ -83,7 +84,7 @@ mod tests {
         }
     }
 
-    fn shown() -> Vec<(String, Vec<String>)> {
+    fn visible_commands() -> Vec<(String, Vec<String>)> {
         let mut found = Vec::new();
         commands(&crate::command::tree(), "swarm", &mut found);
         assert!(found.iter().any(|(path, flags)| path == "swarm service create" && flags.iter().any(|flag| flag == "replicas")));
@@ -92,10 +93,10 @@ mod tests {
 
     #[test]
     fn every_command_has_a_manual_page_with_all_its_flags() {
-        let folder = tempfile::tempdir().unwrap();
-        clap_mangen::generate_to(called(crate::command::tree(), "swarm"), folder.path()).unwrap();
-        for (path, flags) in shown() {
-            let page = fs::read_to_string(folder.path().join(format!("{}.1", path.replace(' ', "-")))).expect(&path);
+        let dir = tempfile::tempdir().unwrap();
+        clap_mangen::generate_to(with_full_usage(crate::command::tree(), "swarm"), dir.path()).unwrap();
+        for (path, flags) in visible_commands() {
+            let page = fs::read_to_string(dir.path().join(format!("{}.1", path.replace(' ', "-")))).expect(&path);
             let synopsis = page.split(".SH SYNOPSIS\n").nth(1).and_then(|rest| rest.lines().next()).expect(&path);
             assert!(synopsis.replace('\\', "").contains(&path), "{path}: {synopsis}");
             for flag in flags {
@@ -110,7 +111,7 @@ mod tests {
         assert!(script(Shell::Bash, &mut crate::command::tree()).contains("\"active pause drain\""));
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let script = script(shell, &mut crate::command::tree());
-            for (path, flags) in shown() {
+            for (path, flags) in visible_commands() {
                 let word = path.rsplit(' ').next().unwrap();
                 assert!(script.contains(word), "{shell}: {path}");
                 for flag in flags {

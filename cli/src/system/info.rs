@@ -1,9 +1,9 @@
 //! `info`: prints engine and swarm information in Docker's layout.
 
 use super::{FormatArgs, VERSION};
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::lenient_json;
 use crate::output::{print, warn};
 use serde_json::Value as Json;
@@ -11,12 +11,12 @@ use std::fmt::Write as _;
 use swarm_template::{Inspector, ObjectKind, Struct, Value, human};
 use swarm_types::{LocalNodeState, Swarm, SwarmInfo};
 
-pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     match args.format.as_deref().filter(|format| !format.is_empty()) {
         None => {
-            print(&format!("Client:\n Version:    {VERSION}\n Context:    {}\n Debug Mode: false\n\nServer:\n", session.context))?;
-            let json = session.api.get_text("/info").await?;
+            print(&format!("Client:\n Version:    {VERSION}\n Context:    {}\n Debug Mode: false\n\nServer:\n", cli.context))?;
+            let json = cli.api.get_text("/info").await?;
             let info = Info::parse(&json)?;
             print(&info.pretty())?;
             info.warnings().for_each(warn);
@@ -24,10 +24,10 @@ pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, session: &S
         }
         Some(format) => {
             let format = if format == "json" { "{{json .}}" } else { format };
-            let inspector = Inspector::parse(format).map_err(|e| Failure::template(format!("template parsing error: {e}")))?;
-            let json = session.api.get_text("/info").await?;
-            let typed = Info::parse(&json)?.typed(session);
-            let text = inspector.render(Some(&typed), &json).map_err(|e| Failure::new(e.to_string()))?;
+            let inspector = Inspector::parse(format).map_err(|e| CliError::template(format!("template parsing error: {e}")))?;
+            let json = cli.api.get_text("/info").await?;
+            let typed = Info::parse(&json)?.typed(cli);
+            let text = inspector.render(Some(&typed), &json).map_err(|e| CliError::new(e.to_string()))?;
             print(&(text + "\n"))
         }
     }
@@ -40,19 +40,19 @@ struct Info {
 }
 
 impl Info {
-    fn parse(json: &str) -> Outcome<Self> {
+    fn parse(json: &str) -> CliResult<Self> {
         #[derive(serde::Deserialize)]
-        struct Part {
+        struct SwarmSection {
             #[serde(rename = "Swarm", default)]
             swarm: SwarmInfo,
         }
-        let wrong = |e: serde_json::Error| Failure::new(format!("cannot read the daemon's answer: {e}"));
-        let part: Part = lenient_json::read_text(json.as_bytes()).map_err(wrong)?;
+        let wrong = |e: serde_json::Error| CliError::new(format!("cannot read the daemon's response: {e}"));
+        let part: SwarmSection = lenient_json::from_slice(json.as_bytes()).map_err(wrong)?;
         Ok(Self { json: serde_json::from_str(json).map_err(wrong)?, swarm: part.swarm })
     }
 
     /// Returns the template data: the response plus `ClientInfo`.
-    fn typed(&self, session: &Session) -> Value {
+    fn typed(&self, cli: &Cli) -> Value {
         let mut info = Struct::new("system.dockerInfo");
         for (key, member) in self.json.as_object().into_iter().flatten() {
             info = match key.as_str() {
@@ -66,7 +66,7 @@ impl Info {
         let client = Struct::pointer("system.clientInfo")
             .field("Debug", false)
             .field("Version", VERSION)
-            .field("Context", session.context.as_str())
+            .field("Context", cli.context.as_str())
             .field("Plugins", swarm_template::List::any(Vec::new()))
             .field("Warnings", Value::Nil);
         info.field("ClientInfo", client).into()
@@ -78,7 +78,7 @@ impl Info {
     }
 
     fn pretty(&self) -> String {
-        let mut out = Out { json: &self.json, text: String::new() };
+        let mut out = LineWriter { json: &self.json, text: String::new() };
         for (label, key) in [
             (" Containers", "Containers"),
             ("  Running", "ContainersRunning"),
@@ -86,16 +86,16 @@ impl Info {
             ("  Stopped", "ContainersStopped"),
             (" Images", "Images"),
         ] {
-            out.always(label, key);
+            out.field(label, key);
         }
-        out.some(" Server Version", "ServerVersion");
-        out.some(" Storage Driver", "Driver");
+        out.non_empty(" Server Version", "ServerVersion");
+        out.non_empty(" Storage Driver", "Driver");
         for pair in self.json.get("DriverStatus").and_then(Json::as_array).into_iter().flatten() {
-            out.line(&format!("  {}: {}", shown(&pair[0]), shown(&pair[1])));
+            out.line(&format!("  {}: {}", json_text(&pair[0]), json_text(&pair[1])));
         }
-        out.some(" Logging Driver", "LoggingDriver");
-        out.some(" Cgroup Driver", "CgroupDriver");
-        out.some(" Cgroup Version", "CgroupVersion");
+        out.non_empty(" Logging Driver", "LoggingDriver");
+        out.non_empty(" Cgroup Driver", "CgroupDriver");
+        out.non_empty(" Cgroup Version", "CgroupVersion");
         self.plugins(&mut out);
         out.line(&format!(" Swarm: {}", self.swarm.local_node_state));
         swarm(&mut out.text, &self.swarm);
@@ -107,29 +107,29 @@ impl Info {
             (" Architecture", "Architecture"),
             (" CPUs", "NCPU"),
         ] {
-            out.some(label, key);
+            out.non_empty(label, key);
         }
         let memory = self.json.get("MemTotal").and_then(Json::as_f64).unwrap_or_default();
         out.line(&format!(" Total Memory: {}", human::bytes(memory)));
-        out.some(" Name", "Name");
-        out.some(" ID", "ID");
-        out.always(" Docker Root Dir", "DockerRootDir");
-        out.always(" Debug Mode", "Debug");
-        out.some(" HTTP Proxy", "HttpProxy");
-        out.some(" HTTPS Proxy", "HttpsProxy");
-        out.some(" No Proxy", "NoProxy");
+        out.non_empty(" Name", "Name");
+        out.non_empty(" ID", "ID");
+        out.field(" Docker Root Dir", "DockerRootDir");
+        out.field(" Debug Mode", "Debug");
+        out.non_empty(" HTTP Proxy", "HttpProxy");
+        out.non_empty(" HTTPS Proxy", "HttpsProxy");
+        out.non_empty(" No Proxy", "NoProxy");
         out.list(" Labels:", "Labels");
-        out.always(" Experimental", "ExperimentalBuild");
+        out.field(" Experimental", "ExperimentalBuild");
         self.registries(&mut out);
-        out.always(" Live Restore Enabled", "LiveRestoreEnabled");
+        out.field(" Live Restore Enabled", "LiveRestoreEnabled");
         out.text.push('\n');
         out.text
     }
 
-    fn plugins(&self, out: &mut Out<'_>) {
+    fn plugins(&self, out: &mut LineWriter<'_>) {
         let words = |key: &str| {
             let names = self.json.pointer(&format!("/Plugins/{key}")).and_then(Json::as_array);
-            names.into_iter().flatten().map(shown).collect::<Vec<_>>().join(" ")
+            names.into_iter().flatten().map(json_text).collect::<Vec<_>>().join(" ")
         };
         out.line(" Plugins:");
         out.line(&format!("  Volume: {}", words("Volume")));
@@ -141,20 +141,20 @@ impl Info {
         out.list(" CDI spec directories:", "CDISpecDirs");
     }
 
-    fn runtimes(&self, out: &mut Out<'_>) {
+    fn runtimes(&self, out: &mut LineWriter<'_>) {
         if let Some(runtimes) = self.json.get("Runtimes").and_then(Json::as_object).filter(|names| !names.is_empty()) {
             let names: Vec<&str> = runtimes.keys().map(String::as_str).collect();
             out.line(&format!(" Runtimes: {}", names.join(" ")));
-            out.always(" Default Runtime", "DefaultRuntime");
+            out.field(" Default Runtime", "DefaultRuntime");
         }
         if self.json.get("OSType").and_then(Json::as_str) != Some("linux") {
             return;
         }
-        out.always(" Init Binary", "InitBinary");
+        out.field(" Init Binary", "InitBinary");
         for (label, pointer) in
             [(" containerd version", "/ContainerdCommit/ID"), (" runc version", "/RuncCommit/ID"), (" init version", "/InitCommit/ID")]
         {
-            let text = self.json.pointer(pointer).map(shown).unwrap_or_default();
+            let text = self.json.pointer(pointer).map(json_text).unwrap_or_default();
             out.line(format!("{label}: {text}").trim_end());
         }
         let options = self.json.get("SecurityOptions").and_then(Json::as_array).filter(|options| !options.is_empty());
@@ -172,17 +172,17 @@ impl Info {
         }
     }
 
-    fn registries(&self, out: &mut Out<'_>) {
+    fn registries(&self, out: &mut LineWriter<'_>) {
         let part = |key: &str| self.json.pointer(&format!("/RegistryConfig/{key}"));
         let insecure = part("IndexConfigs").and_then(Json::as_object).into_iter().flatten();
         let insecure = insecure.filter(|(_, index)| index.get("Secure") == Some(&Json::Bool(false))).map(|(name, _)| name.clone());
-        let networks = part("InsecureRegistryCIDRs").and_then(Json::as_array).into_iter().flatten().map(shown);
+        let networks = part("InsecureRegistryCIDRs").and_then(Json::as_array).into_iter().flatten().map(json_text);
         let all: Vec<String> = insecure.chain(networks).collect();
         if !all.is_empty() {
             out.line(" Insecure Registries:");
             all.iter().for_each(|name| out.line(&format!("  {name}")));
         }
-        let mirrors: Vec<String> = part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(shown).collect();
+        let mirrors: Vec<String> = part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(json_text).collect();
         if !mirrors.is_empty() {
             out.line(" Registry Mirrors:");
             mirrors.iter().for_each(|name| out.line(&format!("  {name}")));
@@ -191,31 +191,31 @@ impl Info {
 }
 
 /// Writes fields of the response as lines.
-struct Out<'a> {
+struct LineWriter<'a> {
     json: &'a Json,
     text: String,
 }
 
-impl Out<'_> {
+impl LineWriter<'_> {
     fn line(&mut self, line: &str) {
         self.text.push_str(line);
         self.text.push('\n');
     }
 
-    fn always(&mut self, label: &str, key: &str) {
-        let text = self.json.get(key).map(shown).unwrap_or_default();
+    fn field(&mut self, label: &str, key: &str) {
+        let text = self.json.get(key).map(json_text).unwrap_or_default();
         self.line(&format!("{label}: {text}"));
     }
 
-    fn some(&mut self, label: &str, key: &str) {
-        let text = self.json.get(key).map(shown).unwrap_or_default();
+    fn non_empty(&mut self, label: &str, key: &str) {
+        let text = self.json.get(key).map(json_text).unwrap_or_default();
         if !text.is_empty() {
             self.line(&format!("{label}: {text}"));
         }
     }
 
     fn list(&mut self, title: &str, key: &str) {
-        let items: Vec<String> = self.json.get(key).and_then(Json::as_array).into_iter().flatten().map(shown).collect();
+        let items: Vec<String> = self.json.get(key).and_then(Json::as_array).into_iter().flatten().map(json_text).collect();
         if !items.is_empty() {
             self.line(title);
             items.iter().for_each(|item| self.line(&format!("  {item}")));
@@ -223,7 +223,7 @@ impl Out<'_> {
     }
 }
 
-fn shown(json: &Json) -> String {
+fn json_text(json: &Json) -> String {
     match json {
         Json::Null => String::new(),
         Json::String(text) => text.clone(),
@@ -304,8 +304,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn shown_swarm(swarm_part: Json) -> String {
-        let info: SwarmInfo = serde_json::from_value(swarm_part).expect("is one");
+    fn render_swarm(swarm_part: Json) -> String {
+        let info: SwarmInfo = serde_json::from_value(swarm_part).expect("the fixture is valid");
         let mut text = String::new();
         swarm(&mut text, &info);
         text
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_manager_shows_its_cluster() {
-        let text = shown_swarm(json!({
+        let text = render_swarm(json!({
             "NodeID": "n".repeat(25), "NodeAddr": "10.0.0.1", "LocalNodeState": "active", "ControlAvailable": true, "Error": "",
             "RemoteManagers": [{"NodeID": "b".repeat(25), "Addr": "10.0.0.2:2377"}, {"NodeID": "a".repeat(25), "Addr": "10.0.0.1:2377"}],
             "Nodes": 3, "Managers": 2,
@@ -360,10 +360,10 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_shows_little_and_a_host_outside_nothing() {
-        let text = shown_swarm(json!({"NodeID": "n".repeat(25), "NodeAddr": "10.0.0.3", "LocalNodeState": "error",
+    fn workers_and_inactive_nodes_omit_cluster_details() {
+        let text = render_swarm(json!({"NodeID": "n".repeat(25), "NodeAddr": "10.0.0.3", "LocalNodeState": "error",
             "Error": "no managers", "RemoteManagers": null}));
         assert_eq!(text, "  NodeID: nnnnnnnnnnnnnnnnnnnnnnnnn\n  Error: no managers\n  Is Manager: false\n  Node Address: 10.0.0.3\n");
-        assert_eq!(shown_swarm(json!({"LocalNodeState": "inactive"})), "");
+        assert_eq!(render_swarm(json!({"LocalNodeState": "inactive"})), "");
     }
 }

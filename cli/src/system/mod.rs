@@ -11,9 +11,9 @@ pub(crate) use generated::{CompletionArgs, ManArgs, completion, man};
 pub(crate) use info::info;
 pub(crate) use version::version;
 
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::Outcome;
+use crate::error::CliResult;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -44,13 +44,13 @@ pub(crate) struct FormatArgs {
     args: Vec<String>,
 }
 
-pub(crate) async fn run(command: SystemCommand, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn run(command: SystemCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         SystemCommand::DialStdio(args) => {
             invocation.no_args(&args.args)?;
-            dial_stdio::dial_stdio(session).await
+            dial_stdio::dial_stdio(cli).await
         }
-        SystemCommand::Events(args) => events(&args, invocation, session).await,
-        SystemCommand::Info(args) => info(&args, invocation, session).await,
+        SystemCommand::Events(args) => events(&args, invocation, cli).await,
+        SystemCommand::Info(args) => info(&args, invocation, cli).await,
     }
 }

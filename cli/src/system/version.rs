@@ -1,16 +1,16 @@
 //! `version`: prints the versions of the CLI and the daemon.
 
 use super::{FormatArgs, VERSION};
-use crate::cli::Session;
+use crate::cli::Cli;
 use crate::command_line::Invocation;
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::output::print;
 use serde_json::Value as Json;
 use std::fmt::Write as _;
 use swarm_template::{Functions, List, ObjectKind, Struct, Template, Value, client_functions};
 
 /// Prints the CLI's version even if the daemon is unreachable.
-pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, session: &Session) -> Outcome {
+pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let template = match args.format.as_deref().filter(|format| !format.is_empty()) {
         None => None,
@@ -21,16 +21,16 @@ pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, session:
     let template = template
         .map(|text| Template::parse_named("version", text, &functions))
         .transpose()
-        .map_err(|e| Failure::template(format!("template parsing error: {e}")))?;
-    let api_version = session.api.version().await.to_string();
-    let server = session.api.get::<Json>("/version").await.map(with_readable_times);
+        .map_err(|e| CliError::template(format!("template parsing error: {e}")))?;
+    let api_version = cli.api.version().await.to_string();
+    let server = cli.api.get::<Json>("/version").await.map(with_readable_times);
     let text = match template {
-        None => pretty(&session.context, &api_version, server.as_ref().ok()),
+        None => pretty(&cli.context, &api_version, server.as_ref().ok()),
         Some(template) => {
             let data = Struct::new("system.versionInfo")
-                .field("Client", client(&session.context, &api_version))
+                .field("Client", client(&cli.context, &api_version))
                 .field("Server", server.as_ref().map_or_else(|_| nil_server(), self::server));
-            template.render(&data.into()).map_err(|e| Failure::new(format!("template parsing error: {e}")))? + "\n"
+            template.render(&data.into()).map_err(|e| CliError::new(format!("template parsing error: {e}")))? + "\n"
         }
     };
     print(&text)?;

@@ -1,6 +1,6 @@
 //! Tests command-line parsing and `config.json`.
 
-use crate::support::Run;
+use crate::support::CliOutput;
 use crate::support::cluster::{daemon, id};
 use serde_json::json;
 
@@ -8,16 +8,16 @@ use serde_json::json;
 fn filters_and_the_users_formats_are_used() {
     let daemon = daemon();
     daemon.configure(r#"{"servicesFormat": "{{.Name}}", "nodesFormat": "{{.Hostname}}", "tasksFormat": "{{.ID}}"}"#);
-    assert_eq!(daemon.run("service ls -f name=web --filter label=a"), Run::ok("agent\nweb\n"));
+    assert_eq!(daemon.run("service ls -f name=web --filter label=a"), CliOutput::ok("agent\nweb\n"));
     assert_eq!(daemon.run("service ls -q").out, "bbbbbbbbbbbb\naaaaaaaaaaaa\n");
     assert_eq!(daemon.run("node ls --format table").out.lines().count(), 3);
     assert_eq!(daemon.run("node ps").out, "tttttttttttt\nuuuuuuuuuuuu\n");
-    let queries: Vec<String> = daemon.calls().into_iter().map(|call| call.query).collect();
+    let queries: Vec<String> = daemon.requests().into_iter().map(|request| request.query).collect();
     assert_eq!(queries[0], "filters=%7B%22label%22%3A%7B%22a%22%3Atrue%7D%2C%22name%22%3A%7B%22web%22%3Atrue%7D%7D&status=true");
 }
 
 #[test]
-fn a_broken_config_is_told_and_passed_over() {
+fn an_invalid_config_file_is_only_a_warning() {
     let daemon = daemon();
     daemon.configure("{");
     let run = daemon.run("service ls -q");
@@ -26,10 +26,10 @@ fn a_broken_config_is_told_and_passed_over() {
 }
 
 #[test]
-fn mistakes_on_the_command_line_are_told_in_dockers_words() {
+fn usage_errors_match_docker() {
     let daemon = daemon();
     let usage = |text: &str, path: &str, rest: &str| format!("{text}\n\nUsage:  {path}{rest}\n\nRun '{path} --help' for more information");
-    let create = |text: &str| Run::failed(125, &usage(text, "swarm service create", " [OPTIONS] IMAGE [COMMAND] [ARG...]"));
+    let create = |text: &str| CliOutput::failed(125, &usage(text, "swarm service create", " [OPTIONS] IMAGE [COMMAND] [ARG...]"));
     for (line, expected) in [
         ("service create --foo", "unknown flag: --foo"),
         ("service create --foo=bar x", "unknown flag: --foo"),
@@ -60,27 +60,27 @@ fn mistakes_on_the_command_line_are_told_in_dockers_words() {
         ("join", "swarm: 'swarm join' requires 1 argument", "swarm join", " [OPTIONS] HOST:PORT"),
         ("service foo", "swarm: unknown command: swarm service foo", "swarm service", ""),
     ] {
-        assert_eq!(daemon.run(line), Run::failed(1, &usage(text, path, rest)), "{line}");
+        assert_eq!(daemon.run(line), CliOutput::failed(1, &usage(text, path, rest)), "{line}");
     }
     let unknown = "swarm: unknown command: swarm volume\n\nRun 'swarm --help' for more information";
-    assert_eq!(daemon.run("volume ls"), Run::failed(1, unknown));
-    assert_eq!(daemon.run("--foo"), Run::failed(125, &usage("unknown flag: --foo", "swarm", " [OPTIONS] COMMAND [ARG...]")));
+    assert_eq!(daemon.run("volume ls"), CliOutput::failed(1, unknown));
+    assert_eq!(daemon.run("--foo"), CliOutput::failed(125, &usage("unknown flag: --foo", "swarm", " [OPTIONS] COMMAND [ARG...]")));
     assert_eq!(daemon.run("service ls --format '{{.X'").code, 1);
     assert_eq!(daemon.run("service inspect --format '{{.X' web").code, 64);
     assert!(daemon.writes().is_empty());
 }
 
 #[test]
-fn credentials_can_be_left_out() {
+fn registry_auth_can_be_disabled() {
     let daemon = daemon();
     assert_eq!(daemon.run("service create -d --with-registry-auth=false img").code, 0);
 }
 
 #[test]
-fn rolling_back_stands_alone() {
+fn rollback_rejects_other_flags() {
     let daemon = daemon();
     let run = daemon.run("service update --rollback --env-add A=1 web");
-    assert_eq!(run, Run::failed(1, "other flags may not be combined with --rollback"));
+    assert_eq!(run, CliOutput::failed(1, "other flags may not be combined with --rollback"));
     let run = daemon.run("service update --rollback-failure-action rollback web");
     assert!(run.code == 125 && run.err.contains("a rollback cannot be rolled back"), "{run:?}");
     assert!(daemon.writes().is_empty());
@@ -95,7 +95,7 @@ fn rolling_back_stands_alone() {
 fn words_after_the_image_belong_to_the_container() {
     let daemon = daemon();
     let run = daemon.run("service create -d --no-resolve-image -e A=1 img sh -c --detach --name x -- y");
-    assert_eq!(run, Run { out: format!("{}\n", id('n')), err: "careful\n".into(), code: 0 });
+    assert_eq!(run, CliOutput { out: format!("{}\n", id('n')), err: "careful\n".into(), code: 0 });
     let container = &daemon.writes()[0].body["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Image"], "img:latest");
     assert_eq!(container["Args"], json!(["sh", "-c", "--detach", "--name", "x", "--", "y"]));
@@ -103,33 +103,33 @@ fn words_after_the_image_belong_to_the_container() {
 
 #[test]
 fn without_a_daemon_there_is_one_clear_error() {
-    let folder = tempfile::tempdir().expect("makes one");
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_swarm"));
-    command.env_clear().env("DOCKER_CONFIG", folder.path()).args(["-H", "unix:///nowhere.sock", "service", "ls"]);
-    let run = Run::of(&command.output().expect("runs"));
-    assert_eq!(run, Run::failed(1, "Cannot connect to the Docker daemon at unix:///nowhere.sock. Is the docker daemon running?"));
+    command.env_clear().env("DOCKER_CONFIG", dir.path()).args(["-H", "unix:///nowhere.sock", "service", "ls"]);
+    let run = CliOutput::from_process(&command.output().expect("the CLI starts"));
+    assert_eq!(run, CliOutput::failed(1, "Cannot connect to the Docker daemon at unix:///nowhere.sock. Is the docker daemon running?"));
 }
 
 #[test]
 fn help_version_and_completion_need_no_daemon() {
     let daemon = daemon();
-    assert_eq!(daemon.run("-v"), Run::ok(&format!("Swarm version {}\n", env!("CARGO_PKG_VERSION"))));
+    assert_eq!(daemon.run("-v"), CliOutput::ok(&format!("Swarm version {}\n", env!("CARGO_PKG_VERSION"))));
     assert_eq!(
         daemon.run("service rm --help"),
-        Run::ok(
+        CliOutput::ok(
             "Usage:  swarm service rm SERVICE [SERVICE...]\n\nRemove one or more services\n\nAliases:\n  \
              swarm service rm, swarm service remove\n"
         )
     );
     assert_eq!(
         daemon.run("service scale -h"),
-        Run::ok(
+        CliOutput::ok(
             "Usage:  swarm service scale SERVICE=REPLICAS [SERVICE=REPLICAS...]\n\nScale one or multiple replicated services\n\n\
              Options:\n  -d, --detach   Exit immediately instead of waiting for the service to\n                 converge\n"
         )
     );
     assert_eq!(daemon.run("help service rm"), daemon.run("service rm --help"));
-    assert_eq!(daemon.run("help nope"), Run::failed(1, "unknown help topic: nope"));
+    assert_eq!(daemon.run("help nope"), CliOutput::failed(1, "unknown help topic: nope"));
     let group = daemon.run("node");
     assert!(group.err.starts_with("Usage:  swarm node COMMAND\n"), "{}", group.err);
     assert_eq!((group.out.as_str(), group.code), ("", 0));
@@ -137,5 +137,5 @@ fn help_version_and_completion_need_no_daemon() {
         let script = daemon.run(&format!("completion {shell}"));
         assert!(script.code == 0 && script.out.contains("join-token"), "{shell}");
     }
-    assert!(daemon.calls().is_empty());
+    assert!(daemon.requests().is_empty());
 }

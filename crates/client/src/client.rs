@@ -103,8 +103,8 @@ impl Client {
             return Ok(pinned);
         }
         let negotiated = self.inner.negotiated.get_or_try_init(|| async {
-            let theirs = self.ping().await?.api_version.unwrap_or(ApiVersion::OLDEST);
-            Ok::<_, ClientError>(theirs.min(NEWEST_API_VERSION))
+            let daemon_version = self.ping().await?.api_version.unwrap_or(ApiVersion::OLDEST);
+            Ok::<_, ClientError>(daemon_version.min(NEWEST_API_VERSION))
         });
         negotiated.await.copied()
     }
@@ -114,10 +114,10 @@ impl Client {
         let ping = |method| self.exchange(method, "/_ping", HeaderMap::new(), Bytes::new());
         let head = ping(Method::HEAD).await?;
         if head.status().is_success() {
-            return Ok(Ping::of(head.headers()));
+            return Ok(Ping::from_headers(head.headers()));
         }
         // A proxy may block HEAD.
-        Ok(Ping::of(ping(Method::GET).await?.headers()))
+        Ok(Ping::from_headers(ping(Method::GET).await?.headers()))
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -157,25 +157,25 @@ impl Client {
         let response = self.inner.pool.request(request).await;
         match response {
             Ok(response) => Ok(Response::new(response, url)),
-            Err(error) => Err(self.broken(&method, url, &error)),
+            Err(error) => Err(self.transport_error(&method, url, &error)),
         }
     }
 
-    fn broken(&self, method: &Method, url: String, error: &legacy::Error) -> ClientError {
+    fn transport_error(&self, method: &Method, url: String, error: &legacy::Error) -> ClientError {
         let source = std::error::Error::source(error);
         if let Some(error) = source.and_then(|source| source.downcast_ref::<ConnectError>()) {
             return error.clone().into();
         }
         let reason = match source {
-            Some(source) => broken_reason(source, self.inner.endpoint.scheme()),
+            Some(source) => transport_reason(source, self.inner.endpoint.scheme()),
             None => error.to_string(),
         };
-        ClientError::Broken { method: go_method(method), url, reason }
+        ClientError::Transport { method: go_method(method), url, reason }
     }
 }
 
 /// Describes a transport error like Go's HTTP client.
-fn broken_reason(error: &(dyn std::error::Error + 'static), scheme: &str) -> String {
+fn transport_reason(error: &(dyn std::error::Error + 'static), scheme: &str) -> String {
     if find_tls_error(error).is_some() {
         return tls_reason(error);
     }
@@ -212,7 +212,7 @@ impl fmt::Debug for Client {
 }
 
 impl Ping {
-    fn of(headers: &HeaderMap) -> Ping {
+    fn from_headers(headers: &HeaderMap) -> Ping {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         Ping {
             api_version: text("Api-Version").and_then(|version| version.parse().ok()),

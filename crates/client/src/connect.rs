@@ -42,7 +42,7 @@ pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
 }
 
 async fn unix(path: &Path, endpoint: String) -> Result<Connection, ConnectError> {
-    in_time(UnixStream::connect(path)).await.map(Connection::new).map_err(|source| {
+    with_connect_timeout(UnixStream::connect(path)).await.map(Connection::new).map_err(|source| {
         let source = Arc::new(source);
         match source.kind() {
             io::ErrorKind::PermissionDenied => ConnectError::Permission { endpoint, source },
@@ -54,7 +54,7 @@ async fn unix(path: &Path, endpoint: String) -> Result<Connection, ConnectError>
 async fn tcp(host: &str, port: u16, tls: Option<&TlsMaterial>, endpoint: String) -> Result<Connection, ConnectError> {
     let config =
         tls.map(|material| material.client_config().map(Arc::new)).transpose().map_err(|error| ConnectError::Tls(Arc::new(error)))?;
-    let stream = in_time(TcpStream::connect((host, port))).await.map_err(|source| {
+    let stream = with_connect_timeout(TcpStream::connect((host, port))).await.map_err(|source| {
         let endpoint = endpoint.clone();
         let source = Arc::new(source);
         match source.kind() {
@@ -70,11 +70,13 @@ async fn tcp(host: &str, port: u16, tls: Option<&TlsMaterial>, endpoint: String)
     };
     let handshake_error = |reason: String| ConnectError::Handshake { endpoint: endpoint.clone(), reason };
     let name = ServerName::try_from(host.to_string()).map_err(|error| handshake_error(error.to_string()))?;
-    let stream = in_time(TlsConnector::from(config).connect(name, stream)).await.map_err(|error| handshake_error(tls_reason(&error)))?;
+    let stream = with_connect_timeout(TlsConnector::from(config).connect(name, stream))
+        .await
+        .map_err(|error| handshake_error(tls_reason(&error)))?;
     Ok(Connection::new(stream))
 }
 
-async fn in_time<T>(connecting: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_connect_timeout<T>(connecting: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(result) => result,
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),

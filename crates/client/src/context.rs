@@ -67,7 +67,7 @@ impl ContextStore {
 
     /// Returns the endpoint of the context `name`.
     pub fn endpoint(&self, name: &str) -> Result<Endpoint, ContextError> {
-        let id = folder(name);
+        let id = context_dir(name);
         let path = self.root.join("meta").join(&id).join("meta.json");
         let text = fs::read(&path).map_err(|source| ContextError::NotFound { name: name.into(), path: path.clone(), source })?;
         let metadata: Metadata = serde_json::from_slice(&text).map_err(|source| ContextError::Parse { name: name.into(), path, source })?;
@@ -89,6 +89,6 @@ impl ContextStore {
     }
 }
 
-fn folder(name: &str) -> String {
+fn context_dir(name: &str) -> String {
     Sha256::digest(name.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
 }

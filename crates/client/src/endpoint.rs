@@ -167,7 +167,7 @@ fn split_port(authority: &str) -> Option<(&str, &str)> {
         };
     }
     match authority.split_once(':') {
-        Some((_, port)) if port.contains(':') => None, // An address of IPv6 needs brackets.
+        Some((_, port)) if port.contains(':') => None, // An IPv6 address needs brackets.
         Some((host, port)) => Some((host, port)),
         None => Some((authority, "")),
     }

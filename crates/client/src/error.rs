@@ -26,10 +26,10 @@ pub enum ClientError {
     NoMessage { status: StatusCode, url: String },
     /// The connection failed before the response head arrived.
     #[error("error during connect: {method} \"{url}\": {reason}")]
-    Broken { method: String, url: String, reason: String },
+    Transport { method: String, url: String, reason: String },
     /// The connection closed inside the response body, for example because the daemon was killed.
     #[error("unexpected EOF")]
-    CutOff,
+    Truncated,
     #[error("could not read the response of the daemon: {reason}")]
     Body { reason: String },
     #[error("Error reading JSON: {0}")]
@@ -49,8 +49,8 @@ impl ClientError {
             ClientError::Api(error) => Some(error.status),
             ClientError::NoMessage { status, .. } | ClientError::NotUpgraded { status, .. } => Some(*status),
             ClientError::Connect(_)
-            | ClientError::Broken { .. }
-            | ClientError::CutOff
+            | ClientError::Transport { .. }
+            | ClientError::Truncated
             | ClientError::Body { .. }
             | ClientError::Json(_)
             | ClientError::RequestJson(_)

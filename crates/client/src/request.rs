@@ -24,7 +24,7 @@ pub struct RequestBuilder {
     headers: HeaderMap,
     body: Bytes,
     unversioned: bool,
-    mistake: Option<ClientError>,
+    build_error: Option<ClientError>,
 }
 
 impl RequestBuilder {
@@ -37,7 +37,7 @@ impl RequestBuilder {
             headers: HeaderMap::new(),
             body: Bytes::new(),
             unversioned: false,
-            mistake: None,
+            build_error: None,
         }
     }
 
@@ -66,7 +66,7 @@ impl RequestBuilder {
             Ok((name, value)) => {
                 self.headers.insert(name, value);
             }
-            Err(error) => self.mistake = Some(error.into()),
+            Err(error) => self.build_error = Some(error.into()),
         }
         self
     }
@@ -74,15 +74,15 @@ impl RequestBuilder {
     /// Sets the body to `value` as JSON.
     pub fn json(mut self, value: &impl Serialize) -> RequestBuilder {
         match serde_json::to_vec(value) {
-            Ok(text) => self.body_of("application/json", text),
+            Ok(text) => self.body("application/json", text),
             Err(error) => {
-                self.mistake = Some(ClientError::RequestJson(error));
+                self.build_error = Some(ClientError::RequestJson(error));
                 self
             }
         }
     }
 
-    pub fn body_of(mut self, content_type: &'static str, body: impl Into<Bytes>) -> RequestBuilder {
+    pub fn body(mut self, content_type: &'static str, body: impl Into<Bytes>) -> RequestBuilder {
         self.headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         self.body = body.into();
         self
@@ -97,7 +97,7 @@ impl RequestBuilder {
     /// Sends the request and waits for the response head. An error response becomes [`ClientError::Api`].
     pub async fn send(self) -> Result<Response, ClientError> {
         let response = self.send_unchecked().await?;
-        response.checked().await
+        response.error_for_status().await
     }
 
     /// Sends the request and decodes the JSON response.
@@ -121,8 +121,8 @@ impl RequestBuilder {
     }
 
     pub(crate) async fn send_unchecked(mut self) -> Result<Response, ClientError> {
-        if let Some(mistake) = self.mistake.take() {
-            return Err(mistake);
+        if let Some(build_error) = self.build_error.take() {
+            return Err(build_error);
         }
         let mut path = String::new();
         if !self.unversioned {

@@ -14,7 +14,7 @@ pub struct Environment(BTreeMap<String, String>);
 
 impl Environment {
     /// Captures the variables of this process that are valid UTF-8.
-    pub fn of_process() -> Environment {
+    pub fn from_process() -> Environment {
         Environment(std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect())
     }
 
@@ -54,7 +54,7 @@ pub enum ResolveError {
     #[error("conflicting options: cannot specify both --host and --context")]
     Conflict,
     #[error("unable to resolve docker endpoint: Specify only one -H")]
-    ManyHosts,
+    MultipleHosts,
     #[error("unable to resolve docker endpoint: {0}")]
     Context(#[from] ContextError),
     #[error("unable to resolve docker endpoint: {0}")]
@@ -90,7 +90,7 @@ pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigF
     let host = match flags.hosts.as_slice() {
         [] => host_variable.unwrap_or(""),
         [host] => host,
-        _ => return Err(ResolveError::ManyHosts),
+        _ => return Err(ResolveError::MultipleHosts),
     };
     let tls = tls_material(flags, environment, config_dir)?;
     let host = host.trim();
@@ -102,8 +102,8 @@ pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigF
 /// Loads the certificates if a flag, `DOCKER_TLS_VERIFY` or `DOCKER_TLS` enables TLS.
 fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Path) -> Result<Option<TlsMaterial>, TlsError> {
     let verify = flags.tls_verify.unwrap_or(environment.get("DOCKER_TLS_VERIFY").is_some());
-    let asked = flags.tls || flags.tls_verify.is_some() || environment.get("DOCKER_TLS").is_some();
-    if !asked && !verify {
+    let enabled = flags.tls || flags.tls_verify.is_some() || environment.get("DOCKER_TLS").is_some();
+    if !enabled && !verify {
         return Ok(None);
     }
     let dir = match environment.get("DOCKER_CERT_PATH") {

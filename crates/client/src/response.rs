@@ -70,7 +70,7 @@ impl Response {
     }
 
     /// Converts an error status into an error with the daemon's message.
-    pub(crate) async fn checked(self) -> Result<Response, ClientError> {
+    pub(crate) async fn error_for_status(self) -> Result<Response, ClientError> {
         let status = self.status();
         if status.is_success() || status.is_redirection() || status.is_informational() {
             return Ok(self);
@@ -115,7 +115,7 @@ fn body_error(error: &hyper::Error) -> ClientError {
     let source = std::error::Error::source(error);
     let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
     if error.is_incomplete_message() || source.and_then(|source| source.downcast_ref::<io::Error>()).is_some_and(is_end) {
-        return ClientError::CutOff;
+        return ClientError::Truncated;
     }
     ClientError::Body { reason: source.map_or_else(|| error.to_string(), ToString::to_string) }
 }

@@ -18,8 +18,8 @@ pub(crate) struct SshStream {
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
     /// Resolves when ssh exits, with an error if ssh failed.
-    ending: Pin<Box<dyn Future<Output = io::Result<()>> + Send>>,
-    ended: bool,
+    wait_for_exit: Pin<Box<dyn Future<Output = io::Result<()>> + Send>>,
+    exited: bool,
 }
 
 impl SshStream {
@@ -41,24 +41,24 @@ impl SshStream {
         let stdout = child.stdout.take().ok_or_else(missing)?;
         let stderr = child.stderr.take().ok_or_else(missing)?;
         let command = format!("{program} {}", arguments.join(" "));
-        Ok(SshStream { stdin: Some(stdin), stdout, ending: Box::pin(ending(child, stderr, command)), ended: false })
+        Ok(SshStream { stdin: Some(stdin), stdout, wait_for_exit: Box::pin(wait_for_exit(child, stderr, command)), exited: false })
     }
 
-    fn poll_ending(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.ended {
+    fn poll_exit(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.exited {
             return Poll::Ready(Ok(()));
         }
-        let result = ready!(self.ending.as_mut().poll(cx));
-        self.ended = true;
+        let result = ready!(self.wait_for_exit.as_mut().poll(cx));
+        self.exited = true;
         Poll::Ready(result)
     }
 }
 
-async fn ending(mut child: Child, stderr: ChildStderr, command: String) -> io::Result<()> {
-    let mut said = Vec::new();
+async fn wait_for_exit(mut child: Child, stderr: ChildStderr, command: String) -> io::Result<()> {
+    let mut message = Vec::new();
     let mut stderr = stderr.take(STDERR_BYTES_MAX);
     // ssh closes standard error when it exits, so reading it first cannot block the wait.
-    stderr.read_to_end(&mut said).await?;
+    stderr.read_to_end(&mut message).await?;
     drop(stderr);
     let status = child.wait().await?;
     if status.success() {
@@ -71,7 +71,7 @@ async fn ending(mut child: Child, stderr: ChildStderr, command: String) -> io::R
     Err(io::Error::other(format!(
         "command [{command}] has exited with {how}, make sure the URL is valid, and swarm or \
          Docker 18.09 or later is installed on the remote host: stderr={}",
-        String::from_utf8_lossy(&said)
+        String::from_utf8_lossy(&message)
     )))
 }
 
@@ -111,7 +111,7 @@ impl AsyncRead for SshStream {
             return Poll::Ready(Ok(()));
         }
         // The end of the stream is an error if ssh failed.
-        self.poll_ending(cx)
+        self.poll_exit(cx)
     }
 }
 
@@ -122,7 +122,7 @@ impl AsyncWrite for SshStream {
         };
         match ready!(Pin::new(stdin).poll_write(cx, buf)) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                ready!(self.poll_ending(cx))?;
+                ready!(self.poll_exit(cx))?;
                 Poll::Ready(Err(error))
             }
             result => Poll::Ready(result),
@@ -140,7 +140,7 @@ impl AsyncWrite for SshStream {
         if let Some(stdin) = &mut self.stdin {
             ready!(Pin::new(stdin).poll_shutdown(cx))?;
         }
-        self.stdin = None; // Closing the pipe is what ssh notices.
+        self.stdin = None; // ssh sees EOF only when the pipe closes.
         Poll::Ready(Ok(()))
     }
 }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failing_command_is_named_with_what_it_said() {
+    async fn error_includes_command_and_stderr() {
         let mut stream = shell("echo no way >&2; exit 255");
         let error = stream.read_to_end(&mut Vec::new()).await.unwrap_err().to_string();
         assert!(error.starts_with("command [sh -c echo no way >&2; exit 255] has exited with exit status 255"));

@@ -35,7 +35,7 @@ pub enum TlsError {
     #[error("could not load {what}: {reason}")]
     Pem { what: &'static str, reason: String },
     #[error("a TLS client certificate and its key must be given together")]
-    Half,
+    IncompleteKeyPair,
     #[error("could not set up TLS: {0}")]
     Config(#[from] rustls::Error),
 }
@@ -65,7 +65,7 @@ impl TlsMaterial {
         let provider = Arc::new(ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
         let builder = if self.skip_verify {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer { provider }))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate { provider }))
         } else {
             builder.with_root_certificates(self.roots()?)
         };
@@ -77,7 +77,7 @@ impl TlsMaterial {
                 builder.with_client_auth_cert(chain, key)?
             }
             (None, None) => builder.with_no_client_auth(),
-            _ => return Err(TlsError::Half),
+            _ => return Err(TlsError::IncompleteKeyPair),
         };
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(config)
@@ -117,16 +117,16 @@ impl fmt::Debug for TlsMaterial {
 fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let wrong = |reason: String| TlsError::Pem { what, reason };
     let all = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>().map_err(|error| wrong(error.to_string()))?;
-    if all.is_empty() { Err(wrong("no certificates in it".into())) } else { Ok(all) }
+    if all.is_empty() { Err(wrong("no certificates found".into())) } else { Ok(all) }
 }
 
 /// Accepts any server certificate, but still verifies handshake signatures.
 #[derive(Debug)]
-struct AnyServer {
+struct AcceptAnyCertificate {
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -7,39 +7,39 @@ pub(crate) type Result<T> = std::result::Result<T, ComposeError>;
 /// The messages match Docker's where Docker has the same error. A `path: String` is a dotted key path, or `(root)`.
 #[derive(Debug, thiserror::Error)]
 pub enum ComposeError {
-    #[error("open {}: {why}", path.display())]
-    Unreadable { path: PathBuf, why: String },
-    #[error("failed to parse {file}: {why}")]
-    Yaml { file: String, why: String },
+    #[error("open {}: {reason}", path.display())]
+    Unreadable { path: PathBuf, reason: String },
+    #[error("failed to parse {file}: {reason}")]
+    Yaml { file: String, reason: String },
     #[error("unsupported Compose file version: {version}")]
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]
     VersionMismatch { first: String, second: String },
     #[error("invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with another $")]
     Interpolation { path: String, text: String },
-    #[error("required variable {name} is missing a value: {why}")]
-    Required { name: String, why: String },
+    #[error("required variable {name} is missing a value: {reason}")]
+    Required { name: String, reason: String },
     #[error("{path} Additional property {key} is not allowed")]
     UnknownKey { path: String, key: String },
-    #[error("{path} {why}")]
-    Invalid { path: String, why: String },
+    #[error("{path} {reason}")]
+    Invalid { path: String, reason: String },
     /// Options that a cluster cannot honour and that are unsafe to ignore. Each entry is `key: reason`.
     #[error("compose file contains unsupported options:\n\n{}", keys.join("\n"))]
     Forbidden { keys: Vec<String> },
-    #[error("service {service}: {what}")]
-    Service { service: String, what: String },
-    #[error("invalid image reference for service {service}: {why}")]
-    Image { service: String, why: String },
+    #[error("service {service}: {reason}")]
+    Service { service: String, reason: String },
+    #[error("invalid image reference for service {service}: {reason}")]
+    Image { service: String, reason: String },
     #[error("service {service} extends itself through {through}")]
     Circular { service: String, through: String },
 }
 
 impl ComposeError {
-    pub(crate) fn invalid(path: &str, why: impl Into<String>) -> Self {
-        Self::Invalid { path: path.to_owned(), why: why.into() }
+    pub(crate) fn invalid(path: &str, reason: impl Into<String>) -> Self {
+        Self::Invalid { path: path.to_owned(), reason: reason.into() }
     }
 
-    pub(crate) fn service(service: &str, what: impl Into<String>) -> Self {
-        Self::Service { service: service.to_owned(), what: what.into() }
+    pub(crate) fn service(service: &str, reason: impl Into<String>) -> Self {
+        Self::Service { service: service.to_owned(), reason: reason.into() }
     }
 }

@@ -14,7 +14,7 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub(crate) fn interpolate(path: &str, value: &mut Value, lookup: Lookup<'_>) -> Result<()> {
     match value {
         Value::String(text) if text.contains('$') => {
-            *text = Expansion { path, whole: text, lookup }.expand(text)?;
+            *text = Expansion { path, original: text, lookup }.expand(text)?;
             Ok(())
         }
         Value::Sequence(items) => {
@@ -32,39 +32,39 @@ pub(crate) fn interpolate(path: &str, value: &mut Value, lookup: Lookup<'_>) -> 
 /// The expansion of one string.
 struct Expansion<'a> {
     path: &'a str,
-    whole: &'a str,
+    original: &'a str,
     lookup: Lookup<'a>,
 }
 
 impl Expansion<'_> {
     fn invalid(&self) -> ComposeError {
-        ComposeError::Interpolation { path: self.path.to_owned(), text: self.whole.to_owned() }
+        ComposeError::Interpolation { path: self.path.to_owned(), text: self.original.to_owned() }
     }
 
     fn expand(&self, text: &str) -> Result<String> {
-        let mut done = String::with_capacity(text.len());
+        let mut expanded = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find('$') {
-            done.push_str(&rest[..at]);
+            expanded.push_str(&rest[..at]);
             let after = &rest[at + 1..];
             if let Some(behind) = after.strip_prefix('$') {
-                done.push('$');
+                expanded.push('$');
                 rest = behind;
             } else if let Some(inside) = after.strip_prefix('{') {
-                let end = closing(inside).ok_or_else(|| self.invalid())?;
-                done.push_str(&self.braced(&inside[..end])?);
+                let end = closing_brace(inside).ok_or_else(|| self.invalid())?;
+                expanded.push_str(&self.braced(&inside[..end])?);
                 rest = &inside[end + 1..];
             } else {
                 let name = name(after);
                 if name.is_empty() {
                     return Err(self.invalid());
                 }
-                done.push_str(&(self.lookup)(name).unwrap_or_default());
+                expanded.push_str(&(self.lookup)(name).unwrap_or_default());
                 rest = &after[name.len()..];
             }
         }
-        done.push_str(rest);
-        Ok(done)
+        expanded.push_str(rest);
+        Ok(expanded)
     }
 
     /// Expands the text between `${` and `}`.
@@ -88,7 +88,7 @@ impl Expansion<'_> {
             (b'-' | b'?', Some(value)) => Ok(value),
             (b'-', None) | (b'+', Some(_)) => self.expand(word),
             (b'+', None) => Ok(String::new()),
-            (b'?', None) => Err(ComposeError::Required { name: name.to_owned(), why: self.expand(word)? }),
+            (b'?', None) => Err(ComposeError::Required { name: name.to_owned(), reason: self.expand(word)? }),
             _ => Err(self.invalid()),
         }
     }
@@ -102,7 +102,7 @@ fn name(text: &str) -> &str {
 }
 
 /// Finds the brace that closes the `${` before `text`.
-fn closing(text: &str) -> Option<usize> {
+fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0usize;
     let mut before = ' ';
     for (at, c) in text.char_indices() {
@@ -134,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn every_form_is_known() {
-        for (text, wanted) in [
+    fn every_syntax_expands() {
+        for (text, expected) in [
             ("$A-${A}", "a-a"),
             ("$$A", "$A"),
             ("$NONE.", "."),
@@ -147,14 +147,14 @@ mod tests {
             ("${EMPTY+set}${EMPTY:+set}", "set"),
             ("${A:?no}", "a"),
         ] {
-            assert_eq!(expand(text).as_deref(), Ok(wanted), "{text}");
+            assert_eq!(expand(text).as_deref(), Ok(expected), "{text}");
         }
     }
 
     #[test]
-    fn faults_are_dockers() {
+    fn errors_match_docker() {
         assert_eq!(
-            expand("${A").expect_err("open"),
+            expand("${A").expect_err("the brace is unclosed"),
             "invalid interpolation format for services.x.image: \"${A\"; you may need to escape any $ with another $"
         );
         for text in ["$", "$1", "${}", "${A:}", "${A!x}", "a$ b"] {
@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_ends_in_a_text_or_an_error(text in "[${}A:?+\\-é]{0,12}") {
+        fn interpolation_never_panics(text in "[${}A:?+\\-é]{0,12}") {
             let _ = expand(&text);
         }
     }

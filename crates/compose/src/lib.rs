@@ -22,6 +22,6 @@ mod yaml;
 pub use error::ComposeError;
 pub use interpolate::Lookup;
 pub use load::{Source, load};
-pub use options::{Read, Surroundings};
+pub use options::{LoadOptions, ReadFile};
 pub use project::Project;
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, StackNetwork, StackService};

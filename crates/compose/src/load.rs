@@ -1,12 +1,12 @@
 //! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
 
 use crate::error::Result;
-use crate::merge::{merge, settle};
+use crate::merge::{merge, resolve_merge_tags};
 use crate::node::{Node, scalar};
 use crate::parse::{Document, VERSION, parse};
-use crate::project::cleaned;
+use crate::project::clean_path;
 use crate::short::volume::is_path;
-use crate::{ComposeError, Project, Surroundings};
+use crate::{ComposeError, LoadOptions, Project};
 use serde_norway::{Mapping, Value};
 use std::path::{Path, PathBuf};
 
@@ -16,16 +16,16 @@ pub struct Source {
     /// The name in error messages.
     pub name: String,
     /// The base of relative paths in the file.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     pub text: String,
 }
 
 /// Loads and merges files. Later files override earlier ones. Relative paths resolve against the directory of the first file.
-pub fn load(sources: &[Source], around: &Surroundings<'_>) -> Result<Project> {
-    let mut whole: Option<(Document, String)> = None;
+pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> Result<Project> {
+    let mut merged: Option<(Document, String)> = None;
     for source in sources {
-        let document = one(source, around, &mut Vec::new())?;
-        whole = Some(match whole {
+        let document = load_file(source, load_options, &mut Vec::new())?;
+        merged = Some(match merged {
             None => (document, source.name.clone()),
             Some((base, first)) if base.version != document.version => {
                 let (first, second) = (format!("{first}:{}", base.version), format!("{}:{}", source.name, document.version));
@@ -37,37 +37,37 @@ pub fn load(sources: &[Source], around: &Surroundings<'_>) -> Result<Project> {
             }
         });
     }
-    let (document, folder) = match (whole, sources.first()) {
-        (Some((document, _)), Some(first)) => (document, first.folder.clone()),
+    let (document, dir) = match (merged, sources.first()) {
+        (Some((document, _)), Some(first)) => (document, first.dir.clone()),
         _ => (Document { version: VERSION.to_owned(), tree: Mapping::new() }, PathBuf::new()),
     };
-    let mut tree = settle(document.tree);
-    keep_profiles(&mut tree, around.profiles)?;
-    Ok(Project { version: document.version, tree, folder })
+    let mut tree = resolve_merge_tags(document.tree);
+    apply_profiles(&mut tree, load_options.profiles)?;
+    Ok(Project { version: document.version, tree, dir })
 }
 
-/// Loads one file and resolves its `include` and `extends`. `trail` holds the including files, to detect cycles.
-fn one(source: &Source, around: &Surroundings<'_>, trail: &mut Vec<PathBuf>) -> Result<Document> {
-    let place = cleaned(Path::new(&source.name));
-    if trail.contains(&place) {
+/// Loads one file and resolves its `include` and `extends`. `visited` holds the including files, to detect cycles.
+fn load_file(source: &Source, load_options: &LoadOptions<'_>, visited: &mut Vec<PathBuf>) -> Result<Document> {
+    let file_path = clean_path(Path::new(&source.name));
+    if visited.contains(&file_path) {
         return Err(ComposeError::invalid("include", format!("{}: files include each other", source.name)));
     }
-    trail.push(place);
-    let lookup = around.interpolate.then_some(around.variables);
+    visited.push(file_path);
+    let lookup = load_options.interpolate.then_some(load_options.variables);
     let mut document = parse(&source.name, &source.text, lookup)?;
-    extend_services(source, &mut document.tree, around)?;
+    extend_services(source, &mut document.tree, load_options)?;
     if let Some(include) = document.tree.remove("include") {
         let mut base = Mapping::new();
         for path in included(&Node::new("include", &include))? {
-            let inner = open(source, &path, around)?;
-            let mut part = one(&inner, around, trail)?.tree;
+            let inner = open(source, &path, load_options)?;
+            let mut part = load_file(&inner, load_options, visited)?.tree;
             rebase(&mut part, Path::new(&path).parent().unwrap_or(Path::new("")));
             merge(&[], &mut base, part);
         }
         merge(&[], &mut base, document.tree);
         document.tree = base;
     }
-    trail.pop();
+    visited.pop();
     Ok(document)
 }
 
@@ -75,7 +75,7 @@ fn included(node: &Node<'_>) -> Result<Vec<String>> {
     let mut paths = Vec::new();
     for item in node.items()? {
         if item.value.is_mapping() {
-            item.only(&["path"])?;
+            item.check_keys(&["path"])?;
             paths.extend(item.get("path").map_or_else(|| Err(item.invalid("must have a path")), |path| path.texts())?);
         } else {
             paths.push(item.text()?);
@@ -85,19 +85,19 @@ fn included(node: &Node<'_>) -> Result<Vec<String>> {
 }
 
 /// Reads the file at `path`, relative to `source`.
-fn open(source: &Source, path: &str, around: &Surroundings<'_>) -> Result<Source> {
-    let full = source.folder.join(path);
-    let text = (around.read)(&full)
+fn open(source: &Source, path: &str, load_options: &LoadOptions<'_>) -> Result<Source> {
+    let full = source.dir.join(path);
+    let text = (load_options.read)(&full)
         .and_then(|bytes| String::from_utf8(bytes).map_err(|error| error.to_string()))
-        .map_err(|why| ComposeError::Unreadable { path: full.clone(), why })?;
-    let folder = full.parent().unwrap_or(Path::new("")).to_owned();
-    Ok(Source { name: full.display().to_string(), folder, text })
+        .map_err(|reason| ComposeError::Unreadable { path: full.clone(), reason })?;
+    let dir = full.parent().unwrap_or(Path::new("")).to_owned();
+    Ok(Source { name: full.display().to_string(), dir, text })
 }
 
-fn extend_services(source: &Source, tree: &mut Mapping, around: &Surroundings<'_>) -> Result<()> {
+fn extend_services(source: &Source, tree: &mut Mapping, load_options: &LoadOptions<'_>) -> Result<()> {
     let names: Vec<String> = services(tree).map(|services| services.keys().filter_map(scalar).collect()).unwrap_or_default();
     for name in names {
-        let extended = extended(source, tree, &name, around, &mut Vec::new())?;
+        let extended = resolve_extends(source, tree, &name, load_options, &mut Vec::new())?;
         if let Some(Value::Mapping(services)) = tree.get_mut("services") {
             services.insert(name.into(), extended.into());
         }
@@ -109,33 +109,39 @@ fn services(tree: &Mapping) -> Option<&Mapping> {
     tree.get("services").and_then(Value::as_mapping)
 }
 
-/// Merges the service `name` over the service that it extends. `trail` holds the services visited, to detect cycles.
-fn extended(source: &Source, tree: &Mapping, name: &str, around: &Surroundings<'_>, trail: &mut Vec<(String, String)>) -> Result<Mapping> {
+/// Merges the service `name` over the service that it extends. `visited` holds the services visited, to detect cycles.
+fn resolve_extends(
+    source: &Source,
+    tree: &Mapping,
+    name: &str,
+    load_options: &LoadOptions<'_>,
+    visited: &mut Vec<(String, String)>,
+) -> Result<Mapping> {
     let step = (source.name.clone(), name.to_owned());
-    if trail.contains(&step) {
-        return Err(ComposeError::Circular { service: trail[0].1.clone(), through: name.to_owned() });
+    if visited.contains(&step) {
+        return Err(ComposeError::Circular { service: visited[0].1.clone(), through: name.to_owned() });
     }
-    trail.push(step);
+    visited.push(step);
     let found = services(tree).and_then(|services| services.get(name)).and_then(Value::as_mapping);
     let Some(service) = found else {
-        return Err(ComposeError::service(&trail[0].1, format!("cannot extend service {name:?} in {}: service not found", source.name)));
+        return Err(ComposeError::service(&visited[0].1, format!("cannot extend service {name:?} in {}: service not found", source.name)));
     };
     let mut service = service.clone();
     let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else { return Ok(service) };
     let node = Node::new(format!("services.{name}.extends"), &extends);
     let (file, other) = if extends.is_mapping() {
-        node.only(&["file", "service"])?;
+        node.check_keys(&["file", "service"])?;
         let other = node.get("service").map_or_else(|| Err(node.invalid("must have a service")), |other| other.text())?;
         (node.get("file").map(|file| file.text()).transpose()?, other)
     } else {
         (None, node.text()?)
     };
     let mut base = match file {
-        None => extended(source, tree, &other, around, trail)?,
+        None => resolve_extends(source, tree, &other, load_options, visited)?,
         Some(file) => {
-            let inner = open(source, &file, around)?;
-            let document = parse(&inner.name, &inner.text, around.interpolate.then_some(around.variables))?;
-            let mut base = extended(&inner, &document.tree, &other, around, trail)?;
+            let inner = open(source, &file, load_options)?;
+            let document = parse(&inner.name, &inner.text, load_options.interpolate.then_some(load_options.variables))?;
+            let mut base = resolve_extends(&inner, &document.tree, &other, load_options, visited)?;
             rebase_service(&mut base, Path::new(&file).parent().unwrap_or(Path::new("")));
             base
         }
@@ -144,57 +150,57 @@ fn extended(source: &Source, tree: &Mapping, name: &str, around: &Surroundings<'
     Ok(base)
 }
 
-/// Rewrites the relative paths of a file in `folder`, so that they resolve from the including file.
-fn rebase(tree: &mut Mapping, folder: &Path) {
+/// Rewrites the relative paths of a file in `dir`, so that they resolve from the including file.
+fn rebase(tree: &mut Mapping, dir: &Path) {
     if let Some(Value::Mapping(services)) = tree.get_mut("services") {
-        services.values_mut().filter_map(Value::as_mapping_mut).for_each(|service| rebase_service(service, folder));
+        services.values_mut().filter_map(Value::as_mapping_mut).for_each(|service| rebase_service(service, dir));
     }
     for section in ["secrets", "configs"] {
         let Some(Value::Mapping(objects)) = tree.get_mut(section) else { continue };
-        objects.values_mut().for_each(|object| join(object, "file", folder));
+        objects.values_mut().for_each(|object| join(object, "file", dir));
     }
 }
 
-fn rebase_service(service: &mut Mapping, folder: &Path) {
+fn rebase_service(service: &mut Mapping, dir: &Path) {
     let list = |service: &mut Mapping, section: &str, change: &dyn Fn(&mut Value)| {
         if let Some(Value::Sequence(items)) = service.get_mut(section) {
             items.iter_mut().for_each(change);
         }
     };
-    list(service, "env_file", &|file| join(file, "path", folder));
+    list(service, "env_file", &|file| join(file, "path", dir));
     list(service, "volumes", &|volume| {
         let bind = volume.get("type").and_then(Value::as_str) == Some("bind");
         let relative = volume.get("source").and_then(Value::as_str).is_some_and(|source| is_path(source) && source.starts_with('.'));
         if bind && relative {
-            join(volume, "source", folder);
+            join(volume, "source", dir);
         }
     });
 }
 
-/// Prefixes the path under `key` with `folder`, unless it starts with `/` or `~`.
-fn join(value: &mut Value, key: &str, folder: &Path) {
+/// Prefixes the path under `key` with `dir`, unless it starts with `/` or `~`.
+fn join(value: &mut Value, key: &str, dir: &Path) {
     let Some(Value::String(path)) = value.get_mut(key) else { return };
-    if !path.starts_with(['/', '~']) && folder != Path::new("") {
-        *path = format!("./{}", folder.join(path.as_str()).display()).replace("/./", "/");
-        if folder.is_absolute() {
+    if !path.starts_with(['/', '~']) && dir != Path::new("") {
+        *path = format!("./{}", dir.join(path.as_str()).display()).replace("/./", "/");
+        if dir.is_absolute() {
             *path = path.trim_start_matches('.').to_owned();
         }
     }
 }
 
 /// Removes the services whose profiles are all disabled.
-fn keep_profiles(tree: &mut Mapping, wanted: &[String]) -> Result<()> {
+fn apply_profiles(tree: &mut Mapping, enabled: &[String]) -> Result<()> {
     let Some(Value::Mapping(services)) = tree.get_mut("services") else { return Ok(()) };
-    let mut left_out = Vec::new();
+    let mut disabled = Vec::new();
     for (name, service) in services.iter() {
         let node = Node::new(format!("services.{}", scalar(name).unwrap_or_default()), service);
         let Some(profiles) = node.get("profiles") else { continue };
         let profiles = profiles.texts()?;
-        if !profiles.is_empty() && !profiles.iter().any(|profile| wanted.iter().any(|wanted| wanted == profile || wanted == "*")) {
-            left_out.push(name.clone());
+        if !profiles.is_empty() && !profiles.iter().any(|profile| enabled.iter().any(|enabled| enabled == profile || enabled == "*")) {
+            disabled.push(name.clone());
         }
     }
-    services.retain(|name, _| !left_out.contains(name));
+    services.retain(|name, _| !disabled.contains(name));
     Ok(())
 }
 
@@ -204,37 +210,37 @@ mod tests {
 
     fn loaded(files: &[(&str, &str)], take: usize, profiles: &[&str]) -> std::result::Result<String, String> {
         let read = |path: &Path| {
-            let path = cleaned(path);
+            let path = clean_path(path);
             let file = files.iter().find(|(file, _)| Path::new(file) == path).ok_or("no such file or directory")?;
             Ok(file.1.as_bytes().to_vec())
         };
         let sources: Vec<Source> = files[..take]
             .iter()
             .map(|(name, text)| {
-                let folder = Path::new(name).parent().unwrap_or(Path::new("")).to_owned();
-                Source { name: (*name).into(), folder, text: (*text).into() }
+                let dir = Path::new(name).parent().unwrap_or(Path::new("")).to_owned();
+                Source { name: (*name).into(), dir, text: (*text).into() }
             })
             .collect();
         let profiles: Vec<String> = profiles.iter().map(|profile| (*profile).to_owned()).collect();
-        let around = Surroundings { variables: &|_| None, read: &read, interpolate: true, profiles: &profiles };
-        let project = load(&sources, &around).map_err(|error| error.to_string())?;
-        Ok(serde_norway::to_string(&project.tree["services"]).expect("writes"))
+        let load_options = LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &profiles };
+        let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
+        Ok(serde_norway::to_string(&project.tree["services"]).expect("writing succeeds"))
     }
 
     #[test]
-    fn services_extend_others_also_of_other_files() {
+    fn extends_works_across_files() {
         let files = [
             ("a/main.yml", "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: y}}"),
             ("a/sub/base.yml", "services: {b: {image: x, env_file: e.env, volumes: ['./d:/d', 'n:/n']}}"),
         ];
-        let text = loaded(&files, 1, &[]).expect("loads");
+        let text = loaded(&files, 1, &[]).expect("the files load");
         assert!(text.contains("path: ./sub/e.env"), "{text}");
         assert!(text.contains("source: ./sub/d") && text.contains("source: n"), "{text}");
         assert!(text.contains("image: y") && text.matches("tty: true").count() == 2, "{text}");
     }
 
     #[test]
-    fn circles_and_gaps_are_named() {
+    fn cycles_and_missing_references_are_reported() {
         let circle = [("a.yml", "services: {a: {extends: b}, b: {extends: a}}")];
         assert_eq!(loaded(&circle, 1, &[]), Err("service a extends itself through a".into()));
         let gap = [("a.yml", "services: {a: {extends: b}}")];
@@ -250,9 +256,9 @@ mod tests {
     #[test]
     fn profiles_choose_services() {
         let file = [("a.yml", "services: {a: {image: x}, b: {image: y, profiles: [debug]}}")];
-        assert!(!loaded(&file, 1, &[]).expect("loads").contains("image: y"));
-        assert!(loaded(&file, 1, &["debug"]).expect("loads").contains("image: y"));
-        assert!(loaded(&file, 1, &["*"]).expect("loads").contains("image: y"));
+        assert!(!loaded(&file, 1, &[]).expect("the files load").contains("image: y"));
+        assert!(loaded(&file, 1, &["debug"]).expect("the files load").contains("image: y"));
+        assert!(loaded(&file, 1, &["*"]).expect("the files load").contains("image: y"));
     }
 
     #[test]

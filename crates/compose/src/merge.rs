@@ -15,7 +15,7 @@ pub(crate) fn merge(path: &[&str], base: &mut Mapping, over: Mapping) {
             Value::Tagged(tagged) if tagged.tag == "!reset" => drop(base.remove(&key)),
             Value::Tagged(tagged) => drop(base.insert(key, tagged.value)),
             value => match base.get_mut(&key) {
-                Some(below) => lay(&inner, below, value),
+                Some(existing) => merge_value(&inner, existing, value),
                 None => drop(base.insert(key, value)),
             },
         }
@@ -23,7 +23,7 @@ pub(crate) fn merge(path: &[&str], base: &mut Mapping, over: Mapping) {
 }
 
 /// Whether the value at `path` is replaced instead of merged.
-fn is_whole(path: &[&str]) -> bool {
+fn is_replaced(path: &[&str]) -> bool {
     matches!(
         path,
         ["services", _, "command" | "entrypoint"]
@@ -34,18 +34,18 @@ fn is_whole(path: &[&str]) -> bool {
 }
 
 /// Resolves the `!reset` and `!override` tags that remain after the last merge.
-pub(crate) fn settle(map: Mapping) -> Mapping {
-    let settled = map.into_iter().filter_map(|(key, value)| match value {
+pub(crate) fn resolve_merge_tags(map: Mapping) -> Mapping {
+    let resolved = map.into_iter().filter_map(|(key, value)| match value {
         Value::Tagged(tagged) if tagged.tag == "!reset" => None,
         Value::Tagged(tagged) => Some((key, tagged.value)),
-        Value::Mapping(map) => Some((key, settle(map).into())),
+        Value::Mapping(map) => Some((key, resolve_merge_tags(map).into())),
         value => Some((key, value)),
     });
-    settled.collect()
+    resolved.collect()
 }
 
-fn lay(path: &[&str], base: &mut Value, over: Value) {
-    if is_whole(path) {
+fn merge_value(path: &[&str], base: &mut Value, over: Value) {
+    if is_replaced(path) {
         *base = over;
         return;
     }
@@ -57,7 +57,7 @@ fn lay(path: &[&str], base: &mut Value, over: Value) {
                 merge(path, base, over);
             }
         }
-        (Value::Sequence(base), Value::Sequence(over)) => lists(path, base, over),
+        (Value::Sequence(base), Value::Sequence(over)) => merge_lists(path, base, over),
         // A null value overrides nothing.
         (_, Value::Null) => {}
         (base, over) => *base = over,
@@ -69,7 +69,7 @@ fn differs(base: &Mapping, over: &Mapping, key: &str) -> bool {
     matches!((base.get(key), over.get(key)), (Some(base), Some(over)) if base != over)
 }
 
-fn lists(path: &[&str], base: &mut Vec<Value>, over: Vec<Value>) {
+fn merge_lists(path: &[&str], base: &mut Vec<Value>, over: Vec<Value>) {
     let keyed = |one: &Value, other: &Value, keys: &[&str]| keys.iter().all(|key| text(one, key) == text(other, key));
     let same = |one: &Value, other: &Value| match path {
         // A published port identifies the entry. Entries with dynamic ports are identified by their target.
@@ -80,8 +80,8 @@ fn lists(path: &[&str], base: &mut Vec<Value>, over: Vec<Value>) {
         _ => one == other,
     };
     for item in over {
-        match base.iter_mut().find(|below| same(below, &item)) {
-            Some(below) => *below = item,
+        match base.iter_mut().find(|existing| same(existing, &item)) {
+            Some(existing) => *existing = item,
             None => base.push(item),
         }
     }
@@ -97,8 +97,8 @@ mod tests {
     use serde_norway::Value;
 
     fn merged(base: &str, over: &str) -> Value {
-        let mut base = parse("a", base, None).expect("reads").tree;
-        super::merge(&[], &mut base, parse("b", over, None).expect("reads").tree);
+        let mut base = parse("a", base, None).expect("the input is valid").tree;
+        super::merge(&[], &mut base, parse("b", over, None).expect("the input is valid").tree);
         base["services"]["w"].clone()
     }
 
@@ -110,24 +110,28 @@ mod tests {
             "services: {w: {image: b, command: y z, environment: [B=3], ports: ['80:80', '81:81'], dns: [2.2.2.2], volumes: ['b:/x'],
               ulimits: {nofile: 3}}}",
         );
-        let wanted: Value = serde_norway::from_str(
+        let expected: Value = serde_norway::from_str(
             "{image: b, command: [y, z], environment: {A: '1', B: '3'}, dns: [1.1.1.1, 2.2.2.2],
               ports: [{mode: ingress, target: 80, published: 80, protocol: tcp}, {mode: ingress, target: 81, published: 81, protocol: tcp}],
               volumes: [{type: volume, source: b, target: /x}], ulimits: {core: 0, nofile: 3}}",
         )
-        .expect("YAML");
-        assert_eq!(web, wanted);
+        .expect("the YAML is valid");
+        assert_eq!(web, expected);
     }
 
     #[test]
-    fn names_are_no_keys_and_a_published_port_stands_once() {
-        let mut base = parse("a", "services: {command: {image: a, ports: ['80:80']}}", None).expect("reads").tree;
-        super::merge(&[], &mut base, parse("b", "services: {command: {tty: true, ports: ['80:8080', '81']}}", None).expect("reads").tree);
-        let wanted: Value = serde_norway::from_str(
+    fn service_names_are_not_keywords_and_ports_merge_by_published_port() {
+        let mut base = parse("a", "services: {command: {image: a, ports: ['80:80']}}", None).expect("the input is valid").tree;
+        super::merge(
+            &[],
+            &mut base,
+            parse("b", "services: {command: {tty: true, ports: ['80:8080', '81']}}", None).expect("the input is valid").tree,
+        );
+        let expected: Value = serde_norway::from_str(
             "{image: a, tty: true, ports: [{mode: ingress, target: 8080, published: 80, protocol: tcp}, {mode: ingress, target: 81, protocol: tcp}]}",
         )
-        .expect("YAML");
-        assert_eq!(base["services"]["command"], wanted);
+        .expect("the YAML is valid");
+        assert_eq!(base["services"]["command"], expected);
     }
 
     #[test]
@@ -136,6 +140,6 @@ mod tests {
             "services: {w: {image: a, environment: {A: 1}, ports: ['80:80'], dns: [1.1.1.1]}}",
             "services: {w: {ports: !reset [], dns: !override [2.2.2.2], environment: {A: !reset null}}}",
         );
-        assert_eq!(web, serde_norway::from_str::<Value>("{image: a, environment: {}, dns: [2.2.2.2]}").expect("YAML"));
+        assert_eq!(web, serde_norway::from_str::<Value>("{image: a, environment: {}, dns: [2.2.2.2]}").expect("the YAML is valid"));
     }
 }

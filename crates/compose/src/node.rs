@@ -17,8 +17,8 @@ impl<'a> Node<'a> {
         Self { path: path.into(), value }
     }
 
-    pub(crate) fn invalid(&self, why: impl Into<String>) -> ComposeError {
-        ComposeError::invalid(&self.path, why)
+    pub(crate) fn invalid(&self, reason: impl Into<String>) -> ComposeError {
+        ComposeError::invalid(&self.path, reason)
     }
 
     fn must_be(&self, what: &str) -> ComposeError {
@@ -52,7 +52,7 @@ impl<'a> Node<'a> {
     }
 
     /// Checks that this is a map whose keys are in `known` or start with `x-`.
-    pub(crate) fn only(&self, known: &[&str]) -> Result<()> {
+    pub(crate) fn check_keys(&self, known: &[&str]) -> Result<()> {
         match self.entries()?.into_keys().find(|key| !known.contains(&key.as_str()) && !key.starts_with("x-")) {
             Some(key) => Err(ComposeError::UnknownKey { path: self.path.clone(), key }),
             None => Ok(()),
@@ -89,7 +89,7 @@ impl<'a> Node<'a> {
     }
 
     /// Also accepts a numeric string.
-    pub(crate) fn whole<T: TryFrom<i128>>(&self) -> Result<T> {
+    pub(crate) fn integer<T: TryFrom<i128>>(&self) -> Result<T> {
         let number = match self.value {
             Value::Number(number) => number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from)),
             Value::String(text) => text.trim().parse().ok(),
@@ -109,7 +109,7 @@ impl<'a> Node<'a> {
     }
 
     /// Also accepts strings such as `yes` and `off`.
-    pub(crate) fn switch(&self) -> Result<bool> {
+    pub(crate) fn boolean(&self) -> Result<bool> {
         let on = match self.value {
             Value::Bool(on) => Some(*on),
             Value::String(text) => match text.trim().to_ascii_lowercase().as_str() {
@@ -146,7 +146,7 @@ impl<'a> Node<'a> {
                 let mode = octal.map_or_else(|| text.parse().ok(), |digits| u32::from_str_radix(digits, 8).ok());
                 mode.ok_or_else(|| self.must_be("a file mode"))
             }
-            _ => self.whole(),
+            _ => self.integer(),
         }
     }
 
@@ -183,20 +183,20 @@ mod tests {
     use super::*;
 
     fn value(text: &str) -> Value {
-        serde_norway::from_str(text).expect("YAML")
+        serde_norway::from_str(text).expect("the YAML is valid")
     }
 
     #[test]
-    fn scalars_are_read_as_they_are_meant() {
+    fn scalars_convert_to_typed_values() {
         let read = |text: &str| Node::new("a", &value(text)).mode().map_err(|e| e.to_string());
         assert_eq!(read("0440"), Ok(0o440));
         assert_eq!(read("\"0440\""), Ok(0o440));
         assert_eq!(read("0o440"), Ok(0o440));
         assert_eq!(read("288"), Ok(0o440));
         assert_eq!(read("rw"), Err("a must be a file mode".into()));
-        assert!(Node::new("a", &value("yes")).switch().expect("a switch"));
-        assert_eq!(Node::new("a", &value("\"3\"")).whole::<u64>().expect("a number"), 3);
-        assert_eq!(Node::new("a", &value("-3")).whole::<u64>().expect_err("below zero").to_string(), "a must be an integer");
+        assert!(Node::new("a", &value("yes")).boolean().expect("a boolean"));
+        assert_eq!(Node::new("a", &value("\"3\"")).integer::<u64>().expect("a number"), 3);
+        assert_eq!(Node::new("a", &value("-3")).integer::<u64>().expect_err("below zero").to_string(), "a must be an integer");
         assert_eq!(Node::new("a", &value("1m30s")).duration().expect("a time"), 90_000_000_000);
         assert_eq!(Node::new("a", &value("64m")).bytes().expect("a size"), 64 << 20);
     }
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn unknown_keys_are_named() {
         let map = value("{a: 1, x-b: 2, c: 3}");
-        let error = Node::new("services.web", &map).only(&["a"]).expect_err("c is not known");
+        let error = Node::new("services.web", &map).check_keys(&["a"]).expect_err("c is not known");
         assert_eq!(error.to_string(), "services.web Additional property c is not allowed");
     }
 }

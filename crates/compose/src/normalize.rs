@@ -13,13 +13,13 @@ const PAIRS: [&str; 4] = ["environment", "labels", "sysctls", "annotations"];
 const LISTS: [&str; 5] = ["dns", "dns_search", "dns_opt", "tmpfs", "expose"];
 
 /// Normalizes all services. Without interpolation, short forms that contain a variable stay unchanged, because they cannot be split yet.
-pub(crate) fn services(services: &mut Value, is_final: bool) -> Result<()> {
+pub(crate) fn services(services: &mut Value, interpolated: bool) -> Result<()> {
     let Value::Mapping(services) = services else { return Ok(()) };
     for (name, service) in services.iter_mut() {
         let path =
             format!("services.{}", name.as_str().ok_or_else(|| ComposeError::invalid("services", "must have keys that are strings"))?);
         match service {
-            Value::Mapping(map) => one_service(&path, map, is_final)?,
+            Value::Mapping(map) => normalize_service(&path, map, interpolated)?,
             _ => return Err(ComposeError::invalid(&path, "must be a mapping")),
         }
     }
@@ -43,8 +43,8 @@ fn untagged(value: &mut Value) -> &mut Value {
     }
 }
 
-fn one_service(path: &str, map: &mut Mapping, is_final: bool) -> Result<()> {
-    let is_open = |node: &Node<'_>| !is_final && node.value.as_str().is_some_and(|text| text.contains('$'));
+fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Result<()> {
+    let has_variable = |node: &Node<'_>| !interpolated && node.value.as_str().is_some_and(|text| text.contains('$'));
     for key in PAIRS {
         change(path, map, key, pairs)?;
     }
@@ -57,10 +57,14 @@ fn one_service(path: &str, map: &mut Mapping, is_final: bool) -> Result<()> {
     change(path, map, "extra_hosts", extra_hosts)?;
     change(path, map, "env_file", env_files)?;
     change(path, map, "networks", networks)?;
-    change(path, map, "ports", |node| flat(node, |node| if is_open(node) { Ok(vec![node.value.clone()]) } else { port::long(node) }))?;
-    change(path, map, "volumes", |node| flat(node, |node| Ok(vec![if is_open(node) { node.value.clone() } else { volume::long(node)? }])))?;
+    change(path, map, "ports", |node| {
+        expand_items(node, |node| if has_variable(node) { Ok(vec![node.value.clone()]) } else { port::to_long_syntax(node) })
+    })?;
+    change(path, map, "volumes", |node| {
+        expand_items(node, |node| Ok(vec![if has_variable(node) { node.value.clone() } else { volume::to_long_syntax(node)? }]))
+    })?;
     for key in ["secrets", "configs"] {
-        change(path, map, key, |node| flat(node, |node| Ok(vec![source(node)?])))?;
+        change(path, map, key, |node| expand_items(node, |node| Ok(vec![source(node)?])))?;
     }
     if let Some(Value::Mapping(health)) = map.get_mut("healthcheck").map(untagged) {
         change(&format!("{path}.healthcheck"), health, "test", health_test)?;
@@ -124,7 +128,7 @@ fn extra_hosts(node: &Node<'_>) -> Result<Value> {
 fn env_files(node: &Node<'_>) -> Result<Value> {
     let long = |node: &Node<'_>| {
         if node.value.is_mapping() {
-            node.only(&["path", "required", "format"])?;
+            node.check_keys(&["path", "required", "format"])?;
             return Ok(node.value.clone());
         }
         let mut map = Mapping::new();
@@ -157,7 +161,7 @@ fn source(node: &Node<'_>) -> Result<Value> {
 }
 
 /// Expands each item of a list into one or more items.
-fn flat(node: &Node<'_>, long: impl Fn(&Node<'_>) -> Result<Vec<Value>>) -> Result<Value> {
+fn expand_items(node: &Node<'_>, long: impl Fn(&Node<'_>) -> Result<Vec<Value>>) -> Result<Value> {
     let mut all = Vec::new();
     for item in node.items()? {
         all.extend(long(&item)?);

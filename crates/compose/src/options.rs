@@ -4,13 +4,13 @@ use crate::interpolate::Lookup;
 use std::path::Path;
 
 /// Reads a file. The error is a message for the user.
-pub type Read<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;
+pub type ReadFile<'a> = &'a dyn Fn(&Path) -> Result<Vec<u8>, String>;
 
 #[derive(Clone, Copy)]
-pub struct Surroundings<'a> {
+pub struct LoadOptions<'a> {
     pub variables: Lookup<'a>,
     /// Reads the files that compose files refer to.
-    pub read: Read<'a>,
+    pub read: ReadFile<'a>,
     pub interpolate: bool,
     /// The enabled profiles. `*` enables all.
     pub profiles: &'a [String],

@@ -25,13 +25,13 @@ pub(crate) struct Document {
 
 /// Without `lookup`, variables are not interpolated.
 pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Result<Document> {
-    let yaml = |error: serde_norway::Error| ComposeError::Yaml { file: file.to_owned(), why: error.to_string() };
+    let yaml = |error: serde_norway::Error| ComposeError::Yaml { file: file.to_owned(), reason: error.to_string() };
     let mut value: Value = serde_norway::from_str(text).map_err(yaml)?;
-    apply_merge_keys(&mut value).map_err(|why| ComposeError::Yaml { file: file.to_owned(), why: why.to_owned() })?;
+    apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml { file: file.to_owned(), reason: reason.to_owned() })?;
     let Value::Mapping(tree) = &value else {
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
     };
-    Node::new("(root)", &value).only(&KEYS)?;
+    Node::new("(root)", &value).check_keys(&KEYS)?;
     let version = version(tree.get("version"))?;
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
     tree.remove("version");
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_compose_file_is_refused() {
+    fn invalid_top_level_structure_is_rejected() {
         assert_eq!(version_of("- a"), Err("(root) Top-level object must be a mapping".into()));
         assert_eq!(version_of("servces: {}"), Err("(root) Additional property servces is not allowed".into()));
         assert!(version_of("x-common: &c {a: 1}\nservices: {}").is_ok());
@@ -123,23 +123,24 @@ mod tests {
     fn merge_keys_and_variables_are_applied() {
         let lookup = |name: &str| (name == "TAG").then(|| "2".to_owned());
         let text = "x-base: &base {image: 'web:$TAG'}\nservices:\n  web:\n    <<: *base\n    tty: true\n";
-        let document = parse("a.yml", text, Some(&lookup)).expect("reads");
+        let document = parse("a.yml", text, Some(&lookup)).expect("the input is valid");
         let web = &document.tree["services"]["web"];
         assert_eq!(web["image"], Value::from("web:2"));
         assert_eq!(web["tty"], Value::from(true));
     }
 
     #[test]
-    fn merged_maps_have_merge_keys_of_their_own() {
+    fn nested_merge_keys_are_applied() {
         let text = "
 x-a: &a {tty: true, image: a, user: a}
 x-b: &b {<<: *a, image: b}
 x-c: &c {<<: [{user: c}, *b], init: true}
 services: {s: {<<: *c, init: false, deploy: {<<: {<<: {replicas: 2}}}}}
 ";
-        let document = parse("a.yml", text, None).expect("reads");
-        let wanted: Value = serde_norway::from_str("{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}").expect("YAML");
-        assert_eq!(document.tree["services"]["s"], wanted);
+        let document = parse("a.yml", text, None).expect("the input is valid");
+        let expected: Value =
+            serde_norway::from_str("{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}").expect("the YAML is valid");
+        assert_eq!(document.tree["services"]["s"], expected);
         assert_eq!(
             version_of("services: {s: {<<: [a]}}"),
             Err("failed to parse a.yml: expected a mapping or list of mappings for merging".into())

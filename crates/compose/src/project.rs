@@ -1,7 +1,7 @@
 //! The merged compose files, and the resolution of paths in them.
 
 use crate::node::Node;
-use crate::{ComposeError, Surroundings};
+use crate::{ComposeError, LoadOptions};
 use serde_norway::{Mapping, Value};
 use std::path::{Component, Path, PathBuf};
 
@@ -12,28 +12,28 @@ pub struct Project {
     /// The top-level sections.
     pub(crate) tree: Mapping,
     /// The base of relative paths.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 impl Project {
     /// Resolves a path against the project directory.
     pub(crate) fn path(&self, text: &str) -> PathBuf {
-        self.folder.join(text).components().collect()
+        self.dir.join(text).components().collect()
     }
 
     /// Resolves a bind mount source. Expands `~` and resolves relative paths against the project directory.
-    pub(crate) fn host_path(&self, text: &str, around: &Surroundings<'_>) -> String {
-        let home = || (around.variables)("HOME").unwrap_or_default();
+    pub(crate) fn host_path(&self, text: &str, load_options: &LoadOptions<'_>) -> String {
+        let home = || (load_options.variables)("HOME").unwrap_or_default();
         let full = match text.strip_prefix('~') {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => home() + rest,
             _ => text.to_owned(),
         };
         // An absolute path stays as written. A different spelling would change the spec and restart the tasks.
-        if full.starts_with('/') { full } else { cleaned(&self.folder.join(full)).display().to_string() }
+        if full.starts_with('/') { full } else { clean_path(&self.dir.join(full)).display().to_string() }
     }
 
     /// Returns a warning for each port with a host IP, because published ports listen on all addresses.
-    pub fn open_ports(&self) -> Result<Vec<String>, ComposeError> {
+    pub fn host_ip_warnings(&self) -> Result<Vec<String>, ComposeError> {
         let mut warnings = Vec::new();
         for service in Node::new("services", self.tree.get("services").unwrap_or(&Value::Null)).entries()?.values() {
             for port in service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())? {
@@ -51,14 +51,14 @@ impl Project {
 }
 
 /// Resolves `.` and `..` lexically.
-pub(crate) fn cleaned(path: &Path) -> PathBuf {
-    let mut cleaned = PathBuf::new();
+pub(crate) fn clean_path(path: &Path) -> PathBuf {
+    let mut clean_path = PathBuf::new();
     for part in path.components() {
         match part {
             Component::CurDir => {}
-            Component::ParentDir => drop(cleaned.pop()),
-            part => cleaned.push(part),
+            Component::ParentDir => drop(clean_path.pop()),
+            part => clean_path.push(part),
         }
     }
-    cleaned
+    clean_path
 }

@@ -3,24 +3,24 @@
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::stack::{context::external, environment, unsupported};
-use crate::{Project, Surroundings, yaml};
+use crate::{LoadOptions, Project, yaml};
 use serde_norway::{Mapping, Value};
 
 impl Project {
     /// Renders one compose file in the layout of `docker stack config`. The file yields the same stack from any directory.
-    pub fn to_yaml(&self, around: &Surroundings<'_>) -> Result<String> {
-        let mut whole = Mapping::new();
-        whole.insert("version".into(), self.version.clone().into());
-        whole.extend(complete(self, around)?);
-        Ok(yaml::text(&whole))
+    pub fn to_yaml(&self, load_options: &LoadOptions<'_>) -> Result<String> {
+        let mut root = Mapping::new();
+        root.insert("version".into(), self.version.clone().into());
+        root.extend(resolve_sections(self, load_options)?);
+        Ok(yaml::text(&root))
     }
 }
 
 /// Returns the sections with resolved variables, absolute paths and external names. After interpolation, each remaining `$` is doubled,
 /// because deploying the output interpolates it again.
-fn complete(project: &Project, around: &Surroundings<'_>) -> Result<Mapping> {
-    let mut whole = project.tree.clone();
-    for (section, part) in whole.iter_mut() {
+fn resolve_sections(project: &Project, load_options: &LoadOptions<'_>) -> Result<Mapping> {
+    let mut root = project.tree.clone();
+    for (section, part) in root.iter_mut() {
         let section = scalar(section).unwrap_or_default();
         let Value::Mapping(objects) = part else { continue };
         if section.starts_with("x-") {
@@ -30,22 +30,22 @@ fn complete(project: &Project, around: &Surroundings<'_>) -> Result<Mapping> {
             let key = scalar(key).unwrap_or_default();
             let path = format!("{section}.{key}");
             match section.as_str() {
-                "services" => service(project, around, &path, object)?,
-                _ => shared(project, &path, &key, object)?,
+                "services" => resolve_service(project, load_options, &path, object)?,
+                _ => resolve_object(project, &path, &key, object)?,
             }
-            if around.interpolate {
+            if load_options.interpolate {
                 double_dollars(object);
             }
         }
     }
-    whole.retain(|_, section| section.as_mapping().is_none_or(|map| !map.is_empty()));
-    Ok(whole)
+    root.retain(|_, section| section.as_mapping().is_none_or(|map| !map.is_empty()));
+    Ok(root)
 }
 
-fn service(project: &Project, around: &Surroundings<'_>, path: &str, value: &mut Value) -> Result<()> {
+fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str, value: &mut Value) -> Result<()> {
     let node = Node::new(path, value);
-    unsupported::only_known(&node)?;
-    let variables = around.interpolate.then(|| environment::variables(project, around, &node)).transpose()?;
+    unsupported::check_service_keys(&node)?;
+    let variables = load_options.interpolate.then(|| environment::variables(project, load_options, &node)).transpose()?;
     let Value::Mapping(service) = value else { return Ok(()) };
     if let Some(variables) = variables {
         service.remove("env_file");
@@ -65,7 +65,7 @@ fn service(project: &Project, around: &Surroundings<'_>, path: &str, value: &mut
     for mount in items(service, "volumes") {
         let source = mount.get("source").and_then(Value::as_str).filter(|source| !source.starts_with('$'));
         if let Some(source) = source.filter(|_| mount.get("type").and_then(Value::as_str) == Some("bind")) {
-            let source = project.host_path(source, around);
+            let source = project.host_path(source, load_options);
             mount.insert("source".into(), source.into());
         }
     }
@@ -98,7 +98,7 @@ fn items<'a>(service: &'a mut Mapping, key: &str) -> impl Iterator<Item = &'a mu
 }
 
 /// Resolves a network, volume, secret or config.
-fn shared(project: &Project, path: &str, key: &str, value: &mut Value) -> Result<()> {
+fn resolve_object(project: &Project, path: &str, key: &str, value: &mut Value) -> Result<()> {
     if value.is_null() {
         *value = Mapping::new().into();
     }
@@ -123,7 +123,7 @@ fn shared(project: &Project, path: &str, key: &str, value: &mut Value) -> Result
 /// Makes the path under `key` absolute, unless it starts with a variable.
 fn full_path(project: &Project, object: &mut Mapping, key: &str) {
     if let Some(path) = object.get(key).and_then(Value::as_str).filter(|path| !path.starts_with('$')) {
-        let path = crate::project::cleaned(&project.path(path)).display().to_string();
+        let path = crate::project::clean_path(&project.path(path)).display().to_string();
         object.insert(key.into(), path.into());
     }
 }

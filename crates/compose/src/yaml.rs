@@ -3,16 +3,16 @@
 use crate::node::scalar;
 use serde_norway::{Mapping, Value};
 
-const STEP: usize = 2;
+const INDENT: usize = 2;
 
-pub(crate) fn text(whole: &Mapping) -> String {
+pub(crate) fn text(root: &Mapping) -> String {
     let mut out = String::new();
-    map(&mut out, 0, &[], whole);
+    map(&mut out, 0, &[], root);
     out
 }
 
 /// Returns the keys that come first in the map at `path`. The other keys follow by name.
-fn first(path: &[&str]) -> &'static [&'static str] {
+fn leading_keys(path: &[&str]) -> &'static [&'static str] {
     match path {
         [] => &["version", "services", "networks", "volumes", "secrets", "configs"],
         ["services", _, "deploy"] => {
@@ -34,17 +34,18 @@ fn first(path: &[&str]) -> &'static [&'static str] {
 }
 
 fn map(out: &mut String, indent: usize, path: &[&str], map: &Mapping) {
-    let first = first(path);
+    let leading_keys = leading_keys(path);
     let mut entries: Vec<(String, &Value)> = map.iter().map(|(key, value)| (scalar(key).unwrap_or_default(), value)).collect();
     // Docker sorts an underscore before all letters, and `healthcheck` after `hostname`.
-    let place = |key: &str| if key == "healthcheck" { "hostname ".to_owned() } else { key.replace('_', " ") };
-    entries.sort_by_cached_key(|(key, _)| (first.iter().position(|known| known == key).unwrap_or(first.len()), place(key)));
+    let sort_key = |key: &str| if key == "healthcheck" { "hostname ".to_owned() } else { key.replace('_', " ") };
+    entries
+        .sort_by_cached_key(|(key, _)| (leading_keys.iter().position(|known| known == key).unwrap_or(leading_keys.len()), sort_key(key)));
     for (at, (name, inner)) in entries.iter().enumerate() {
         // The first key of a list item follows the dash.
         if at > 0 || !out.ends_with("- ") {
             out.extend(std::iter::repeat_n(' ', indent));
         }
-        out.push_str(&if name.contains('\n') { quoted(name) } else { word(&Value::from(name.as_str()), indent) });
+        out.push_str(&if name.contains('\n') { quoted(name) } else { format_scalar(&Value::from(name.as_str()), indent) });
         out.push(':');
         value(out, indent, &[path, &[name.as_str()]].concat(), inner);
     }
@@ -55,11 +56,11 @@ fn value(out: &mut String, indent: usize, path: &[&str], value: &Value) {
     match value {
         Value::Mapping(inner) if !inner.is_empty() => {
             out.push('\n');
-            map(out, indent + STEP, path, inner);
+            map(out, indent + INDENT, path, inner);
         }
         Value::Sequence(items) if !items.is_empty() => {
             out.push('\n');
-            list(out, indent + STEP, path, items);
+            list(out, indent + INDENT, path, items);
         }
         Value::Tagged(tagged) => {
             out.push_str(&format!(" {}", tagged.tag));
@@ -67,7 +68,7 @@ fn value(out: &mut String, indent: usize, path: &[&str], value: &Value) {
         }
         _ => {
             out.push(' ');
-            out.push_str(&word(value, indent));
+            out.push_str(&format_scalar(value, indent));
             out.push('\n');
         }
     }
@@ -80,7 +81,7 @@ fn list(out: &mut String, indent: usize, path: &[&str], items: &[Value]) {
         match item {
             Value::Mapping(inner) if !inner.is_empty() => {
                 out.push(' ');
-                map(out, indent + STEP, path, inner);
+                map(out, indent + INDENT, path, inner);
             }
             item => value(out, indent, path, item),
         }
@@ -88,15 +89,15 @@ fn list(out: &mut String, indent: usize, path: &[&str], items: &[Value]) {
 }
 
 /// Formats a scalar or an empty collection. Multi-line strings are indented relative to `indent`.
-fn word(value: &Value, indent: usize) -> String {
+fn format_scalar(value: &Value, indent: usize) -> String {
     let Value::String(text) = value else { return one_line(value) };
     if text.contains('\n') {
         // A block scalar cannot represent leading whitespace or trailing blank lines without extra indicators.
         let is_block =
             !text.starts_with([' ', '\t', '\n']) && !text.ends_with("\n\n") && !text.chars().any(|c| c.is_control() && c != '\n');
-        return if is_block { block(text, indent + STEP) } else { quoted(text) };
+        return if is_block { block(text, indent + INDENT) } else { quoted(text) };
     }
-    if is_doubtful(text) { quoted(text) } else { one_line(value) }
+    if is_ambiguous(text) { quoted(text) } else { one_line(value) }
 }
 
 fn one_line(value: &Value) -> String {
@@ -120,15 +121,15 @@ fn block(text: &str, indent: usize) -> String {
 }
 
 /// Whether a YAML parser could read the unquoted text as a number, a boolean, a time or null.
-fn is_doubtful(text: &str) -> bool {
-    const SWITCHES: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
+fn is_ambiguous(text: &str) -> bool {
+    const BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:~".contains(&byte));
-    let is_clock = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._:".contains(&byte));
+    let is_sexagesimal = text.contains(':') && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._:".contains(&byte));
     let is_octal = text.bytes().all(|byte| byte.is_ascii_digit());
     is_plain
-        && (is_clock
+        && (is_sexagesimal
             || is_octal
-            || SWITCHES.iter().any(|switch| text.eq_ignore_ascii_case(switch))
+            || BOOLEANS.iter().any(|boolean| text.eq_ignore_ascii_case(boolean))
             || !matches!(serde_norway::from_str(text), Ok(Value::String(_))))
 }
 
@@ -152,13 +153,13 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_layout_is_dockers() {
-        let whole: Mapping = serde_norway::from_str(
+    fn layout_matches_docker() {
+        let root: Mapping = serde_norway::from_str(
             "{volumes: {v: {}}, services: {w: {user: '1:0', tty: true, n: null, hostname: '0644', healthcheck: {A_B: 1, AA: 2}, ports: [{target: 80, mode: host}], script: \"a\\n\\n b\\n\",
               command: ['yes', '3.10', a b, '{{.Node.ID}}', ''], deploy: {labels: {a: 'true'}, replicas: 2}}}, version: '3.8'}",
         )
-        .expect("YAML");
-        let wanted = r#"version: "3.8"
+        .expect("the YAML is valid");
+        let expected = r#"version: "3.8"
 services:
   w:
     command:
@@ -188,7 +189,7 @@ services:
 volumes:
   v: {}
 "#;
-        assert_eq!(text(&whole), wanted);
+        assert_eq!(text(&root), expected);
     }
 
     fn any_value() -> impl Strategy<Value = Value> {
@@ -205,11 +206,11 @@ volumes:
 
     proptest! {
         #[test]
-        fn what_is_written_reads_the_same(value in any_value()) {
-            let whole: Mapping = [(Value::from("x-a"), value)].into_iter().collect();
-            let text = text(&whole);
+        fn output_round_trips(value in any_value()) {
+            let root: Mapping = [(Value::from("x-a"), value)].into_iter().collect();
+            let text = text(&root);
             let read: Mapping = serde_norway::from_str(&text).map_err(|error| TestCaseError::fail(format!("{error}:\n{text}")))?;
-            prop_assert_eq!(read, whole, "{}", text);
+            prop_assert_eq!(read, root, "{}", text);
         }
     }
 }

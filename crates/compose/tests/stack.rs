@@ -1,7 +1,7 @@
 //! Tests the conversion of complete compose files into stacks.
 
 use std::path::{Path, PathBuf};
-use swarm_compose::{Source, Stack, Surroundings, load};
+use swarm_compose::{LoadOptions, Source, Stack, load};
 
 const FILES: &[(&str, &str)] = &[("/app/web.env", "# a comment\nA=file\nC=\"quoted\"\nHOME\nGONE\n"), ("/app/key.txt", "s3cret")];
 
@@ -19,20 +19,20 @@ fn variable(name: &str) -> Option<String> {
     }
 }
 
-fn with<T>(texts: &[&str], run: impl FnOnce(swarm_compose::Project, &Surroundings<'_>) -> T) -> Result<T, String> {
-    let around = Surroundings { variables: &variable, read: &read, interpolate: true, profiles: &[] };
-    let source = |(at, text): (usize, &&str)| Source { name: format!("{at}.yml"), folder: PathBuf::from("/app"), text: (*text).to_owned() };
+fn with<T>(texts: &[&str], run: impl FnOnce(swarm_compose::Project, &LoadOptions<'_>) -> T) -> Result<T, String> {
+    let load_options = LoadOptions { variables: &variable, read: &read, interpolate: true, profiles: &[] };
+    let source = |(at, text): (usize, &&str)| Source { name: format!("{at}.yml"), dir: PathBuf::from("/app"), text: (*text).to_owned() };
     let sources: Vec<Source> = texts.iter().enumerate().map(source).collect();
-    let project = load(&sources, &around).map_err(|error| error.to_string())?;
-    Ok(run(project, &around))
+    let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
+    Ok(run(project, &load_options))
 }
 
 fn stack(text: &str) -> Result<Stack, String> {
-    with(&[text], |project, around| project.stack("s", around).map_err(|error| error.to_string()))?
+    with(&[text], |project, load_options| project.stack("s", load_options).map_err(|error| error.to_string()))?
 }
 
 fn error(text: &str) -> String {
-    stack(text).expect_err("there is a fault")
+    stack(text).expect_err("the compose file is invalid")
 }
 
 const WEB: &str = r#"
@@ -86,8 +86,8 @@ configs:
 "#;
 
 #[test]
-fn a_service_gets_all_that_its_file_says() {
-    let stack = stack(WEB).expect("makes a stack");
+fn service_options_are_converted() {
+    let stack = stack(WEB).expect("the compose file is valid");
     let web = stack.services.iter().find(|service| service.key == "web").expect("web");
     let json = serde_json_of(&web.spec);
     for part in [
@@ -121,12 +121,12 @@ fn a_service_gets_all_that_its_file_says() {
 }
 
 fn serde_json_of(value: &impl serde::Serialize) -> String {
-    serde_json::to_string(value).expect("writes")
+    serde_json::to_string(value).expect("writing succeeds")
 }
 
 #[test]
-fn a_stack_makes_what_its_services_use() {
-    let stack = stack(WEB).expect("makes a stack");
+fn a_stack_contains_the_objects_that_its_services_use() {
+    let stack = stack(WEB).expect("the compose file is valid");
     let networks: Vec<String> = stack.networks.iter().map(|network| serde_json_of(&network.create)).collect();
     let names: Vec<&str> = stack.networks.iter().map(|network| network.name.as_str()).collect();
     assert_eq!(names, ["s_default", "s_front"]);
@@ -143,9 +143,9 @@ fn a_stack_makes_what_its_services_use() {
 }
 
 #[test]
-fn what_has_no_effect_is_named() {
+fn ignored_options_cause_warnings() {
     let stack = stack("services: {a: {image: x, build: ., depends_on: [b], container_name: y, restart: always, networks: {n: {ipv4_address: 1.2.3.4}}}}\nnetworks: {n: {external: {name: other}}}")
-        .expect("makes a stack");
+        .expect("the compose file is valid");
     assert_eq!(
         stack.warnings,
         [
@@ -159,8 +159,8 @@ fn what_has_no_effect_is_named() {
 }
 
 #[test]
-fn faults_are_named_with_their_place() {
-    for (text, wanted) in [
+fn errors_name_the_key_path() {
+    for (text, expected) in [
         ("services: {a: {image: x, foo: 1}}", "services.a Additional property foo is not allowed"),
         ("services: {a: {build: .}}", "invalid image reference for service a: no image specified"),
         ("services: {a: {image: 'x y'}}", "invalid image reference for service a: invalid reference format"),
@@ -169,7 +169,7 @@ fn faults_are_named_with_their_place() {
         ("services: {a: {image: x, networks: [n]}}", "service a: undefined network \"n\""),
         (
             "services: {a: {image: x, networks: [n]}}\nnetworks: {n: {driver: bridge}}",
-            "networks.n.driver \"bridge\" makes networks of one host: leave it out, and the network reaches all of the swarm",
+            "networks.n.driver \"bridge\" creates a single-host network: omit the driver to create an overlay network",
         ),
         ("services: {a: {image: x, volumes: ['v:/d']}}", "service a: undefined volume \"v\""),
         ("services: {a: {image: x, secrets: [k]}}", "service a: undefined secret \"k\""),
@@ -183,7 +183,7 @@ fn faults_are_named_with_their_place() {
         ("services: {a: {image: '${NO:?give it}'}}", "required variable NO is missing a value: give it"),
         ("services: {a: {image: x}}\nsecrets: {k: {}}", "secrets.k secret must have a file, content, environment or external"),
     ] {
-        assert_eq!(error(text), wanted, "{text}");
+        assert_eq!(error(text), expected, "{text}");
     }
     assert!(
         error("services: {a: {image: x, volumes_from: [b]}}").starts_with("compose file contains unsupported options:\n\nvolumes_from: ")
@@ -191,10 +191,11 @@ fn faults_are_named_with_their_place() {
 }
 
 #[test]
-fn the_merged_file_says_all_that_is_around_it() {
+fn rendered_file_resolves_variables_and_paths() {
     let over =
         "version: '3.8'\nservices: {web: {env_file: !reset null, ports: ['10.1.1.1:80:80']}}\nnetworks: {outer: {external: {name: there}}}";
-    let text = with(&[WEB, over], |project, around| project.to_yaml(around).expect("writes")).expect("loads");
+    let text =
+        with(&[WEB, over], |project, load_options| project.to_yaml(load_options).expect("writing succeeds")).expect("the files load");
     for part in [
         "version: \"3.8\"\nservices:\n  job:\n    deploy:\n      mode: replicated-job\n      replicas: 2\n    image: job:1\n  web:\n",
         "    environment:\n      A: own\n      B: \"2\"\n      D: null\n",
@@ -206,21 +207,21 @@ fn the_merged_file_says_all_that_is_around_it() {
     ] {
         assert!(text.contains(part), "{part}\nis not in\n{text}");
     }
-    let again = with(&[&text], |project, around| project.to_yaml(around).expect("writes"));
+    let again = with(&[&text], |project, load_options| project.to_yaml(load_options).expect("writing succeeds"));
     assert_eq!(again, Ok(text));
 }
 
 #[test]
 fn host_mode_is_an_attachment() {
-    let stack = stack("services: {a: {image: x, network_mode: host}}").expect("makes a stack");
+    let stack = stack("services: {a: {image: x, network_mode: host}}").expect("the compose file is valid");
     assert!(serde_json_of(&stack.services[0].spec.task_template).contains(r#""Networks":[{"Target":"host"}]"#));
     assert!(stack.networks.is_empty() && stack.warnings.is_empty());
 }
 
 #[test]
-fn host_mode_goes_without_the_ports_of_the_mesh() {
+fn host_mode_drops_routing_mesh_ports() {
     let text = "services: {a: {image: x, network_mode: host, ports: ['80:80', {target: 53, published: 53, mode: host}]}}";
-    let stack = stack(text).expect("makes a stack");
+    let stack = stack(text).expect("the compose file is valid");
     assert_eq!(
         serde_json_of(&stack.services[0].spec.endpoint_spec),
         r#"{"Ports":[{"Protocol":"tcp","TargetPort":53,"PublishedPort":53,"PublishMode":"host"}]}"#
@@ -229,18 +230,18 @@ fn host_mode_goes_without_the_ports_of_the_mesh() {
 }
 
 #[test]
-fn options_of_a_tmpfs_stop_nothing() {
+fn unknown_tmpfs_options_are_only_warnings() {
     let text = "services: {a: {image: x, tmpfs: ['/a:rw,noexec,nosuid,nodev,size=1m,mode=700', '/b:exec', '/c:uid=1000,gid=1000']}}";
-    let stack = stack(text).expect("makes a stack");
+    let stack = stack(text).expect("the compose file is valid");
     let mounts = serde_json_of(&stack.services[0].spec.task_template);
-    let wanted = r#""Mounts":[{"Type":"tmpfs","Target":"/a","TmpfsOptions":{"SizeBytes":1048576,"Mode":448}},{"Type":"tmpfs","Target":"/b"},{"Type":"tmpfs","Target":"/c"}]"#;
-    assert!(mounts.contains(wanted), "{mounts}");
+    let expected = r#""Mounts":[{"Type":"tmpfs","Target":"/a","TmpfsOptions":{"SizeBytes":1048576,"Mode":448}},{"Type":"tmpfs","Target":"/b"},{"Type":"tmpfs","Target":"/c"}]"#;
+    assert!(mounts.contains(expected), "{mounts}");
     assert_eq!(stack.warnings, ["Ignoring unsupported options: tmpfs.exec, tmpfs.gid, tmpfs.uid\n"]);
 }
 
 #[test]
-fn a_service_that_docker_made_stays_as_it_is() {
-    let of = |text: &str| serde_json_of(&stack(text).expect("makes a stack").services[0].spec.task_template);
+fn spec_matches_one_deployed_by_docker() {
+    let of = |text: &str| serde_json_of(&stack(text).expect("the compose file is valid").services[0].spec.task_template);
     let listed = of("services: {a: {image: x, extra_hosts: ['b:2.2.2.2', 'a:1.1.1.1'], environment: {PROXY: 1, PROXY2: 2}}}");
     assert!(listed.contains(r#""Hosts":["2.2.2.2 b","1.1.1.1 a"]"#), "{listed}");
     assert!(listed.contains(r#""Env":["PROXY2=2","PROXY=1"]"#), "{listed}");
@@ -252,10 +253,10 @@ fn a_service_that_docker_made_stays_as_it_is() {
 
 proptest::proptest! {
     #[test]
-    fn any_text_ends_in_a_stack_or_an_error(text in "[a-z0-9 :\\[\\]{}$\n&*<!'\"/.-]{0,60}") {
+    fn conversion_never_panics(text in "[a-z0-9 :\\[\\]{}$\n&*<!'\"/.-]{0,60}") {
         let _ = stack(&text);
         let text = format!("services:\n  a:\n    image: x\n    {text}\n");
         let _ = stack(&text);
-        let _ = with(&[&text], |project, around| project.to_yaml(around).map(drop));
+        let _ = with(&[&text], |project, load_options| project.to_yaml(load_options).map(drop));
     }
 }

@@ -23,4 +23,4 @@ pub use exec::{ExecError, Limits, MissingKey, Template};
 pub use function::{Function, FunctionError, Functions, Param};
 pub use lang::ParseError;
 pub use structs::Struct;
-pub use value::{List, Map, Named, Value};
+pub use value::{List, Map, NamedValue, Value};

@@ -30,7 +30,7 @@ pub enum Value {
     /// Go `json.Number`: the text of a number from raw JSON. It compares like a string.
     Number(Arc<str>),
     /// A basic value of a named Go type, such as `int64` or `time.Duration`.
-    Named(Arc<Named>),
+    Named(Arc<NamedValue>),
     /// A slice.
     List(Arc<List>),
     /// A map with string keys.
@@ -45,7 +45,7 @@ pub enum Value {
 
 /// A basic value of a named type, optionally with methods and a `String()` text of its own.
 #[derive(Clone, Debug)]
-pub struct Named {
+pub struct NamedValue {
     pub(crate) type_name: Arc<str>,
     pub(crate) value: Value,
     pub(crate) text: Option<Arc<str>>,
@@ -78,7 +78,7 @@ const ANY: &str = "interface {}";
 impl Value {
     /// A value of a named Go type, such as `("int64", 5)`. `value` must be a basic value.
     pub fn named(type_name: &str, value: impl Into<Value>) -> Value {
-        Value::Named(Arc::new(Named {
+        Value::Named(Arc::new(NamedValue {
             type_name: type_name.into(),
             value: value.into(),
             text: None,
@@ -109,7 +109,7 @@ impl Value {
         ] {
             methods.insert(Arc::from(name), Function::constant(value));
         }
-        Value::Named(Arc::new(Named {
+        Value::Named(Arc::new(NamedValue {
             type_name: "time.Duration".into(),
             value: Value::Int(nanos),
             text: Some(text),
@@ -182,8 +182,8 @@ impl Value {
     /// A pointer to a basic value. It prints as the value, where Go would print an address.
     pub(crate) fn behind_pointer(self) -> Value {
         let mut named = match self {
-            Value::Named(named) => Named::clone(&named),
-            basic => Named { type_name: basic.type_name().into(), value: basic, text: None, methods: BTreeMap::new(), pointer: false },
+            Value::Named(named) => NamedValue::clone(&named),
+            basic => NamedValue { type_name: basic.type_name().into(), value: basic, text: None, methods: BTreeMap::new(), pointer: false },
         };
         named.pointer = true;
         Value::Named(Arc::new(named))
@@ -216,10 +216,10 @@ impl Value {
     }
 }
 
-impl Named {
+impl NamedValue {
     /// A value of type `type_name` whose `String()` method returns `text`.
     pub fn with_text(type_name: &str, value: impl Into<Value>, text: &str) -> Value {
-        Value::Named(Arc::new(Named {
+        Value::Named(Arc::new(NamedValue {
             type_name: type_name.into(),
             value: value.into(),
             text: Some(text.into()),

@@ -1,6 +1,6 @@
 //! Container and health check flags that `service create` and `service update` share.
 
-use crate::command_line::values::{self, Words};
+use crate::command_line::values::{self, ShellWords};
 use crate::service::flags::credential::{CredentialFlag, credential_spec};
 use crate::service::flags::parse;
 use swarm_types::Nanos;
@@ -17,8 +17,8 @@ pub(crate) struct ContainerFlags {
     #[arg(long, value_name = "string")]
     pub(crate) hostname: Option<String>,
     /// Overwrite the default ENTRYPOINT of the image
-    #[arg(long, value_name = "command", value_parser = values::words)]
-    pub(crate) entrypoint: Option<Words>,
+    #[arg(long, value_name = "command", value_parser = values::shell_words)]
+    pub(crate) entrypoint: Option<ShellWords>,
     /// Add Linux capabilities
     #[arg(long, value_name = "list")]
     pub(crate) cap_add: Vec<String>,
@@ -26,13 +26,13 @@ pub(crate) struct ContainerFlags {
     #[arg(long, value_name = "list")]
     pub(crate) cap_drop: Vec<String>,
     /// Use an init inside each service container to forward signals and reap processes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) init: Option<bool>,
     /// Allocate a pseudo-TTY
-    #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) tty: Option<bool>,
     /// Mount the container's root filesystem as read only
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) read_only: Option<bool>,
     /// Signal to stop the container
     #[arg(long, value_name = "string")]
@@ -78,6 +78,6 @@ pub(crate) struct HealthFlags {
     #[arg(long, value_name = "duration", value_parser = parse::positive_duration)]
     pub(crate) health_start_interval: Option<Nanos>,
     /// Disable any container-specified HEALTHCHECK
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) no_healthcheck: Option<bool>,
 }

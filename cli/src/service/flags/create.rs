@@ -70,7 +70,7 @@ pub(crate) struct CreateFlags {
     #[arg(long, value_name = "config", value_parser = file::config)]
     pub(crate) config: Vec<FileFlag>,
     /// User defined resources
-    #[arg(long, value_name = "list", value_parser = generic_resource::word)]
+    #[arg(long, value_name = "list", value_parser = generic_resource::check_format)]
     pub(crate) generic_resource: Vec<String>,
     #[command(flatten)]
     pub(crate) container: ContainerFlags,

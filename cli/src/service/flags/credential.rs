@@ -8,9 +8,9 @@ pub(crate) struct CredentialFlag(Option<CredentialSpec>);
 
 /// Parses `config://NAME`, `file://NAME`, `registry://NAME` or an empty string.
 pub(crate) fn credential_spec(text: &str) -> Result<CredentialFlag, String> {
-    let (place, name) = text.split_once("://").unwrap_or((text, ""));
+    let (scheme, name) = text.split_once("://").unwrap_or((text, ""));
     let mut spec = CredentialSpec::default();
-    let field = match place {
+    let field = match scheme {
         "" => return Ok(CredentialFlag(None)),
         "config" => &mut spec.config,
         "file" => &mut spec.file,
@@ -28,7 +28,7 @@ impl CredentialFlag {
     }
 
     /// Replaces the container's credential spec. `config_id` is the id of [`Self::config`].
-    pub(crate) fn put(&self, container: &mut ContainerSpec, config_id: &str) {
+    pub(crate) fn apply(&self, container: &mut ContainerSpec, config_id: &str) {
         container.configs.retain(|config| config.runtime.is_none());
         if let Some(name) = self.config() {
             let (config_id, config_name) = (config_id.to_owned(), name.to_owned());
@@ -46,16 +46,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_config_is_named_by_its_id_and_goes_with_the_flag() {
+    fn config_is_referenced_by_id_and_removed_by_an_empty_flag() {
         let mut container = ContainerSpec::default();
-        let flag = credential_spec("config://account").expect("reads");
+        let flag = credential_spec("config://account").expect("the input is valid");
         assert_eq!(flag.config(), Some("account"));
-        flag.put(&mut container, "c1");
-        let spec = container.privileges.clone().and_then(|privileges| privileges.credential_spec).expect("is there");
+        flag.apply(&mut container, "c1");
+        let spec = container.privileges.clone().and_then(|privileges| privileges.credential_spec).expect("it exists");
         assert_eq!((spec.config.as_str(), container.configs[0].config_id.as_str()), ("c1", "c1"));
-        credential_spec("").expect("reads").put(&mut container, "");
+        credential_spec("").expect("the input is valid").apply(&mut container, "");
         assert!(container.configs.is_empty() && container.privileges.is_some_and(|privileges| privileges.credential_spec.is_none()));
         assert!(credential_spec("account").is_err());
-        assert_eq!(credential_spec("file://a").expect("reads").config(), None);
+        assert_eq!(credential_spec("file://a").expect("the input is valid").config(), None);
     }
 }

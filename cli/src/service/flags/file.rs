@@ -33,7 +33,7 @@ fn parse(kind: &str, text: &str) -> Result<FileFlag, String> {
                     "target" => value.clone_into(&mut file.name),
                     "uid" => value.clone_into(&mut file.uid),
                     "gid" => value.clone_into(&mut file.gid),
-                    "mode" => file.mode = mode(value).map_err(|why| format!("invalid mode specified: {why}"))?,
+                    "mode" => file.mode = mode(value).map_err(|reason| format!("invalid mode specified: {reason}"))?,
                     _ => return Err(format!("invalid field in {kind} request: {key}")),
                 }
             }
@@ -70,17 +70,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_alone_is_a_file_of_that_name() {
-        let flag = secret("key").expect("reads");
+    fn target_defaults_to_the_source_name() {
+        let flag = secret("key").expect("the input is valid");
         assert_eq!((flag.source.as_str(), flag.file.name.as_str(), flag.file.uid.as_str(), flag.file.mode), ("key", "key", "0", 0o444));
-        let flag = config("src=a,target=/etc/b,uid=1,gid=2,mode=0640").expect("reads");
+        let flag = config("src=a,target=/etc/b,uid=1,gid=2,mode=0640").expect("the input is valid");
         let file = FileTarget { name: "/etc/b".into(), uid: "1".into(), gid: "2".into(), mode: 0o640 };
         assert_eq!(flag, FileFlag { source: "a".into(), file });
         assert_eq!(secret("source=a,mode=256").map(|flag| flag.file.mode), Ok(0o400));
     }
 
     #[test]
-    fn mistakes_are_told_in_dockers_words() {
+    fn invalid_values_fail_with_docker_messages() {
         for (text, error) in [
             ("target=x", "source is required"),
             ("source=a,x", "invalid field 'x' must be a key=value pair"),

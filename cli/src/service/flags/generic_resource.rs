@@ -1,10 +1,10 @@
 //! Parses and merges generic resource flags: `KIND=N`.
 
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use std::collections::BTreeMap;
 use swarm_types::GenericResource;
 
-pub(crate) fn word(text: &str) -> Result<String, String> {
+pub(crate) fn check_format(text: &str) -> Result<String, String> {
     match text.contains('=') {
         true => Ok(text.to_owned()),
         false => Err(format!("invalid generic-resource format `{text}` expected `name=value`")),
@@ -12,8 +12,8 @@ pub(crate) fn word(text: &str) -> Result<String, String> {
 }
 
 /// Parses discrete resources. A service cannot reserve named resources.
-pub(crate) fn parse(given: &[String]) -> Outcome<Vec<GenericResource>> {
-    let bad = |why: String| Failure::new(format!("invalid generic resource specification: could not parse GenericResource: {why}"));
+pub(crate) fn parse(given: &[String]) -> CliResult<Vec<GenericResource>> {
+    let bad = |reason: String| CliError::new(format!("invalid generic resource specification: could not parse GenericResource: {reason}"));
     let one = |text: &String| {
         let parts: Vec<&str> = text.split('=').map(str::trim).collect();
         let [kind, value] = parts[..] else {
@@ -22,7 +22,7 @@ pub(crate) fn parse(given: &[String]) -> Outcome<Vec<GenericResource>> {
         match value.parse::<i64>() {
             Ok(value) if value < 0 => Err(bad(format!("cannot ask for negative resource {kind}"))),
             Ok(value) => Ok(GenericResource::Discrete { kind: kind.to_owned(), value }),
-            Err(_) => Err(Failure::new(format!(
+            Err(_) => Err(CliError::new(format!(
                 "invalid generic-resource request `{kind}={value}`, Named Generic Resources is not supported for service create or update"
             ))),
         }
@@ -31,15 +31,15 @@ pub(crate) fn parse(given: &[String]) -> Outcome<Vec<GenericResource>> {
 }
 
 /// Adds or replaces resource kinds, then removes kinds. Fails if a kind to remove is not reserved.
-pub(crate) fn merge(reserved: &mut Vec<GenericResource>, add: &[String], remove: &[String]) -> Outcome {
+pub(crate) fn merge(reserved: &mut Vec<GenericResource>, add: &[String], remove: &[String]) -> CliResult {
     let kind = |resource: &GenericResource| match resource {
         GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. } => kind.clone(),
     };
     let mut by_kind: BTreeMap<String, GenericResource> = reserved.drain(..).map(|resource| (kind(&resource), resource)).collect();
     by_kind.extend(parse(add)?.into_iter().map(|resource| (kind(&resource), resource)));
-    for gone in remove {
-        if by_kind.remove(gone).is_none() {
-            return Err(Failure::new(format!("could not find generic-resource `{gone}` to remove it")));
+    for removed in remove {
+        if by_kind.remove(removed).is_none() {
+            return Err(CliError::new(format!("could not find generic-resource `{removed}` to remove it")));
         }
     }
     *reserved = by_kind.into_values().collect();
@@ -55,16 +55,16 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_set_and_taken_away_by_kind() {
+    fn resources_are_added_and_removed_by_kind() {
         let mut reserved = vec![count("SSD", 1), count("GPU", 1)];
-        merge(&mut reserved, &["GPU=2".into(), "FPGA=3".into()], &["SSD".into()]).expect("merges");
+        merge(&mut reserved, &["GPU=2".into(), "FPGA=3".into()], &["SSD".into()]).expect("the flags are valid");
         assert_eq!(reserved, [count("FPGA", 3), count("GPU", 2)]);
-        let error = merge(&mut reserved, &[], &["SSD".into()]).expect_err("is gone");
+        let error = merge(&mut reserved, &[], &["SSD".into()]).expect_err("the kind was removed");
         assert_eq!(error.to_string(), "could not find generic-resource `SSD` to remove it");
     }
 
     #[test]
-    fn mistakes_are_told_in_dockers_words() {
+    fn invalid_values_fail_with_docker_messages() {
         let prefix = "invalid generic resource specification: could not parse GenericResource:";
         for (text, expected) in [
             ("a=b=c", format!("{prefix} incorrect term a=b=c, missing '=' or malformed expression")),
@@ -74,8 +74,8 @@ mod tests {
                 "invalid generic-resource request `GPU=x`, Named Generic Resources is not supported for service create or update".into(),
             ),
         ] {
-            assert_eq!(parse(&[text.to_owned()]).expect_err("refused").to_string(), expected);
+            assert_eq!(parse(&[text.to_owned()]).expect_err("the value is invalid").to_string(), expected);
         }
-        assert_eq!(word("GPU"), Err("invalid generic-resource format `GPU` expected `name=value`".into()));
+        assert_eq!(check_format("GPU"), Err("invalid generic-resource format `GPU` expected `name=value`".into()));
     }
 }

@@ -18,6 +18,6 @@ pub(crate) use container::{ContainerFlags, HealthFlags};
 pub(crate) use create::CreateFlags;
 pub(crate) use credential::CredentialFlag;
 pub(crate) use file::FileFlag;
-pub(crate) use policy::{Policy, RollbackPolicyFlags, UpdatePolicyFlags};
+pub(crate) use policy::{PolicyValues, RollbackPolicyFlags, UpdatePolicyFlags};
 pub(crate) use scheduling::{DetachFlag, ResourceFlags, RestartFlags, ServiceFlags, WaitFlags};
 pub(crate) use update::UpdateFlags;

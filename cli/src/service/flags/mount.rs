@@ -42,7 +42,7 @@ fn set(mount: &mut Mount, field: &str, key: &str, value: Option<&str>) -> Result
         "type" => mount.kind = text.parse::<MountType>().map_err(|_| format!("invalid mount type: {text:?}"))?,
         "source" | "src" => mount.source = source(text),
         "target" | "dst" | "destination" => text.clone_into(&mut mount.target),
-        "readonly" | "ro" => mount.read_only = switch(key, text)?,
+        "readonly" | "ro" => mount.read_only = boolean(key, text)?,
         "consistency" => mount.consistency = text.to_ascii_lowercase(),
         "bind-propagation" => bind(mount).propagation = text.to_ascii_lowercase(),
         "bind-nonrecursive" => {
@@ -58,9 +58,9 @@ fn set(mount: &mut Mount, field: &str, key: &str, value: Option<&str>) -> Result
                 return Err(format!("invalid value for {key}: {text} ({words})"));
             }
         },
-        "bind-create-src" => bind(mount).create_mountpoint = switch(key, text)?,
+        "bind-create-src" => bind(mount).create_mountpoint = boolean(key, text)?,
         "volume-subpath" => text.clone_into(&mut volume(mount).subpath),
-        "volume-nocopy" => volume(mount).no_copy = switch(key, text)?,
+        "volume-nocopy" => volume(mount).no_copy = boolean(key, text)?,
         "volume-label" => pair(&mut volume(mount).labels, text),
         "volume-driver" => text.clone_into(&mut volume_driver(mount).name),
         "volume-opt" => pair(&mut volume_driver(mount).options, text),
@@ -103,7 +103,7 @@ fn clean(path: &std::path::Path) -> String {
     clean.to_string_lossy().into_owned()
 }
 
-fn switch(key: &str, text: &str) -> Result<bool, String> {
+fn boolean(key: &str, text: &str) -> Result<bool, String> {
     match text {
         "1" | "true" => Ok(true),
         "0" | "false" => Ok(false),
@@ -208,14 +208,14 @@ mod tests {
     }
 
     #[test]
-    fn relative_sources_are_meant_from_here() {
-        let here = std::env::current_dir().expect("there is one");
-        assert_eq!(mount("type=bind,src=./a/../b,dst=/b").expect("reads").source, here.join("b").to_string_lossy());
-        assert_eq!(mount("src=a,dst=/b").expect("reads").source, "a");
+    fn relative_sources_resolve_against_the_working_directory() {
+        let here = std::env::current_dir().expect("the working directory exists");
+        assert_eq!(mount("type=bind,src=./a/../b,dst=/b").expect("the input is valid").source, here.join("b").to_string_lossy());
+        assert_eq!(mount("src=a,dst=/b").expect("the input is valid").source, "a");
     }
 
     #[test]
-    fn wrong_mounts_are_refused_in_dockers_words() {
+    fn invalid_mounts_fail_with_docker_messages() {
         assert_eq!(json(""), "value is empty");
         assert_eq!(json("type=bind"), "target is required");
         assert_eq!(json("foo"), "invalid field 'foo' must be a key=value pair");

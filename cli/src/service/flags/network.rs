@@ -38,20 +38,20 @@ mod tests {
     #[test]
     fn both_forms_are_read() {
         assert_eq!(network("blue").map(|n| n.target), Ok("blue".into()));
-        let full = network("name=blue,alias=db,alias=cache,driver-opt=a=b").expect("reads");
+        let full = network("name=blue,alias=db,alias=cache,driver-opt=a=b").expect("the input is valid");
         assert_eq!((full.target.as_str(), &full.aliases[..]), ("blue", &["db".to_owned(), "cache".to_owned()][..]));
         assert_eq!(full.driver_opts.get("a").map(String::as_str), Some("b"));
     }
 
     #[test]
-    fn wrong_networks_are_refused_in_dockers_words() {
-        for (text, why) in [
+    fn invalid_networks_fail_with_docker_messages() {
+        for (text, reason) in [
             ("alias=db", "network name/id is not specified"),
             ("name=blue,ip=10.0.0.1", "invalid field key ip"),
             ("name=blue,alias", "invalid field alias"),
             ("name=blue,driver-opt=x", "invalid key value pair format in driver options"),
         ] {
-            assert_eq!(network(text), Err(why.into()));
+            assert_eq!(network(text), Err(reason.into()));
         }
     }
 }

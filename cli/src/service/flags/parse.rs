@@ -6,7 +6,7 @@ use swarm_types::{FailureAction, InvalidWord, Nanos, PlacementPreference, Spread
 
 pub(crate) use super::mount::mount;
 pub(crate) use super::network::network;
-pub(crate) use super::port::{ports, ports as removed_ports};
+pub(crate) use super::port::ports;
 
 const SPACES: [char; 2] = [' ', '\t'];
 
@@ -39,13 +39,13 @@ pub(crate) fn swap_bytes(text: &str) -> Result<i64, String> {
 }
 
 /// Parses a value of an API enum.
-pub(crate) fn word<T: FromStr<Err = InvalidWord>>(text: &str) -> Result<T, String> {
+pub(crate) fn api_enum<T: FromStr<Err = InvalidWord>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|e: InvalidWord| e.to_string())
 }
 
 /// Parses the failure action of a rollback, which cannot be another rollback.
 pub(crate) fn rollback_action(text: &str) -> Result<FailureAction, String> {
-    match word(text)? {
+    match api_enum(text)? {
         FailureAction::Rollback => Err("a rollback cannot be rolled back (only pause and continue are supported)".into()),
         action => Ok(action),
     }

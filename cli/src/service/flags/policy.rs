@@ -19,13 +19,13 @@ pub(crate) struct UpdatePolicyFlags {
     #[arg(long, value_name = "duration", value_parser = parse::duration)]
     update_monitor: Option<Nanos>,
     /// Action on update failure ("pause", "continue", "rollback") (default "pause")
-    #[arg(long, value_name = "string", value_parser = parse::word::<FailureAction>)]
+    #[arg(long, value_name = "string", value_parser = parse::api_enum::<FailureAction>)]
     update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update (default 0)
     #[arg(long, value_name = "float", value_parser = values::float)]
     update_max_failure_ratio: Option<f32>,
     /// Update order ("start-first", "stop-first") (default "stop-first")
-    #[arg(long, value_name = "string", value_parser = parse::word::<UpdateOrder>)]
+    #[arg(long, value_name = "string", value_parser = parse::api_enum::<UpdateOrder>)]
     update_order: Option<UpdateOrder>,
 }
 
@@ -47,13 +47,13 @@ pub(crate) struct RollbackPolicyFlags {
     #[arg(long, value_name = "float", value_parser = values::float)]
     rollback_max_failure_ratio: Option<f32>,
     /// Rollback order ("start-first", "stop-first") (default "stop-first")
-    #[arg(long, value_name = "string", value_parser = parse::word::<UpdateOrder>)]
+    #[arg(long, value_name = "string", value_parser = parse::api_enum::<UpdateOrder>)]
     rollback_order: Option<UpdateOrder>,
 }
 
 /// The values of either the `--update-*` or the `--rollback-*` flags.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Policy {
+pub(crate) struct PolicyValues {
     parallelism: Option<u64>,
     delay: Option<Nanos>,
     monitor: Option<Nanos>,
@@ -62,7 +62,7 @@ pub(crate) struct Policy {
     order: Option<UpdateOrder>,
 }
 
-impl From<&UpdatePolicyFlags> for Policy {
+impl From<&UpdatePolicyFlags> for PolicyValues {
     fn from(flags: &UpdatePolicyFlags) -> Self {
         Self {
             parallelism: flags.update_parallelism,
@@ -75,7 +75,7 @@ impl From<&UpdatePolicyFlags> for Policy {
     }
 }
 
-impl From<&RollbackPolicyFlags> for Policy {
+impl From<&RollbackPolicyFlags> for PolicyValues {
     fn from(flags: &RollbackPolicyFlags) -> Self {
         Self {
             parallelism: flags.rollback_parallelism,
@@ -88,15 +88,15 @@ impl From<&RollbackPolicyFlags> for Policy {
     }
 }
 
-impl Policy {
+impl PolicyValues {
     /// Whether any flag of the group is set.
-    pub(crate) fn is_given(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         *self != Self::default()
     }
 
     /// Applies the flags that are set, starting from Docker's defaults if `config` is `None`. Does nothing if no flag is set.
     pub(crate) fn merge(self, config: &mut Option<UpdateConfig>) {
-        if !self.is_given() {
+        if !self.is_set() {
             return;
         }
         let config = config.get_or_insert_with(|| UpdateConfig {

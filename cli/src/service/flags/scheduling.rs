@@ -32,7 +32,7 @@ pub(crate) struct ResourceFlags {
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct RestartFlags {
     /// Restart when condition is met ("none", "on-failure", "any") (default "any")
-    #[arg(long, value_name = "string", value_parser = parse::word::<RestartCondition>)]
+    #[arg(long, value_name = "string", value_parser = parse::api_enum::<RestartCondition>)]
     pub(crate) restart_condition: Option<RestartCondition>,
     /// Delay between restart attempts (ns|us|ms|s|m|h) (default 5s)
     #[arg(long, value_name = "duration", value_parser = parse::duration)]
@@ -57,13 +57,13 @@ pub(crate) struct ServiceFlags {
     #[arg(long, value_name = "uint", value_parser = values::uint)]
     pub(crate) replicas_max_per_node: Option<u64>,
     /// Endpoint mode (vip or dnsrr) (default "vip")
-    #[arg(long, value_name = "string", value_parser = parse::word::<EndpointMode>)]
+    #[arg(long, value_name = "string", value_parser = parse::api_enum::<EndpointMode>)]
     pub(crate) endpoint_mode: Option<EndpointMode>,
     /// Do not query the registry to resolve image digest and supported platforms
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) no_resolve_image: Option<bool>,
     /// Send registry authentication details to swarm agents
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) with_registry_auth: Option<bool>,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
@@ -74,13 +74,13 @@ pub(crate) struct WaitFlags {
     #[command(flatten)]
     pub(crate) detach: DetachFlag,
     /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) quiet: Option<bool>,
 }
 
 #[derive(clap::Args, Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct DetachFlag {
     /// Exit immediately instead of waiting for the service to converge
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) detach: Option<bool>,
 }

@@ -1,7 +1,7 @@
 //! The flags of `service update`.
 
 use super::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackPolicyFlags, ServiceFlags, UpdatePolicyFlags};
-use crate::command_line::values::{self, Words};
+use crate::command_line::values::{self, ShellWords};
 use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
@@ -14,13 +14,13 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "string")]
     pub(crate) image: Option<String>,
     /// Service command args
-    #[arg(long, value_name = "command", value_parser = values::words)]
-    pub(crate) args: Option<Words>,
+    #[arg(long, value_name = "command", value_parser = values::shell_words)]
+    pub(crate) args: Option<ShellWords>,
     /// Force update even if no changes require it
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) force: Option<bool>,
     /// Rollback to previous specification
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) rollback: Option<bool>,
     /// Add or update a service label
     #[arg(long, value_name = "list", value_parser = parse::label)]
@@ -50,7 +50,7 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "port", value_parser = parse::ports)]
     pub(crate) publish_add: Vec<Ports>,
     /// Remove a published port by its target port
-    #[arg(long, value_name = "port", value_parser = parse::removed_ports)]
+    #[arg(long, value_name = "port", value_parser = parse::ports)]
     pub(crate) publish_rm: Vec<Ports>,
     /// Add a network
     #[arg(long, value_name = "network", value_parser = parse::network)]
@@ -125,7 +125,7 @@ pub(crate) struct UpdateFlags {
     #[arg(long, value_name = "list")]
     pub(crate) config_rm: Vec<String>,
     /// Add a Generic resource
-    #[arg(long, value_name = "list", value_parser = generic_resource::word)]
+    #[arg(long, value_name = "list", value_parser = generic_resource::check_format)]
     pub(crate) generic_resource_add: Vec<String>,
     /// Remove a Generic resource
     #[arg(long, value_name = "list")]
@@ -148,7 +148,7 @@ pub(crate) struct UpdateFlags {
 
 impl UpdateFlags {
     /// Whether a flag other than `--rollback`, `--detach` and `--quiet` is set.
-    pub(crate) fn has_others_than_rollback(&self) -> bool {
+    pub(crate) fn conflicts_with_rollback(&self) -> bool {
         let service = ServiceFlags { wait: self.service.wait, ..ServiceFlags::default() };
         *self != Self { rollback: self.rollback, service, ..Self::default() }
     }

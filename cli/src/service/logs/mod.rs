@@ -3,37 +3,37 @@
 mod prefix;
 mod stream;
 
-use crate::cli::Session;
-use crate::command_line::values::switch;
-use crate::error::{Failure, Outcome};
-use crate::output::while_read;
+use crate::cli::Cli;
+use crate::command_line::values::boolean;
+use crate::error::{CliError, CliResult};
+use crate::output::unless_stdout_closed;
 use crate::query::{Filters, escape};
 use crate::{lenient_json, times};
 use futures_util::StreamExt as _;
-use prefix::Names;
+use prefix::PrefixCache;
 use std::io::Write as _;
-use stream::{Entry, Line, Lines};
+use stream::{Frame, FrameDecoder, LogLine};
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct LogsFlags {
     /// Show extra details provided to logs
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     details: Option<bool>,
     /// Follow log output
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     follow: Option<bool>,
     /// Do not map IDs to Names in output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     no_resolve: Option<bool>,
     /// Do not include task IDs in output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     no_task_ids: Option<bool>,
     /// Do not truncate output
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     no_trunc: Option<bool>,
     /// Do not neatly format logs
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     raw: Option<bool>,
     /// Show logs since timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42 minutes)
     #[arg(long, value_name = "string")]
@@ -42,29 +42,29 @@ pub(crate) struct LogsFlags {
     #[arg(short = 'n', long, value_name = "string")]
     tail: Option<String>,
     /// Show timestamps
-    #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = switch)]
+    #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     timestamps: Option<bool>,
 }
 
 /// The service or task whose logs are printed.
-struct Target {
+struct LogTarget {
     /// API path of the logs.
     path: String,
     /// Maximum number of digits in a slot number.
-    width: usize,
-    has_terminal: bool,
+    slot_width: usize,
+    has_tty: bool,
 }
 
-pub(super) async fn logs(flags: &LogsFlags, target: &str, session: &Session) -> Outcome {
+pub(super) async fn logs(flags: &LogsFlags, target: &str, cli: &Cli) -> CliResult {
     let on = |flag: Option<bool>| flag.unwrap_or_default();
     let raw = on(flags.raw);
-    let target = find(target, session).await?;
-    if target.has_terminal && !raw {
-        return Err(Failure::new("tty service logs only supported with --raw"));
+    let target = find(target, cli).await?;
+    if target.has_tty && !raw {
+        return Err(CliError::new("tty service logs only supported with --raw"));
     }
     let since = match flags.since.as_deref().unwrap_or_default() {
         "" => String::new(),
-        text => times::seconds("since", text, Timestamp::from_system(std::time::SystemTime::now()))?,
+        text => times::unix_seconds("since", text, Timestamp::from_system(std::time::SystemTime::now()))?,
     };
     let word = |on: bool| if on { "1" } else { "0" };
     let parameters = [
@@ -77,78 +77,78 @@ pub(super) async fn logs(flags: &LogsFlags, target: &str, session: &Session) -> 
         ("tail", flags.tail.as_deref().unwrap_or("all")),
         ("timestamps", word(on(flags.timestamps))),
     ];
-    let mut pieces = session.api.get_stream(&Filters::default().on(&target.path, &parameters)).await?;
-    if target.has_terminal {
-        while let Some(piece) = while_read(pieces.next()).await? {
+    let mut chunks = cli.api.get_stream(&Filters::default().url(&target.path, &parameters)).await?;
+    if target.has_tty {
+        while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
             let mut out = std::io::stdout().lock();
-            out.write_all(&piece?)?;
+            out.write_all(&chunk?)?;
             out.flush()?;
         }
         return Ok(());
     }
-    let mut names = Names::new(session, flags, target.width);
-    let mut lines = Lines::default();
-    while let Some(piece) = while_read(pieces.next()).await? {
-        lines.extend(&piece?);
+    let mut names = PrefixCache::new(cli, flags, target.slot_width);
+    let mut decoder = FrameDecoder::default();
+    while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
+        decoder.extend(&chunk?);
         let mut printer = Printer::default();
-        while let Some(entry) = lines.next()? {
+        while let Some(frame) = decoder.next()? {
             if raw {
-                printer.print(entry.output, &[entry.text])?;
+                printer.print(frame.stream, &[frame.text])?;
                 continue;
             }
-            let line = Line::read(entry.text, on(flags.timestamps))?;
-            printer.print(entry.output, &[line.time, names.prefix(line.noted).await?, line.text])?;
+            let line = LogLine::parse(frame.text, on(flags.timestamps))?;
+            printer.print(frame.stream, &[line.time, names.prefix(line.attributes).await?, line.text])?;
         }
         printer.flush()?;
     }
-    lines.finish()
+    decoder.finish()
 }
 
-async fn find(word: &str, session: &Session) -> Outcome<Target> {
-    let unreadable = |error: serde_json::Error| Failure::new(format!("Error reading JSON: {error}"));
-    let has_terminal = |template: &TaskSpec| template.container_spec.as_ref().is_some_and(|container| container.tty);
+async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
+    let unreadable = |error: serde_json::Error| CliError::new(format!("Error reading JSON: {error}"));
+    let has_tty = |template: &TaskSpec| template.container_spec.as_ref().is_some_and(|container| container.tty);
     let path = format!("/services/{}", escape(word));
-    if let Some(text) = session.api.find_text(&path).await? {
-        let service: Service = lenient_json::read_text(text.as_bytes()).map_err(unreadable)?;
+    if let Some(text) = cli.api.find_text(&path).await? {
+        let service: Service = lenient_json::from_slice(text.as_bytes()).map_err(unreadable)?;
         let replicas = service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
-        let width = replicas.map_or(1, |replicas| replicas.to_string().len());
-        return Ok(Target { path: format!("{path}/logs"), width, has_terminal: has_terminal(&service.spec.task_template) });
+        let slot_width = replicas.map_or(1, |replicas| replicas.to_string().len());
+        return Ok(LogTarget { path: format!("{path}/logs"), slot_width, has_tty: has_tty(&service.spec.task_template) });
     }
     let path = format!("/tasks/{}", escape(word));
-    let Some(text) = session.api.find_text(&path).await? else {
-        return Err(Failure::new(format!("no such task or service: {word}")));
+    let Some(text) = cli.api.find_text(&path).await? else {
+        return Err(CliError::new(format!("no such task or service: {word}")));
     };
-    let task: Task = lenient_json::read_text(text.as_bytes()).map_err(unreadable)?;
-    Ok(Target { path: format!("{path}/logs"), width: task.slot.to_string().len(), has_terminal: has_terminal(&task.spec) })
+    let task: Task = lenient_json::from_slice(text.as_bytes()).map_err(unreadable)?;
+    Ok(LogTarget { path: format!("{path}/logs"), slot_width: task.slot.to_string().len(), has_tty: has_tty(&task.spec) })
 }
 
 /// Buffers lines for standard output and standard error, and preserves their order across both.
 #[derive(Default)]
 struct Printer {
-    held: Vec<u8>,
+    buffer: Vec<u8>,
     to_stderr: bool,
 }
 
 impl Printer {
-    fn print(&mut self, output: u8, parts: &[&[u8]]) -> Outcome {
-        let to_stderr = output == Entry::STDERR;
+    fn print(&mut self, stream: u8, parts: &[&[u8]]) -> CliResult {
+        let to_stderr = stream == Frame::STDERR;
         if to_stderr != self.to_stderr {
             self.flush()?;
             self.to_stderr = to_stderr;
         }
-        parts.iter().for_each(|part| self.held.extend_from_slice(part));
+        parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
         Ok(())
     }
 
-    fn flush(&mut self) -> Outcome {
+    fn flush(&mut self) -> CliResult {
         if self.to_stderr {
-            std::io::stderr().lock().write_all(&self.held)?;
+            std::io::stderr().lock().write_all(&self.buffer)?;
         } else {
             let mut out = std::io::stdout().lock();
-            out.write_all(&self.held)?;
+            out.write_all(&self.buffer)?;
             out.flush()?;
         }
-        self.held.clear();
+        self.buffer.clear();
         Ok(())
     }
 }

@@ -1,21 +1,21 @@
 //! Builds the prefix of a log line from the names of its service, task and node.
 
-use super::{LogsFlags, stream::Context};
-use crate::cli::Session;
-use crate::error::Outcome;
+use super::{LogsFlags, stream::LogSource};
+use crate::cli::Cli;
+use crate::error::CliResult;
 use crate::query::{Filters, escape};
 use std::collections::{BTreeMap, HashMap};
 use swarm_types::{Node, Service, Task};
 
 /// Length of a truncated task id.
-const SHORT: usize = 12;
+const SHORT_ID_LEN: usize = 12;
 
 /// Caches names by id. The first line of each task triggers a lookup.
-pub(super) struct Names<'a> {
-    session: &'a Session,
+pub(super) struct PrefixCache<'a> {
+    cli: &'a Cli,
     flags: &'a LogsFlags,
     /// Maximum number of digits in a slot number.
-    width: usize,
+    slot_width: usize,
     /// Keyed by the raw attributes of a line.
     prefixes: HashMap<Vec<u8>, Vec<u8>>,
     nodes: BTreeMap<String, String>,
@@ -23,56 +23,56 @@ pub(super) struct Names<'a> {
     slots: BTreeMap<String, u64>,
 }
 
-impl<'a> Names<'a> {
-    pub(super) fn new(session: &'a Session, flags: &'a LogsFlags, width: usize) -> Self {
+impl<'a> PrefixCache<'a> {
+    pub(super) fn new(cli: &'a Cli, flags: &'a LogsFlags, slot_width: usize) -> Self {
         let (prefixes, nodes, services, slots) = (HashMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { session, flags, width, prefixes, nodes, services, slots }
+        Self { cli, flags, slot_width, prefixes, nodes, services, slots }
     }
 
     /// Returns `service.slot.task@node    | `, padded after a short slot number. `--details` appends the other attributes.
-    pub(super) async fn prefix(&mut self, noted: &[u8]) -> Outcome<&[u8]> {
-        if !self.prefixes.contains_key(noted) {
-            let (context, details) = Context::read(noted)?;
-            self.look_up(&context).await;
+    pub(super) async fn prefix(&mut self, attributes: &[u8]) -> CliResult<&[u8]> {
+        if !self.prefixes.contains_key(attributes) {
+            let (source, details) = LogSource::parse(attributes)?;
+            self.look_up(&source).await;
             let details = if self.flags.details.unwrap_or_default() { format!("{details} ") } else { String::new() };
-            let prefix = format!("{}    | {details}", self.origin(&context));
-            self.prefixes.insert(noted.to_vec(), prefix.into_bytes());
+            let prefix = format!("{}    | {details}", self.origin(&source));
+            self.prefixes.insert(attributes.to_vec(), prefix.into_bytes());
         }
-        Ok(self.prefixes.get(noted).map_or(&[], Vec::as_slice))
+        Ok(self.prefixes.get(attributes).map_or(&[], Vec::as_slice))
     }
 
-    fn origin(&self, context: &Context) -> String {
+    fn origin(&self, source: &LogSource) -> String {
         let name = |names: &BTreeMap<String, String>, id: &String| names.get(id).unwrap_or(id).clone();
         // The slot is unknown if the task was deleted in the meantime.
-        let slot = self.slots.get(&context.task).map_or_else(|| "?".to_owned(), u64::to_string);
+        let slot = self.slots.get(&source.task).map_or_else(|| "?".to_owned(), u64::to_string);
         let task = match (self.flags.no_task_ids, self.flags.no_trunc) {
             (Some(true), _) => String::new(),
-            (_, Some(true)) => format!(".{}", context.task),
-            _ => format!(".{}", context.task.get(..SHORT).unwrap_or(&context.task)),
+            (_, Some(true)) => format!(".{}", source.task),
+            _ => format!(".{}", source.task.get(..SHORT_ID_LEN).unwrap_or(&source.task)),
         };
-        let padding = " ".repeat(self.width.saturating_sub(slot.len()));
-        format!("{}.{slot}{task}@{}{padding}", name(&self.services, &context.service), name(&self.nodes, &context.node))
+        let padding = " ".repeat(self.slot_width.saturating_sub(slot.len()));
+        format!("{}.{slot}{task}@{}{padding}", name(&self.services, &source.service), name(&self.nodes, &source.node))
     }
 
     /// Fetches missing names. Lists all nodes and all tasks of the service at once, because their lines will follow. If a lookup fails, the
     /// prefix shows the id.
-    async fn look_up(&mut self, context: &Context) {
-        let api = &self.session.api;
-        if !self.slots.contains_key(&context.task) {
+    async fn look_up(&mut self, source: &LogSource) {
+        let api = &self.cli.api;
+        if !self.slots.contains_key(&source.task) {
             let mut filters = Filters::default();
-            filters.add("service", &context.service);
-            let tasks: Vec<Task> = api.get(&filters.on("/tasks", &[])).await.unwrap_or_default();
+            filters.add("service", &source.service);
+            let tasks: Vec<Task> = api.get(&filters.url("/tasks", &[])).await.unwrap_or_default();
             self.slots.extend(tasks.into_iter().map(|task| (task.id.to_string(), task.slot)));
         }
         if self.flags.no_resolve.unwrap_or_default() {
             return;
         }
-        if !self.services.contains_key(&context.service)
-            && let Ok(service) = api.get::<Service>(&format!("/services/{}", escape(&context.service))).await
+        if !self.services.contains_key(&source.service)
+            && let Ok(service) = api.get::<Service>(&format!("/services/{}", escape(&source.service))).await
         {
-            self.services.insert(context.service.clone(), service.spec.name);
+            self.services.insert(source.service.clone(), service.spec.name);
         }
-        if !self.nodes.contains_key(&context.node) {
+        if !self.nodes.contains_key(&source.node) {
             let nodes: Vec<Node> = api.get("/nodes").await.unwrap_or_default();
             let named = nodes.into_iter().map(|node| {
                 let name = if node.spec.name.is_empty() { node.description.hostname } else { node.spec.name };

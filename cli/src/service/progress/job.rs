@@ -1,6 +1,6 @@
 //! Reports the progress of a job. A job has converged when all its tasks are complete.
 
-use super::message::Shown;
+use super::message::ProgressMessage;
 use super::slots::{BARS_MAX, job_line, representatives};
 use std::collections::BTreeSet;
 use swarm_types::{ReplicatedJob, Task, TaskState};
@@ -9,15 +9,15 @@ use swarm_types::{ReplicatedJob, Task, TaskState};
 const PROGRESS: &str = "job progress";
 
 /// Reports a replicated job. Returns whether it is complete.
-pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut bool, out: &mut Vec<Shown>) -> bool {
+pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut bool, out: &mut Vec<ProgressMessage>) -> bool {
     let concurrent = job.max_concurrent.unwrap_or(1);
     let total = job.total_completions.unwrap_or(concurrent);
     let bars = usize::try_from(total).ok().filter(|total| *total <= BARS_MAX);
     let id = |number: u64| format!("{number:width$}/{total}", width = digits(total));
     if !std::mem::replace(laid_out, true) {
         out.push(complete(0, total));
-        out.push(Shown::line("active tasks", active(0, concurrent, total)));
-        out.extend((1..=total).take(bars.unwrap_or(0)).map(|number| Shown::line(id(number), " ")));
+        out.push(ProgressMessage::line("active tasks", active(0, concurrent, total)));
+        out.extend((1..=total).take(bars.unwrap_or(0)).map(|number| ProgressMessage::line(id(number), " ")));
     }
     let tasks = representatives(tasks, |task| task.slot, None);
     let done = tasks.iter().filter(|(_, task)| task.status.state == TaskState::Complete).count() as u64;
@@ -26,15 +26,15 @@ pub(super) fn replicated(job: &ReplicatedJob, tasks: &[Task], laid_out: &mut boo
         out.extend(job_line(&id(slot + 1), task)); // Slots of jobs count from zero.
     }
     out.push(complete(done, total));
-    out.push(Shown::line("active tasks", active(open, concurrent, total - done.min(total))));
+    out.push(ProgressMessage::line("active tasks", active(open, concurrent, total - done.min(total))));
     done >= total
 }
 
 /// Reports a global job. Returns whether it is complete.
-pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut bool, out: &mut Vec<Shown>) -> bool {
+pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut bool, out: &mut Vec<ProgressMessage>) -> bool {
     let tasks = representatives(tasks, |task| task.node_id, None);
     if tasks.is_empty() && !active.is_empty() {
-        out.push(Shown::line(PROGRESS, "waiting for tasks"));
+        out.push(ProgressMessage::line(PROGRESS, "waiting for tasks"));
         return false;
     }
     let total = tasks.len() as u64;
@@ -50,13 +50,13 @@ pub(super) fn global(tasks: &[Task], active: &BTreeSet<String>, laid_out: &mut b
 }
 
 /// As in Docker, this line has a bar and therefore appears only on a terminal.
-fn complete(done: u64, total: u64) -> Shown {
+fn complete(done: u64, total: u64) -> ProgressMessage {
     let text = format!("{done:width$} out of {total} complete", width = digits(total));
-    Shown::Line { id: PROGRESS.into(), text, bar: (total > 0).then_some((done, total)) }
+    ProgressMessage::Line { id: PROGRESS.into(), text, bar: (total > 0).then_some((done, total)) }
 }
 
-fn active(open: u64, concurrent: u64, left: u64) -> String {
-    format!("{open:width$} out of {} tasks", left.min(concurrent), width = digits(concurrent))
+fn active(open: u64, concurrent: u64, remaining: u64) -> String {
+    format!("{open:width$} out of {} tasks", remaining.min(concurrent), width = digits(concurrent))
 }
 
 fn digits(number: u64) -> usize {

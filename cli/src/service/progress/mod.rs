@@ -10,6 +10,6 @@ mod slots;
 mod tracker;
 mod wait;
 
-pub(crate) use message::Shown;
+pub(crate) use message::ProgressMessage;
 pub(crate) use screen::Screen;
 pub(crate) use wait::{wait, wait_for_all};

@@ -1,6 +1,6 @@
 //! Renders progress: in place on a terminal, otherwise as one line per change.
 
-use super::message::Shown;
+use super::message::ProgressMessage;
 use crate::output::escape_control;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -33,14 +33,14 @@ impl Screen {
         Self::Plain { last: BTreeMap::new() }
     }
 
-    pub(crate) fn draw(&mut self, shown: &Shown) -> String {
-        match (self, shown) {
-            (Self::Terminal { lines, .. }, Shown::Text(text)) => {
+    pub(crate) fn draw(&mut self, message: &ProgressMessage) -> String {
+        match (self, message) {
+            (Self::Terminal { lines, .. }, ProgressMessage::Text(text)) => {
                 // This line shifts the earlier lines, so they can no longer be redrawn.
                 lines.clear();
                 format!("{}\n", escape_control(text))
             }
-            (Self::Terminal { width, lines }, Shown::Line { id, text, bar }) => {
+            (Self::Terminal { width, lines }, ProgressMessage::Line { id, text, bar }) => {
                 let mut drawn = String::new();
                 let index = lines.iter().position(|line| line == id).unwrap_or_else(|| {
                     lines.push(id.clone());
@@ -55,8 +55,8 @@ impl Screen {
                 let _ = write!(drawn, "\x1b[{up}A\x1b[2K\r{fitting}\r\x1b[{up}B");
                 drawn
             }
-            (Self::Plain { .. }, Shown::Text(text)) => format!("{text}\n"),
-            (Self::Plain { last }, Shown::Line { id, text, bar }) => {
+            (Self::Plain { .. }, ProgressMessage::Text(text)) => format!("{text}\n"),
+            (Self::Plain { last }, ProgressMessage::Line { id, text, bar }) => {
                 let text = text.trim_end();
                 // Placeholder lines and bars are useful only on a terminal.
                 if text.is_empty() || bar.is_some() || last.get(id).is_some_and(|last| last == text) {
@@ -79,8 +79,8 @@ fn bar(now: u64, all: u64) -> String {
 mod tests {
     use super::*;
 
-    fn line(id: &str, text: &str, bar: Option<(u64, u64)>) -> Shown {
-        Shown::Line { id: id.into(), text: text.into(), bar }
+    fn line(id: &str, text: &str, bar: Option<(u64, u64)>) -> ProgressMessage {
+        ProgressMessage::Line { id: id.into(), text: text.into(), bar }
     }
 
     #[test]
@@ -91,7 +91,7 @@ mod tests {
         let bar = format!("[{}>{}] ", "=".repeat(33), " ".repeat(17));
         assert_eq!(screen.draw(&line("1/1", "preparing", Some((6, 9)))), format!("\x1b[1A\x1b[2K\r1/1: preparing {bar}\r\x1b[1B"));
         assert_eq!(screen.draw(&line("a", "1 out of 1", None)), "\x1b[2A\x1b[2K\ra: 1 out of 1 \r\x1b[2B");
-        assert_eq!(screen.draw(&Shown::Text("done".into())), "done\n");
+        assert_eq!(screen.draw(&ProgressMessage::Text("done".into())), "done\n");
         assert_eq!(screen.draw(&line("a", "x", None)), "\n\x1b[1A\x1b[2K\ra: x \r\x1b[1B");
     }
 
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_only_changes_are_printed() {
+    fn plain_output_prints_only_changes() {
         let mut screen = Screen::plain();
         let all = [
             line("a", "0 out of 1", None),
@@ -114,9 +114,9 @@ mod tests {
             line("1/1", "preparing", Some((6, 9))),
             line("1/1", "no such image", None),
             line("a", "1 out of 1", None),
-            Shown::Text("done".into()),
+            ProgressMessage::Text("done".into()),
         ];
-        let text: String = all.iter().map(|shown| screen.draw(shown)).collect();
+        let text: String = all.iter().map(|message| screen.draw(message)).collect();
         assert_eq!(text, "a: 0 out of 1\n1/1: no such image\na: 1 out of 1\ndone\n");
     }
 }

@@ -1,6 +1,6 @@
 //! Selects the task that represents a slot or a node, and builds its progress line.
 
-use super::message::Shown;
+use super::message::ProgressMessage;
 use std::collections::BTreeSet;
 use swarm_types::{Task, TaskState};
 
@@ -73,29 +73,29 @@ pub(super) fn representatives<'a, K: Ord + Copy>(
 }
 
 /// Returns `None` for a stopped or stopping task without an error.
-pub(super) fn line(id: &str, task: &Task) -> Option<Shown> {
+pub(super) fn line(id: &str, task: &Task) -> Option<ProgressMessage> {
     if !task.status.err.is_empty() {
-        return Some(Shown::line(id, cut(&task.status.err)));
+        return Some(ProgressMessage::line(id, truncate_error(&task.status.err)));
     }
     let state = task.status.state;
     if is_past_running(task.desired_state) || is_past_running(state) {
         return None;
     }
     let bar = Some((step(state), STEPS));
-    Some(Shown::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
+    Some(ProgressMessage::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
 }
 
 /// Returns `None` for a task that is past `complete` without an error.
-pub(super) fn job_line(id: &str, task: &Task) -> Option<Shown> {
+pub(super) fn job_line(id: &str, task: &Task) -> Option<ProgressMessage> {
     if !task.status.err.is_empty() {
-        return Some(Shown::line(id, cut(&task.status.err)));
+        return Some(ProgressMessage::line(id, truncate_error(&task.status.err)));
     }
     let state = task.status.state;
     let bar = Some((step(state), JOB_STEPS));
-    (step(state) <= JOB_STEPS).then(|| Shown::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
+    (step(state) <= JOB_STEPS).then(|| ProgressMessage::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
 }
 
-fn cut(error: &str) -> String {
+fn truncate_error(error: &str) -> String {
     let error = error.replace('\n', " ");
     if error.len() <= ERROR_MAX {
         return error;
@@ -113,9 +113,9 @@ mod tests {
 
     #[test]
     fn long_errors_are_cut_to_one_line() {
-        assert_eq!(cut("no such image\nx"), "no such image x");
-        assert_eq!(cut(&"x".repeat(75)), "x".repeat(75));
-        assert_eq!(cut(&"x".repeat(76)), format!("{}…", "x".repeat(74)));
-        assert_eq!(cut(&"ü".repeat(40)), format!("{}…", "ü".repeat(37)));
+        assert_eq!(truncate_error("no such image\nx"), "no such image x");
+        assert_eq!(truncate_error(&"x".repeat(75)), "x".repeat(75));
+        assert_eq!(truncate_error(&"x".repeat(76)), format!("{}…", "x".repeat(74)));
+        assert_eq!(truncate_error(&"ü".repeat(40)), format!("{}…", "ü".repeat(37)));
     }
 }

@@ -1,8 +1,8 @@
 //! Decides whether a service has converged, and which progress messages to display.
 
 use super::slots::{BARS_MAX, is_running, line, representatives};
-use super::{job, message::Shown};
-use crate::error::Failure;
+use super::{job, message::ProgressMessage};
+use crate::error::CliError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_types::{Service, Task, TaskState, UpdateState};
@@ -12,12 +12,12 @@ const MONITOR: Duration = Duration::from_secs(5);
 
 /// The result of one poll.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    Again,
+pub(crate) enum PollOutcome {
+    Pending,
     /// The service converged, or there is nothing to wait for.
-    Done,
+    Finished,
     /// The service will not converge.
-    Failed(Failure),
+    Failed(CliError),
 }
 
 /// Tracks one service. Each poll calls [`Tracker::observe_service`], then [`Tracker::observe_tasks`].
@@ -27,13 +27,13 @@ pub(crate) struct Tracker {
     monitor: Option<Duration>,
     rolling_back: bool,
     /// Printed at the end of a rollback.
-    last_words: Option<String>,
+    rollback_message: Option<String>,
     /// Whether the placeholder lines that fix the line order were emitted.
     laid_out: bool,
     /// While all tasks are running, their lines are not redrawn.
-    all_run: bool,
+    all_running: bool,
     /// Maps slots to line numbers.
-    lines_of_slots: BTreeMap<u64, usize>,
+    line_by_slot: BTreeMap<u64, usize>,
 }
 
 impl Tracker {
@@ -43,7 +43,7 @@ impl Tracker {
     }
 
     /// Checks whether the update has finished or the monitoring period has elapsed.
-    pub(crate) fn service(&mut self, name: &str, service: &Service, now: Duration, out: &mut Vec<Shown>) -> Step {
+    pub(crate) fn observe_service(&mut self, name: &str, service: &Service, now: Duration, out: &mut Vec<ProgressMessage>) -> PollOutcome {
         let given = service.spec.update_config.as_ref().and_then(|config| config.monitor);
         if let Some(nanos) = given.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0) {
             self.monitor = Some(Duration::from_nanos(nanos));
@@ -51,47 +51,47 @@ impl Tracker {
         if let Some(status) = &service.update_status {
             match status.state {
                 UpdateState::Updating => self.rolling_back = false,
-                UpdateState::Completed if !self.has_converged() => return Step::Done,
+                UpdateState::Completed if !self.has_converged() => return PollOutcome::Finished,
                 UpdateState::Completed => {}
                 UpdateState::Paused => {
-                    return Step::Failed(Failure::new(format!("service update paused: {}", status.message)));
+                    return PollOutcome::Failed(CliError::new(format!("service update paused: {}", status.message)));
                 }
                 UpdateState::RollbackStarted => {
                     if !self.rolling_back && !status.message.is_empty() {
-                        out.push(Shown::line("rollback", &status.message));
+                        out.push(ProgressMessage::line("rollback", &status.message));
                     }
                     self.rolling_back = true;
                 }
                 UpdateState::RollbackPaused => {
-                    return Step::Failed(Failure::new(format!("service rollback paused: {}", status.message)));
+                    return PollOutcome::Failed(CliError::new(format!("service rollback paused: {}", status.message)));
                 }
                 UpdateState::RollbackCompleted => {
                     if !self.has_converged() {
-                        self.last_words = Some(status.message.clone());
+                        self.rollback_message = Some(status.message.clone());
                     }
                     self.rolling_back = true;
                 }
             }
         }
         if self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor()) {
-            out.push(Shown::line("verify", format!("Service {name} converged")));
-            if let Some(words) = self.last_words.take() {
-                out.push(Shown::Text(format!("rollback: {words}")));
+            out.push(ProgressMessage::line("verify", format!("Service {name} converged")));
+            if let Some(words) = self.rollback_message.take() {
+                out.push(ProgressMessage::Text(format!("rollback: {words}")));
             }
-            return Step::Done;
+            return PollOutcome::Finished;
         }
-        Step::Again
+        PollOutcome::Pending
     }
 
     /// Checks the tasks of the current spec version. `active` holds the nodes that are not down.
-    pub(crate) fn tasks(
+    pub(crate) fn observe_tasks(
         &mut self,
         service: &Service,
         tasks: &[Task],
         active: &BTreeSet<String>,
         now: Duration,
-        out: &mut Vec<Shown>,
-    ) -> Step {
+        out: &mut Vec<ProgressMessage>,
+    ) -> PollOutcome {
         let mode = &service.spec.mode;
         if mode.replicated_job.is_some() || mode.global_job.is_some() {
             return self.job(service, tasks, active, out);
@@ -104,19 +104,19 @@ impl Tracker {
         };
         if converged {
             let since = *self.converged_at.get_or_insert(now);
-            if let Some(left) = self.monitor().checked_sub(now.saturating_sub(since)) {
-                let seconds = (left.as_secs() + u64::from(left.subsec_nanos() > 0)).max(1);
+            if let Some(remaining) = self.monitor().checked_sub(now.saturating_sub(since)) {
+                let seconds = (remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0)).max(1);
                 let text = format!("Waiting {seconds} seconds to verify that tasks are stable...");
-                out.push(Shown::line("verify", text));
+                out.push(ProgressMessage::line("verify", text));
             }
         } else if self.converged_at.take().is_some() {
-            out.push(Shown::line("verify", "Detected task failure"));
+            out.push(ProgressMessage::line("verify", "Detected task failure"));
         }
-        Step::Again
+        PollOutcome::Pending
     }
 
     /// A job has no monitoring period, because no task runs after it completes.
-    fn job(&mut self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<Shown>) -> Step {
+    fn job(&mut self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<ProgressMessage>) -> PollOutcome {
         let iteration = service.job_status.map(|status| status.job_iteration);
         let tasks: Vec<Task> = tasks.iter().filter(|task| task.job_iteration == iteration).cloned().collect();
         let done = match &service.spec.mode.replicated_job {
@@ -124,51 +124,51 @@ impl Tracker {
             None => job::global(&tasks, active, &mut self.laid_out, out),
         };
         if !done {
-            return Step::Again;
+            return PollOutcome::Pending;
         }
-        out.push(Shown::Text("job complete".into()));
-        Step::Done
+        out.push(ProgressMessage::Text("job complete".into()));
+        PollOutcome::Finished
     }
 
     fn monitor(&self) -> Duration {
         self.monitor.unwrap_or(MONITOR)
     }
 
-    fn replicated(&mut self, replicas: u64, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<Shown>) -> bool {
+    fn replicated(&mut self, replicas: u64, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<ProgressMessage>) -> bool {
         let bars = usize::try_from(replicas).ok().filter(|replicas| *replicas <= BARS_MAX);
         if !self.laid_out {
             out.push(self.overall(0, replicas));
-            out.extend((1..=bars.unwrap_or(0)).map(|number| Shown::line(format!("{number}/{replicas}"), " ")));
+            out.extend((1..=bars.unwrap_or(0)).map(|number| ProgressMessage::line(format!("{number}/{replicas}"), " ")));
             self.laid_out = true;
         }
         let tasks = representatives(tasks, |task| task.slot, Some(active));
-        self.all_run &= tasks.iter().all(|(_, task)| task.status.state == TaskState::Running);
+        self.all_running &= tasks.iter().all(|(_, task)| task.status.state == TaskState::Running);
         let mut running = 0;
         for (slot, task) in tasks {
             // Slot numbers have gaps after a scale-down; lines have none.
-            let next = self.lines_of_slots.len() + 1;
-            let number = *self.lines_of_slots.entry(slot).or_insert(next);
+            let next = self.line_by_slot.len() + 1;
+            let number = *self.line_by_slot.entry(slot).or_insert(next);
             running += u64::from(is_running(task));
-            if !self.all_run && bars.is_some_and(|bars| number <= bars) {
+            if !self.all_running && bars.is_some_and(|bars| number <= bars) {
                 out.extend(line(&format!("{number}/{replicas}"), task));
             }
         }
-        self.count(running, replicas, out)
+        self.report_total(running, replicas, out)
     }
 
-    fn global(&mut self, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<Shown>) -> bool {
+    fn global(&mut self, tasks: &[Task], active: &BTreeSet<String>, out: &mut Vec<ProgressMessage>) -> bool {
         // The CLI does not know how many nodes are eligible, but the manager creates the tasks for all of them at once.
         let tasks = representatives(tasks, |task| task.node_id, None);
         let nodes = tasks.len() as u64;
         if !self.laid_out {
             if tasks.is_empty() {
-                out.push(Shown::line("overall progress", "waiting for new tasks"));
+                out.push(ProgressMessage::line("overall progress", "waiting for new tasks"));
                 return false;
             }
             out.push(self.overall(0, nodes));
             self.laid_out = true;
         }
-        self.all_run &= tasks.iter().all(|(_, task)| task.status.state == TaskState::Running);
+        self.all_running &= tasks.iter().all(|(_, task)| task.status.state == TaskState::Running);
         let bars = tasks.len() <= BARS_MAX;
         let mut running = 0;
         for (node, task) in tasks {
@@ -176,24 +176,24 @@ impl Tracker {
                 continue;
             };
             running += u64::from(is_running(task));
-            if !self.all_run && bars {
+            if !self.all_running && bars {
                 out.extend(line(node.short(), task));
             }
         }
-        self.count(running, nodes, out)
+        self.report_total(running, nodes, out)
     }
 
-    fn count(&mut self, running: u64, wanted: u64, out: &mut Vec<Shown>) -> bool {
-        if !self.all_run {
-            out.push(self.overall(running, wanted));
-            self.all_run = running == wanted;
+    fn report_total(&mut self, running: u64, desired: u64, out: &mut Vec<ProgressMessage>) -> bool {
+        if !self.all_running {
+            out.push(self.overall(running, desired));
+            self.all_running = running == desired;
         }
-        running == wanted
+        running == desired
     }
 
-    fn overall(&self, running: u64, wanted: u64) -> Shown {
+    fn overall(&self, running: u64, desired: u64) -> ProgressMessage {
         let prefix = if self.rolling_back { "rolling back update: " } else { "" };
-        Shown::line("overall progress", format!("{prefix}{running} out of {wanted} tasks"))
+        ProgressMessage::line("overall progress", format!("{prefix}{running} out of {desired} tasks"))
     }
 }
 
@@ -215,7 +215,7 @@ mod tests {
             "Spec": {"Name": "web", "Mode": mode, "UpdateConfig": {"Parallelism": 1, "Monitor": 500_000_000}},
             "UpdateStatus": update,
         }))
-        .expect("is a service")
+        .expect("the fixture is a service")
     }
 
     /// Parses one `SLOT NODE STATE [ERROR]` per line. A failed task gets the desired state `shutdown`.
@@ -230,32 +230,32 @@ mod tests {
                 serde_json::from_value(json!({
                     "ID": format!("{number:0>25}"), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z",
                     "UpdatedAt": "2024-01-01T00:00:00Z", "Spec": {}, "ServiceID": id('s'), "DesiredState": desired,
-                    "Slot": slot.parse::<u64>().expect("is a number"), "NodeID": id(node.chars().next().expect("has one")),
+                    "Slot": slot.parse::<u64>().expect("the fixture is a number"), "NodeID": id(node.chars().next().expect("the text is long enough")),
                     "Status": {"Timestamp": "2024-01-01T00:00:00Z", "State": state, "Err": error},
                 }))
-                .expect("is a task")
+                .expect("the fixture is a task")
             })
             .collect()
     }
 
     /// Feeds one response every 200 ms and repeats the last. Returns the non-terminal output.
-    fn run(mode: &Value, answers: &[(&str, Value)]) -> String {
+    fn run(mode: &Value, responses: &[(&str, Value)]) -> String {
         let active: BTreeSet<String> = NODES[..2].iter().map(|node| id(*node)).collect();
         let (mut tracker, mut screen, mut text) = (Tracker::default(), Screen::plain(), String::new());
-        for look in 0..30_u64 {
-            let now = Duration::from_millis(200 * look);
-            let (answer, update) = &answers[usize::try_from(look).expect("is small").min(answers.len() - 1)];
+        for poll in 0..30_u64 {
+            let now = Duration::from_millis(200 * poll);
+            let (response, update) = &responses[usize::try_from(poll).expect("is small").min(responses.len() - 1)];
             let service = service(mode, update);
             let mut out = Vec::new();
-            let mut step = tracker.service("web", &service, now, &mut out);
-            if step == Step::Again {
-                step = tracker.tasks(&service, &tasks(answer), &active, now, &mut out);
+            let mut step = tracker.observe_service("web", &service, now, &mut out);
+            if step == PollOutcome::Pending {
+                step = tracker.observe_tasks(&service, &tasks(response), &active, now, &mut out);
             }
-            text.extend(out.iter().map(|shown| screen.draw(shown)));
+            text.extend(out.iter().map(|message| screen.draw(message)));
             match step {
-                Step::Again => {}
-                Step::Done => return text + "done\n",
-                Step::Failed(failure) => return format!("{text}failed: {failure}\n"),
+                PollOutcome::Pending => {}
+                PollOutcome::Finished => return text + "done\n",
+                PollOutcome::Failed(failure) => return format!("{text}failed: {failure}\n"),
             }
         }
         text + "never\n"
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_done_when_all_of_it_is_complete() {
+    fn a_job_finishes_when_all_tasks_are_complete() {
         let job = json!({"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 2}});
         let text = run(
             &job,
@@ -301,14 +301,14 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_shown_until_they_are_overcome() {
+    fn errors_are_shown_until_the_task_runs() {
         let text = run(&replicated(1), &[("1 x pending no suitable node", json!(null)), ("1 x running", json!(null))]);
         let before = "overall progress: 0 out of 1 tasks\n1/1: no suitable node\noverall progress: 1 out of 1 tasks\n";
         assert_eq!(text, format!("{before}{VERIFIED}"));
     }
 
     #[test]
-    fn a_failure_while_watching_starts_over() {
+    fn a_failure_restarts_the_monitoring_period() {
         let (good, bad) = ("1 x running", "1 x failed task: non-zero exit (1)\n1 x starting");
         let text = run(&replicated(1), &[(good, json!(null)), (bad, json!(null)), (good, json!(null))]);
         assert_eq!(
@@ -339,12 +339,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_wanted_is_converged_at_once() {
+    fn zero_replicas_converge_immediately() {
         assert_eq!(run(&replicated(0), &[("", json!(null))]), format!("overall progress: 0 out of 0 tasks\n{VERIFIED}"));
     }
 
     #[test]
-    fn an_update_that_ends_before_convergence_ends_the_waiting() {
+    fn a_completed_update_stops_the_wait() {
         let done = json!({"State": "completed", "Message": "update completed"});
         let text = run(&replicated(1), &[("1 x preparing", json!({"State": "updating"})), ("1 x preparing", done)]);
         assert_eq!(text, "overall progress: 0 out of 1 tasks\ndone\n");
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_is_told() {
+    fn a_rollback_is_reported() {
         let started = json!({"State": "rollback_started", "Message": "update rolled back"});
         let completed = json!({"State": "rollback_completed", "Message": "rollback completed"});
         let text = run(&replicated(1), &[("1 x preparing", started.clone()), ("1 x running", started), ("1 x running", completed)]);

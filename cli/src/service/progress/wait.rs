@@ -1,20 +1,20 @@
 //! Polls the API until a service has converged.
 
-use super::message::Shown;
+use super::message::ProgressMessage;
 use super::screen::Screen;
-use super::tracker::{Step, Tracker};
-use crate::cli::Session;
-use crate::error::{Failure, Outcome};
-use crate::output::{draw, print, terminal_width};
+use super::tracker::{PollOutcome, Tracker};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
+use crate::output::{print, print_raw, terminal_width};
 use crate::query::{Filters, escape};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{Node, NodeState, Service, Task};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-const PERIOD: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-enum End {
+enum WaitOutcome {
     Converged,
     Interrupted,
 }
@@ -22,71 +22,70 @@ enum End {
 /// Waits until the service has converged, and displays progress unless `quiet`. Fails if the update is paused.
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
-pub(crate) async fn wait(name: &str, quiet: bool, session: &Session) -> Outcome {
-    until_converged(name, quiet, &mut signal(SignalKind::interrupt())?, session).await.map(drop)
+pub(crate) async fn wait(name: &str, quiet: bool, cli: &Cli) -> CliResult {
+    until_converged(name, quiet, &mut signal(SignalKind::interrupt())?, cli).await.map(drop)
 }
 
 /// Like [`wait`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
-pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, session: &Session) -> Outcome {
+pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &Cli) -> CliResult {
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
     for name in names.iter().map(AsRef::as_ref) {
-        match until_converged(name, quiet, &mut interrupt, session).await {
-            Ok(End::Converged) => {}
-            Ok(End::Interrupted) => break,
-            Err(failure) => failures.push(failure.about(name)),
+        match until_converged(name, quiet, &mut interrupt, cli).await {
+            Ok(WaitOutcome::Converged) => {}
+            Ok(WaitOutcome::Interrupted) => break,
+            Err(failure) => failures.push(failure.context(name)),
         }
     }
-    Failure::join(failures)
+    CliError::join(failures)
 }
 
-async fn until_converged(name: &str, quiet: bool, interrupt: &mut Signal, session: &Session) -> Outcome<End> {
+async fn until_converged(name: &str, quiet: bool, interrupt: &mut Signal, cli: &Cli) -> CliResult<WaitOutcome> {
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
     let mut tracker = Tracker::default();
     let start = Instant::now();
     loop {
-        let mut shown = Vec::new();
+        let mut messages = Vec::new();
         let step = tokio::select! {
-            step = look(name, &mut tracker, start, &mut shown, session) => step,
+            step = poll(name, &mut tracker, start, &mut messages, cli) => step,
             _ = interrupt.recv() => return interrupted(name, quiet, &tracker),
         };
         if !quiet {
-            let text: String = shown.iter().map(|shown| screen.draw(shown)).collect();
-            draw(&text)?;
+            let text: String = messages.iter().map(|message| screen.draw(message)).collect();
+            print_raw(&text)?;
         }
         match step? {
-            Step::Again => {}
-            Step::Done => return Ok(End::Converged),
-            Step::Failed(failure) => return Err(failure),
+            PollOutcome::Pending => {}
+            PollOutcome::Finished => return Ok(WaitOutcome::Converged),
+            PollOutcome::Failed(failure) => return Err(failure),
         }
         tokio::select! {
-            () = tokio::time::sleep(PERIOD) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = interrupt.recv() => return interrupted(name, quiet, &tracker),
         }
     }
 }
 
-async fn look(name: &str, tracker: &mut Tracker, start: Instant, shown: &mut Vec<Shown>, session: &Session) -> Outcome<Step> {
-    let service: Service = session.api.get(&format!("/services/{}", escape(name))).await?;
-    match tracker.service(name, &service, start.elapsed(), shown) {
-        Step::Again => {}
+async fn poll(name: &str, tracker: &mut Tracker, start: Instant, messages: &mut Vec<ProgressMessage>, cli: &Cli) -> CliResult<PollOutcome> {
+    let service: Service = cli.api.get(&format!("/services/{}", escape(name))).await?;
+    match tracker.observe_service(name, &service, start.elapsed(), messages) {
+        PollOutcome::Pending => {}
         end => return Ok(end),
     }
     let mut filters = Filters::default();
     filters.add("service", service.id.as_str());
     filters.add("_up-to-date", "true");
-    let path = filters.on("/tasks", &[]);
-    let (tasks, nodes) =
-        futures_util::future::try_join(session.api.get::<Vec<Task>>(&path), session.api.get::<Vec<Node>>("/nodes")).await?;
+    let path = filters.url("/tasks", &[]);
+    let (tasks, nodes) = futures_util::future::try_join(cli.api.get::<Vec<Task>>(&path), cli.api.get::<Vec<Node>>("/nodes")).await?;
     let active: BTreeSet<String> =
         nodes.into_iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id.to_string()).collect();
-    Ok(tracker.tasks(&service, &tasks, &active, start.elapsed(), shown))
+    Ok(tracker.observe_tasks(&service, &tasks, &active, start.elapsed(), messages))
 }
 
-fn interrupted(name: &str, quiet: bool, tracker: &Tracker) -> Outcome<End> {
+fn interrupted(name: &str, quiet: bool, tracker: &Tracker) -> CliResult<WaitOutcome> {
     if !tracker.has_converged() && !quiet {
         print(&format!("Operation continuing in background.\nUse `swarm service ps {name}` to check progress.\n"))?;
     }
-    Ok(End::Interrupted)
+    Ok(WaitOutcome::Interrupted)
 }

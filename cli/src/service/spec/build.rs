@@ -1,26 +1,26 @@
 //! Builds the spec of a new service from the flags of `service create`.
 
 use super::fields::{default_restart_policy, host_lines, pairs};
-use crate::error::{Failure, Outcome};
+use crate::error::{CliError, CliResult};
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::generic_resource;
 use crate::service::flags::port::Ports;
-use crate::service::flags::{CreateFlags, HealthFlags, Policy, ResourceFlags, RestartFlags};
+use crate::service::flags::{CreateFlags, HealthFlags, PolicyValues, ResourceFlags, RestartFlags};
 use swarm_types::capabilities;
 use swarm_types::{
     ContainerSpec, DnsConfig, Driver, EndpointSpec, GlobalJob, GlobalService, HealthConfig, Limits, Placement, PortConfig, ReplicatedJob,
     ReplicatedService, ResourceRequirements, Resources, RestartPolicy, ServiceMode, ServiceSpec, TaskSpec, Ulimit,
 };
 
-pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> Outcome<ServiceSpec> {
+pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> CliResult<ServiceSpec> {
     let container = container(flags, image, args, lookup)?;
     let service = &flags.service;
     let endpoint_mode = service.endpoint_mode.unwrap_or_default();
     let (mut update_config, mut rollback_config) = (None, None);
-    Policy::from(&flags.update_policy).merge(&mut update_config);
-    Policy::from(&flags.rollback_policy).merge(&mut rollback_config);
+    PolicyValues::from(&flags.update_policy).merge(&mut update_config);
+    PolicyValues::from(&flags.rollback_policy).merge(&mut rollback_config);
     let mode = mode(flags)?;
-    check_no_updates_of_jobs(&mode, update_config.is_some() || rollback_config.is_some())?;
+    reject_update_config_for_jobs(&mode, update_config.is_some() || rollback_config.is_some())?;
     Ok(ServiceSpec {
         name: flags.name.clone().unwrap_or_default(),
         labels: pairs(&flags.label),
@@ -51,15 +51,15 @@ pub(super) fn ports(given: &[Ports]) -> Vec<PortConfig> {
 }
 
 /// Rejects update and rollback settings for jobs, which are rerun instead of updated.
-pub(super) fn check_no_updates_of_jobs(mode: &ServiceMode, given: bool) -> Outcome {
+pub(super) fn reject_update_config_for_jobs(mode: &ServiceMode, given: bool) -> CliResult {
     let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
     if is_job && given { Err("update and rollback configuration is not supported for jobs".into()) } else { Ok(()) }
 }
 
-fn mode(flags: &CreateFlags) -> Outcome<ServiceMode> {
+fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {
     let service = &flags.service;
     let word = flags.mode.as_deref().unwrap_or("replicated");
-    let only = |flag: &str, modes: &str| Err(Failure::new(format!("{flag} can only be used with {modes} mode")));
+    let only = |flag: &str, modes: &str| Err(CliError::new(format!("{flag} can only be used with {modes} mode")));
     if matches!(word, "global" | "global-job") {
         if service.replicas.is_some() {
             return only("replicas", "replicated or replicated-job");
@@ -80,12 +80,12 @@ fn mode(flags: &CreateFlags) -> Outcome<ServiceMode> {
             mode.replicated_job = Some(ReplicatedJob { max_concurrent, total_completions: service.replicas });
         }
         "global-job" => mode.global_job = Some(GlobalJob {}),
-        _ => return Err(Failure::new(format!("unknown mode: {word}, only replicated and global supported"))),
+        _ => return Err(CliError::new(format!("unknown mode: {word}, only replicated and global supported"))),
     }
     Ok(mode)
 }
 
-fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> Outcome<ContainerSpec> {
+fn container(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> CliResult<ContainerSpec> {
     let given = &flags.container;
     let (capability_add, capability_drop) = capabilities::effective(&given.cap_add, &given.cap_drop);
     Ok(ContainerSpec {
@@ -124,7 +124,7 @@ fn ulimits(given: &[Ulimit]) -> Vec<Ulimit> {
     by_name.into_values().cloned().collect()
 }
 
-fn health(flags: &HealthFlags) -> Outcome<Option<HealthConfig>> {
+fn health(flags: &HealthFlags) -> CliResult<Option<HealthConfig>> {
     let command = flags.health_cmd.as_deref().unwrap_or_default();
     let given = !command.is_empty()
         || flags.health_interval.is_some()
@@ -148,7 +148,7 @@ fn health(flags: &HealthFlags) -> Outcome<Option<HealthConfig>> {
     }))
 }
 
-fn resources(flags: &ResourceFlags, generic_resource: &[String]) -> Outcome<ResourceRequirements> {
+fn resources(flags: &ResourceFlags, generic_resource: &[String]) -> CliResult<ResourceRequirements> {
     Ok(ResourceRequirements {
         limits: Some(Limits {
             nano_cpus: flags.limit_cpu.unwrap_or_default(),
@@ -180,6 +180,6 @@ fn restart_policy(flags: &RestartFlags) -> Option<RestartPolicy> {
 
 fn log_driver(flags: &CreateFlags, lookup: Lookup<'_>) -> Option<Driver> {
     let name = flags.container.log_driver.as_deref().filter(|name| !name.is_empty())?;
-    let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::fill_in(option, lookup)).collect();
+    let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
     Some(Driver { name: name.to_owned(), options: pairs(&options) })
 }

@@ -26,7 +26,7 @@ pub(super) fn host_lines(texts: &[String]) -> Vec<String> {
     texts.iter().filter_map(|text| text.split_once(':')).map(|(name, ip)| format!("{ip} {name}")).collect()
 }
 
-pub(super) fn set<T>(field: &mut T, given: Option<T>) {
+pub(super) fn set_if_some<T>(field: &mut T, given: Option<T>) {
     if let Some(given) = given {
         *field = given;
     }

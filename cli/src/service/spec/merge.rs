@@ -1,26 +1,26 @@
 //! Applies the flags of `service update` to an existing spec. Fields without a flag stay unchanged.
 
-use super::build::{check_no_updates_of_jobs, ports};
-use super::fields::{default_restart_policy, pairs, set};
+use super::build::{ports, reject_update_config_for_jobs};
+use super::fields::{default_restart_policy, pairs, set_if_some};
 use super::merge_container;
-use super::merge_lists::{merge_pairs, without, without_duplicates};
-use crate::error::Outcome;
+use super::merge_lists::{merge_pairs, remove_items, without_duplicates};
+use crate::error::CliResult;
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::generic_resource;
-use crate::service::flags::{Policy, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
+use crate::service::flags::{PolicyValues, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
 use swarm_types::{
     ContainerSpec, Driver, EndpointSpec, Limits, Placement, PortConfig, ResourceRequirements, Resources, ServiceSpec, TaskSpec,
 };
 
-pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> Outcome {
+pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> CliResult {
     merge_pairs(&mut spec.labels, &flags.label_rm, &flags.label_add);
     merge_container::merge(flags, spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default), lookup)?;
     resources(&flags.resources, &mut spec.task_template);
     generic_resources(flags, &mut spec.task_template)?;
     restart_policy(&flags.restart, &mut spec.task_template);
     placement(flags, &mut spec.task_template);
-    let (updates, rollbacks) = (Policy::from(&flags.update_policy), Policy::from(&flags.rollback_policy));
-    check_no_updates_of_jobs(&spec.mode, updates != Policy::default() || rollbacks != Policy::default())?;
+    let (updates, rollbacks) = (PolicyValues::from(&flags.update_policy), PolicyValues::from(&flags.rollback_policy));
+    reject_update_config_for_jobs(&spec.mode, updates != PolicyValues::default() || rollbacks != PolicyValues::default())?;
     updates.merge(&mut spec.update_config);
     rollbacks.merge(&mut spec.rollback_config);
     replicas(&flags.service, spec)?;
@@ -41,17 +41,17 @@ fn resources(flags: &ResourceFlags, task: &mut TaskSpec) {
     }
     let resources = task.resources.get_or_insert_with(ResourceRequirements::default);
     let limits = resources.limits.get_or_insert_with(Limits::default);
-    set(&mut limits.nano_cpus, flags.limit_cpu);
-    set(&mut limits.memory_bytes, flags.limit_memory);
-    set(&mut limits.pids, flags.limit_pids);
+    set_if_some(&mut limits.nano_cpus, flags.limit_cpu);
+    set_if_some(&mut limits.memory_bytes, flags.limit_memory);
+    set_if_some(&mut limits.pids, flags.limit_pids);
     let reservations = resources.reservations.get_or_insert_with(Resources::default);
-    set(&mut reservations.nano_cpus, flags.reserve_cpu);
-    set(&mut reservations.memory_bytes, flags.reserve_memory);
+    set_if_some(&mut reservations.nano_cpus, flags.reserve_cpu);
+    set_if_some(&mut reservations.memory_bytes, flags.reserve_memory);
     resources.swap_bytes = flags.memory_swap.or(resources.swap_bytes);
     resources.memory_swappiness = flags.memory_swappiness.or(resources.memory_swappiness);
 }
 
-fn generic_resources(flags: &UpdateFlags, task: &mut TaskSpec) -> Outcome {
+fn generic_resources(flags: &UpdateFlags, task: &mut TaskSpec) -> CliResult {
     if flags.generic_resource_add.is_empty() && flags.generic_resource_rm.is_empty() {
         return Ok(());
     }
@@ -66,7 +66,7 @@ fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {
         return;
     }
     let policy = task.restart_policy.get_or_insert_with(default_restart_policy);
-    set(&mut policy.condition, *restart_condition);
+    set_if_some(&mut policy.condition, *restart_condition);
     policy.delay = restart_delay.or(policy.delay);
     policy.max_attempts = restart_max_attempts.or(policy.max_attempts);
     policy.window = restart_window.or(policy.window);
@@ -76,7 +76,7 @@ fn placement(flags: &UpdateFlags, task: &mut TaskSpec) {
     if !flags.constraint_add.is_empty() || !flags.constraint_rm.is_empty() {
         let placement = task.placement.get_or_insert_with(Placement::default);
         placement.constraints.extend_from_slice(&flags.constraint_add);
-        without(&mut placement.constraints, &flags.constraint_rm);
+        remove_items(&mut placement.constraints, &flags.constraint_rm);
         // Sorted, so that the same constraints in another order change nothing.
         placement.constraints.sort_unstable();
     }
@@ -90,7 +90,7 @@ fn placement(flags: &UpdateFlags, task: &mut TaskSpec) {
     }
 }
 
-fn replicas(flags: &ServiceFlags, spec: &mut ServiceSpec) -> Outcome {
+fn replicas(flags: &ServiceFlags, spec: &mut ServiceSpec) -> CliResult {
     if let Some(max_concurrent) = flags.max_concurrent {
         match &mut spec.mode.replicated_job {
             Some(job) => job.max_concurrent = Some(max_concurrent),
@@ -131,7 +131,7 @@ fn is_removed(flags: &UpdateFlags, port: &PortConfig) -> bool {
         given.ports.iter().any(|removed| {
             removed.target_port == port.target_port
                 && removed.protocol == port.protocol
-                && (!given.mode_named || removed.publish_mode == port.publish_mode)
+                && (!given.explicit_mode || removed.publish_mode == port.publish_mode)
         })
     })
 }
@@ -145,6 +145,6 @@ fn log_driver(flags: &UpdateFlags, task: &mut TaskSpec, lookup: Lookup<'_>) {
     let Some(name) = flags.container.log_driver.as_deref().filter(|name| !name.is_empty()) else {
         return;
     };
-    let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::fill_in(option, lookup)).collect();
+    let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
 }

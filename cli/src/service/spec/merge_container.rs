@@ -1,33 +1,33 @@
 //! Applies the flags of `service update` to the container spec.
 
-use super::fields::{host_lines, set};
+use super::fields::{host_lines, set_if_some};
 use super::merge_lists::{merge_env, merge_hosts, merge_pairs, merge_sorted};
-use crate::error::Outcome;
+use crate::error::CliResult;
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::{HealthFlags, UpdateFlags};
 use std::collections::BTreeMap;
 use swarm_types::capabilities;
 use swarm_types::{ContainerSpec, DnsConfig, HealthConfig, Mount, Ulimit};
 
-pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: Lookup<'_>) -> Outcome {
+pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: Lookup<'_>) -> CliResult {
     let given = &flags.container;
     merge_pairs(&mut container.labels, &flags.container_label_rm, &flags.container_label_add);
-    set(&mut container.image, flags.image.clone());
-    set(&mut container.args, flags.args.clone().map(|words| words.0));
-    set(&mut container.command, given.entrypoint.clone().map(|words| words.0));
-    let added: Vec<String> = flags.env_add.iter().map(|variable| environment::fill_in(variable, lookup)).collect();
+    set_if_some(&mut container.image, flags.image.clone());
+    set_if_some(&mut container.args, flags.args.clone().map(|words| words.0));
+    set_if_some(&mut container.command, given.entrypoint.clone().map(|words| words.0));
+    let added: Vec<String> = flags.env_add.iter().map(|variable| environment::inherit_value(variable, lookup)).collect();
     merge_env(&mut container.env, &flags.env_rm, &added);
-    set(&mut container.dir, given.workdir.clone());
-    set(&mut container.user, given.user.clone());
-    set(&mut container.hostname, given.hostname.clone());
+    set_if_some(&mut container.dir, given.workdir.clone());
+    set_if_some(&mut container.user, given.user.clone());
+    set_if_some(&mut container.hostname, given.hostname.clone());
     container.init = given.init.or(container.init);
-    set(&mut container.isolation, given.isolation.clone());
+    set_if_some(&mut container.isolation, given.isolation.clone());
     mounts(flags, &mut container.mounts)?;
     // `sysctl-rm` may also name the value, as in `--sysctl-rm key=value`.
     let sysctls: Vec<String> = flags.sysctl_rm.iter().map(|text| environment::key(text).to_owned()).collect();
     merge_pairs(&mut container.sysctls, &sysctls, &flags.sysctl_add);
     ulimits(flags, &mut container.ulimits);
-    set(&mut container.oom_score_adj, given.oom_score_adj);
+    set_if_some(&mut container.oom_score_adj, given.oom_score_adj);
     container.stop_grace_period = given.stop_grace_period.or(container.stop_grace_period);
     if !flags.group_add.is_empty() || !flags.group_rm.is_empty() {
         merge_sorted(&mut container.groups, &flags.group_rm, &flags.group_add);
@@ -37,9 +37,9 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
         merge_hosts(&mut container.hosts, &flags.host_rm, host_lines(&flags.host_add));
     }
     health(&flags.health, container)?;
-    set(&mut container.tty, given.tty);
-    set(&mut container.read_only, given.read_only);
-    set(&mut container.stop_signal, given.stop_signal.clone());
+    set_if_some(&mut container.tty, given.tty);
+    set_if_some(&mut container.read_only, given.read_only);
+    set_if_some(&mut container.stop_signal, given.stop_signal.clone());
     if !given.cap_add.is_empty() || !given.cap_drop.is_empty() {
         let ContainerSpec { capability_add, capability_drop, .. } = container;
         capabilities::updated(capability_add, capability_drop, &given.cap_add, &given.cap_drop);
@@ -48,7 +48,7 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
 }
 
 /// Merges by target. An added mount replaces an existing one, and removal wins over addition.
-fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> Outcome {
+fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> CliResult {
     if flags.mount_add.is_empty() && flags.mount_rm.is_empty() {
         return Ok(());
     }
@@ -91,7 +91,7 @@ fn dns(flags: &UpdateFlags, container: &mut ContainerSpec) {
     }
 }
 
-fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> Outcome {
+fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> CliResult {
     let settings = flags.health_cmd.is_some()
         || flags.health_interval.is_some()
         || flags.health_timeout.is_some()
@@ -113,11 +113,11 @@ fn health(flags: &HealthFlags, container: &mut ContainerSpec) -> Outcome {
     if health.test.first().is_some_and(|word| word == "NONE") {
         health.test.clear();
     }
-    set(&mut health.interval, flags.health_interval);
-    set(&mut health.timeout, flags.health_timeout);
-    set(&mut health.start_period, flags.health_start_period);
-    set(&mut health.start_interval, flags.health_start_interval);
-    set(&mut health.retries, flags.health_retries);
+    set_if_some(&mut health.interval, flags.health_interval);
+    set_if_some(&mut health.timeout, flags.health_timeout);
+    set_if_some(&mut health.start_period, flags.health_start_period);
+    set_if_some(&mut health.start_interval, flags.health_start_interval);
+    set_if_some(&mut health.retries, flags.health_retries);
     if let Some(command) = &flags.health_cmd {
         health.test = if command.is_empty() { Vec::new() } else { vec!["CMD-SHELL".into(), command.clone()] };
     }

@@ -12,7 +12,7 @@ pub(super) fn merge_pairs(map: &mut BTreeMap<String, String>, remove: &[String],
     map.extend(pairs(add));
 }
 
-pub(super) fn without(items: &mut Vec<String>, remove: &[String]) {
+pub(super) fn remove_items(items: &mut Vec<String>, remove: &[String]) {
     items.retain(|item| !remove.contains(item));
 }
 
@@ -31,7 +31,7 @@ pub(super) fn without_duplicates<T: PartialEq>(items: Vec<T>) -> Vec<T> {
 pub(super) fn merge_sorted(items: &mut Vec<String>, remove: &[String], add: &[String]) {
     items.extend_from_slice(add);
     let mut kept = without_duplicates(std::mem::take(items));
-    without(&mut kept, remove);
+    remove_items(&mut kept, remove);
     kept.sort_unstable();
     *items = kept;
 }
@@ -81,14 +81,14 @@ mod tests {
     }
 
     #[test]
-    fn variables_keep_their_place() {
+    fn variables_keep_their_order() {
         let mut env = texts(&["A=1", "B=2", "C=3"]);
         merge_env(&mut env, &texts(&["A", "D"]), &texts(&["B=4", "E=5", "E=6"]));
         assert_eq!(env, ["B=4", "C=3", "E=6"]);
     }
 
     #[test]
-    fn hosts_go_by_name_or_by_name_and_address() {
+    fn hosts_are_removed_by_name_or_by_name_and_address() {
         let before = ["127.0.0.2 host3 host1 host2 host4", "127.0.0.1 host1 host4", "127.0.0.3 host1", "127.0.0.1 host1"];
         let mut hosts = texts(&before);
         merge_hosts(&mut hosts, &texts(&["host1"]), Vec::new());

@@ -1,14 +1,14 @@
 //! Applies `--network-add` and `--network-rm`.
 
-use crate::cli::Session;
-use crate::error::{Failure, Outcome};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
 use crate::lenient_json;
 use crate::query::escape;
 use crate::service::flags::UpdateFlags;
 use swarm_types::{Network, ServiceSpec};
 
 /// The spec refers to networks by id. The flags may use names or ids.
-pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, session: &Session) -> Outcome {
+pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, cli: &Cli) -> CliResult {
     if flags.network_add.is_empty() && flags.network_rm.is_empty() {
         return Ok(());
     }
@@ -17,14 +17,14 @@ pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, 
     if networks.is_empty() {
         *networks = old;
     }
-    for word in &flags.network_rm {
-        let id = network_id(word, session).await?;
-        networks.retain(|network| network.target != id && network.target != *word);
+    for name_or_id in &flags.network_rm {
+        let id = network_id(name_or_id, cli).await?;
+        networks.retain(|network| network.target != id && network.target != *name_or_id);
     }
     for added in &flags.network_add {
-        let id = network_id(&added.target, session).await?;
+        let id = network_id(&added.target, cli).await?;
         if networks.iter().any(|network| network.target == id) {
-            return Err(Failure::new(format!("service is already attached to network {}", added.target)));
+            return Err(CliError::new(format!("service is already attached to network {}", added.target)));
         }
         let mut added = added.clone();
         added.target = id;
@@ -34,10 +34,10 @@ pub(crate) async fn merge_networks(flags: &UpdateFlags, spec: &mut ServiceSpec, 
 }
 
 /// Resolves a cluster network to its id. Any other name is returned unchanged: it is a predefined network, or the daemon rejects it.
-pub(crate) async fn network_id(word: &str, session: &Session) -> Outcome<String> {
-    let Some(json) = session.api.find_text(&format!("/networks/{}?scope=swarm", escape(word))).await? else {
-        return Ok(word.to_owned());
+pub(crate) async fn network_id(name_or_id: &str, cli: &Cli) -> CliResult<String> {
+    let Some(json) = cli.api.find_text(&format!("/networks/{}?scope=swarm", escape(name_or_id))).await? else {
+        return Ok(name_or_id.to_owned());
     };
-    let network: Network = lenient_json::read_text(json.as_bytes()).map_err(|e| Failure::new(e.to_string()))?;
-    Ok(if network.scope == swarm_types::SCOPE_SWARM { network.id } else { word.to_owned() })
+    let network: Network = lenient_json::from_slice(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+    Ok(if network.scope == swarm_types::SCOPE_SWARM { network.id } else { name_or_id.to_owned() })
 }

@@ -1,7 +1,7 @@
 //! Tests the spec JSON that flags produce.
 
 use super::{build, merge};
-use crate::command_line::docker_rules;
+use crate::command_line::with_docker_conventions;
 use crate::json_patch;
 use crate::service::flags::{CreateFlags, UpdateFlags};
 use clap::{Args, Command, FromArgMatches};
@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use swarm_types::ServiceSpec;
 
 fn parse<T: Args + FromArgMatches>(line: &str) -> Result<T, String> {
-    let command = docker_rules(T::augment_args(Command::new("test")));
-    let words = shlex::split(line).expect("is a line");
+    let command = with_docker_conventions(T::augment_args(Command::new("test")));
+    let words = shlex::split(line).expect("the fixture is a line");
     let matches = command.try_get_matches_from(std::iter::once("test".to_owned()).chain(words));
     T::from_arg_matches(&matches.map_err(|e| e.to_string())?).map_err(|e| e.to_string())
 }
@@ -23,12 +23,12 @@ fn created(line: &str) -> Result<Value, String> {
     let flags: CreateFlags = parse(line)?;
     let args = ["sleep".to_owned(), "5".to_owned()];
     let spec = build(&flags, "nginx", &args, &lookup).map_err(|e| e.to_string())?;
-    Ok(serde_json::to_value(spec).expect("is JSON"))
+    Ok(serde_json::to_value(spec).expect("the value serializes"))
 }
 
 /// Builds a spec from flags and returns the value at `pointer`.
 fn create(line: &str, pointer: &str) -> Value {
-    created(line).expect("builds").pointer(pointer).cloned().unwrap_or(Value::Null)
+    created(line).expect("the flags are valid").pointer(pointer).cloned().unwrap_or(Value::Null)
 }
 
 const CONTAINER: &str = "/TaskTemplate/ContainerSpec";
@@ -38,7 +38,7 @@ fn container(line: &str, key: &str) -> Value {
 }
 
 #[test]
-fn without_flags_the_spec_is_dockers() {
+fn default_spec_matches_docker() {
     assert_eq!(
         created(""),
         Ok(json!({
@@ -161,7 +161,7 @@ fn create_flags_of_the_service() {
 }
 
 #[test]
-fn contradictions_are_refused_in_dockers_words() {
+fn contradictions_fail_with_docker_messages() {
     for (line, expected) in [
         ("--no-healthcheck --health-cmd x", "--no-healthcheck conflicts with --health-* options"),
         ("--mode x", "unknown mode: x, only replicated and global supported"),
@@ -210,20 +210,20 @@ fn updated_from(mut raw: Value, line: &str) -> Result<Value, String> {
     if let Some(spec) = raw.as_object_mut() {
         spec.retain(|_, member| !member.is_null());
     }
-    let before: ServiceSpec = serde_json::from_value(raw.clone()).expect("is a spec");
+    let before: ServiceSpec = serde_json::from_value(raw.clone()).expect("the fixture is a spec");
     let mut after = before.clone();
     merge(&parse::<UpdateFlags>(line)?, &mut after, &lookup).map_err(|e| e.to_string())?;
-    json_patch::changed(raw, &before, &after).map_err(|e| e.to_string())
+    json_patch::apply_changes(raw, &before, &after).map_err(|e| e.to_string())
 }
 
 fn update(line: &str, pointer: &str) -> Value {
-    updated_from(existing(), line).expect("merges").pointer(pointer).cloned().unwrap_or(Value::Null)
+    updated_from(existing(), line).expect("the flags are valid").pointer(pointer).cloned().unwrap_or(Value::Null)
 }
 
 #[test]
 fn an_update_without_flags_changes_nothing() {
     let mut expected = existing();
-    expected.as_object_mut().expect("is one").remove("Networks");
+    expected.as_object_mut().expect("the fixture is valid").remove("Networks");
     assert_eq!(updated_from(existing(), ""), Ok(expected));
 }
 
@@ -307,10 +307,10 @@ fn update_flags_of_the_service() {
 }
 
 #[test]
-fn updates_that_do_not_fit_are_refused_in_dockers_words() {
+fn conflicting_updates_fail_with_docker_messages() {
     let mut global = existing();
     global["Mode"] = json!({"Global": {}});
-    let refused = |spec: Value, line: &str| updated_from(spec, line).expect_err("is refused");
+    let refused = |spec: Value, line: &str| updated_from(spec, line).expect_err("the flags conflict");
     assert_eq!(refused(global, "--replicas 2"), "replicas can only be used with replicated mode");
     assert_eq!(refused(existing(), "--mount-add dst=/x --mount-add dst=/x"), "duplicate mount target");
     assert_eq!(refused(existing(), "--no-healthcheck --health-retries 2"), "--no-healthcheck conflicts with --health-* options");

@@ -1,6 +1,6 @@
 //! A fake daemon that serves the objects of a small cluster.
 
-use super::{Answer, Call, Daemon};
+use super::{FakeDaemon, Request, Response};
 use serde_json::{Value, json};
 
 /// Returns an id that repeats one letter.
@@ -52,7 +52,7 @@ fn swarm() -> Value {
     })
 }
 
-fn found(objects: &[Value], word: &str, kind: &str) -> Answer {
+fn found(objects: &[Value], word: &str, kind: &str) -> Response {
     let name =
         |object: &Value| object.pointer("/Spec/Name").or_else(|| object.pointer("/Description/Hostname")).cloned().unwrap_or(Value::Null);
     match objects.iter().find(|object| object["ID"] == word || name(object) == word) {
@@ -62,14 +62,14 @@ fn found(objects: &[Value], word: &str, kind: &str) -> Answer {
 }
 
 /// Serves two services, two nodes and two tasks. `create` and `update` succeed. The registry has the image `known:1`.
-pub(crate) fn daemon() -> Daemon {
-    Daemon::new(|call: &Call| {
+pub(crate) fn daemon() -> FakeDaemon {
+    FakeDaemon::new(|request: &Request| {
         let services = [service('a', "web", json!({"Replicated": {"Replicas": 2}})), service('b', "agent", json!({"Global": {}}))];
         let leader = json!({"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"});
         let nodes = [node('x', "host-1", leader), node('y', "host-2", Value::Null)];
         let tasks = [task('t', 'a', 1), task('u', 'a', 2)];
         let networks = [network('i', "ingress", true), network('j', "blue", false)];
-        let (method, path) = call.route.split_once(' ').unwrap_or_default();
+        let (method, path) = request.route.split_once(' ').unwrap_or_default();
         let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
         let ok = |json: Value| Some((200, json.to_string()));
         match (method, &parts[..]) {

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 /// A request that the CLI sent.
 #[derive(Debug, Clone)]
-pub(crate) struct Call {
+pub(crate) struct Request {
     /// Method and path without the API version, such as `POST /services/create`.
     pub(crate) route: String,
     /// Still percent-encoded.
@@ -24,74 +24,74 @@ pub(crate) struct Call {
 }
 
 /// Status and body.
-pub(crate) type Answer = (u16, String);
+pub(crate) type Response = (u16, String);
 
-type Handler = dyn Fn(&Call) -> Option<Answer> + Send + Sync;
+type Handler = dyn Fn(&Request) -> Option<Response> + Send + Sync;
 
 /// A fake daemon on a temporary socket. Its thread runs until the test process exits.
-pub(crate) struct Daemon {
-    folder: TempDir,
-    calls: Arc<Mutex<Vec<Call>>>,
+pub(crate) struct FakeDaemon {
+    dir: TempDir,
+    requests: Arc<Mutex<Vec<Request>>>,
 }
 
-impl Daemon {
+impl FakeDaemon {
     /// Serves the responses of `handler`. `None` means "page not found".
-    pub(crate) fn new(handler: impl Fn(&Call) -> Option<Answer> + Send + Sync + 'static) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let listener = UnixListener::bind(folder.path().join("s.sock")).unwrap();
-        let calls = Arc::new(Mutex::new(Vec::new()));
+    pub(crate) fn new(handler: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(dir.path().join("s.sock")).unwrap();
+        let requests = Arc::new(Mutex::new(Vec::new()));
         let handler: Arc<Handler> = Arc::new(handler);
-        let log = Arc::clone(&calls);
+        let log = Arc::clone(&requests);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let (handler, log) = (Arc::clone(&handler), Arc::clone(&log));
                 std::thread::spawn(move || serve(stream, &*handler, &log));
             }
         });
-        Self { folder, calls }
+        Self { dir, requests }
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
-        self.folder.path().join("s.sock")
+        self.dir.path().join("s.sock")
     }
 
     /// Returns the requests other than GET.
-    pub(crate) fn writes(&self) -> Vec<Call> {
-        self.calls.lock().unwrap().iter().filter(|call| !call.route.starts_with("GET ")).cloned().collect()
+    pub(crate) fn writes(&self) -> Vec<Request> {
+        self.requests.lock().unwrap().iter().filter(|request| !request.route.starts_with("GET ")).cloned().collect()
     }
 
-    pub(crate) fn calls(&self) -> Vec<Call> {
-        self.calls.lock().unwrap().clone()
+    pub(crate) fn requests(&self) -> Vec<Request> {
+        self.requests.lock().unwrap().clone()
     }
 
     /// Prepares a CLI command that uses this daemon and an empty configuration.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swarm"));
-        command.env_clear().env("DOCKER_CONFIG", self.folder.path()).env("HOME", self.folder.path());
+        command.env_clear().env("DOCKER_CONFIG", self.dir.path()).env("HOME", self.dir.path());
         command.arg("-H").arg(format!("unix://{}", self.socket().display())).args(shlex::split(line).unwrap());
         command
     }
 
-    pub(crate) fn run(&self, line: &str) -> Run {
-        Run::of(&self.command(line).output().unwrap())
+    pub(crate) fn run(&self, line: &str) -> CliOutput {
+        CliOutput::from_process(&self.command(line).output().unwrap())
     }
 
     /// Writes the user's `config.json`.
     pub(crate) fn configure(&self, json: &str) {
-        std::fs::write(self.folder.path().join("config.json"), json).unwrap();
+        std::fs::write(self.dir.path().join("config.json"), json).unwrap();
     }
 }
 
 /// The standard output, standard error and exit code of one CLI run.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct CliOutput {
     pub(crate) out: String,
     pub(crate) err: String,
     pub(crate) code: i32,
 }
 
-impl Run {
-    pub(crate) fn of(output: &Output) -> Self {
+impl CliOutput {
+    pub(crate) fn from_process(output: &Output) -> Self {
         Self {
             out: String::from_utf8(output.stdout.clone()).unwrap(),
             err: String::from_utf8(output.stderr.clone()).unwrap(),
@@ -110,7 +110,7 @@ impl Run {
     }
 }
 
-fn serve(stream: UnixStream, handler: &Handler, log: &Mutex<Vec<Call>>) {
+fn serve(stream: UnixStream, handler: &Handler, log: &Mutex<Vec<Request>>) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut writer = stream;
     loop {
@@ -136,14 +136,17 @@ fn serve(stream: UnixStream, handler: &Handler, log: &Mutex<Vec<Call>>) {
         let target = rest.split(' ').next().unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let path = path.strip_prefix("/v").and_then(|path| path.find('/').map(|at| &path[at..])).unwrap_or(path);
-        let call =
-            Call { route: format!("{method} {path}"), query: query.to_owned(), body: serde_json::from_slice(&body).unwrap_or(Value::Null) };
+        let request = Request {
+            route: format!("{method} {path}"),
+            query: query.to_owned(),
+            body: serde_json::from_slice(&body).unwrap_or(Value::Null),
+        };
         let (status, text) = if path == "/_ping" {
             (200, "OK".to_owned())
         } else {
-            log.lock().unwrap().push(call.clone());
-            let answer = handler(&call);
-            answer.unwrap_or((404, r#"{"message":"page not found"}"#.to_owned()))
+            log.lock().unwrap().push(request.clone());
+            let response = handler(&request);
+            response.unwrap_or((404, r#"{"message":"page not found"}"#.to_owned()))
         };
         let length = text.len();
         let text = if method == "HEAD" { "" } else { &text };

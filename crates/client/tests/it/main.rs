@@ -24,8 +24,8 @@ fn tls_of(material: TlsMaterial, address: &str) -> Client {
 
 #[tokio::test]
 async fn version_is_negotiated_once_per_client() {
-    for (theirs, ours) in [("1.41", "1.41"), ("1.99", "1.51"), ("", "1.24")] {
-        let server = Server::unix(theirs);
+    for (daemon_version, ours) in [("1.41", "1.41"), ("1.99", "1.51"), ("", "1.24")] {
+        let server = Server::unix(daemon_version);
         let client = server.client();
         let echo: Value = client.get("/echo").fetch().await.unwrap();
         assert_eq!(echo["path"], format!("/v{ours}/echo"));
@@ -42,7 +42,7 @@ async fn version_is_negotiated_once_per_client() {
 }
 
 #[tokio::test]
-async fn ping_tells_what_the_daemon_is() {
+async fn ping_decodes_the_response_headers() {
     let server = Server::unix("1.44");
     let ping = server.client().ping().await.unwrap();
     assert_eq!(ping.api_version, Some(ApiVersion { major: 1, minor: 44 }));
@@ -75,14 +75,14 @@ async fn requests_carry_query_headers_and_body() {
 
     let empty: Value = client.post("/x").fetch().await.unwrap();
     assert_eq!(empty["headers"]["content-type"], "text/plain");
-    let put: Value = client.put("/x").body_of("application/x-tar", "tar").fetch().await.unwrap();
+    let put: Value = client.put("/x").body("application/x-tar", "tar").fetch().await.unwrap();
     assert_eq!((&put["method"], &put["body"]), (&json!("PUT"), &json!("tar")));
     let delete: Value = client.delete("/x").query("force", "1").fetch().await.unwrap();
     assert_eq!(delete["method"], "DELETE");
     let plain: Value = client.get("/x").unversioned().fetch().await.unwrap();
     assert_eq!(plain["path"], "/x");
-    let mistake = client.get("/x").header("a b", "c").send().await.unwrap_err();
-    assert!(matches!(mistake, ClientError::Invalid(_)));
+    let build_error = client.get("/x").header("a b", "c").send().await.unwrap_err();
+    assert!(matches!(build_error, ClientError::Invalid(_)));
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn base_path_comes_before_the_version() {
 }
 
 #[tokio::test]
-async fn refusals_are_the_daemons_words() {
+async fn error_responses_carry_the_daemon_message() {
     let server = Server::unix("1.51");
     let client = server.client();
     for (path, status, text) in [
@@ -125,9 +125,9 @@ async fn refusals_are_the_daemons_words() {
 async fn bodies_stream_as_they_are_sent() {
     let server = Server::unix("1.51");
     let mut stream = server.client().get("/stream").send().await.unwrap().stream();
-    for piece in ["one\n", "two\n"] {
+    for chunk in ["one\n", "two\n"] {
         // The server sends the next chunk only after `step`.
-        assert_eq!(stream.next().await.unwrap().unwrap(), Bytes::from(piece));
+        assert_eq!(stream.next().await.unwrap().unwrap(), Bytes::from(chunk));
         server.step();
     }
     assert!(stream.next().await.is_none());
@@ -144,7 +144,7 @@ async fn streams_that_break_are_errors() {
 }
 
 #[tokio::test]
-async fn connections_are_used_again() {
+async fn connections_are_reused() {
     let server = Server::unix("1.51");
     let client = server.client();
     for _ in 0..5 {
@@ -154,7 +154,7 @@ async fn connections_are_used_again() {
 }
 
 #[tokio::test]
-async fn connections_can_be_taken_over() {
+async fn connections_can_be_upgraded() {
     let server = Server::unix("1.51");
     let client = server.client();
     let mut raw = client.post("/upgrade").upgrade("tcp").await.unwrap();
@@ -169,7 +169,7 @@ async fn connections_can_be_taken_over() {
 }
 
 #[tokio::test]
-async fn raw_connections_speak_what_the_caller_says() {
+async fn raw_connections_carry_bytes_unchanged() {
     let server = Server::unix("1.51");
     let mut raw = dial(&server.endpoint()).await.unwrap();
     raw.write_all(b"GET /text HTTP/1.0\r\n\r\n").await.unwrap();
@@ -180,7 +180,7 @@ async fn raw_connections_speak_what_the_caller_says() {
 }
 
 #[tokio::test]
-async fn missing_daemons_are_named() {
+async fn connect_errors_name_the_endpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("none.sock");
     let error = Client::new(Endpoint::unix(&path)).get("/x").send().await.unwrap_err();
@@ -199,7 +199,7 @@ async fn missing_daemons_are_named() {
 }
 
 #[tokio::test]
-async fn sockets_of_others_say_so() {
+async fn permission_errors_name_the_socket() {
     let denied = ConnectError::Permission {
         endpoint: "unix:///s".into(),
         source: std::sync::Arc::new(io::Error::from(io::ErrorKind::PermissionDenied)),
@@ -208,7 +208,7 @@ async fn sockets_of_others_say_so() {
 }
 
 #[tokio::test]
-async fn broken_servers_are_told_from_missing_ones() {
+async fn transport_errors_differ_from_connect_errors() {
     for (reply, reason) in
         [("", "EOF"), ("garbage\r\n\r\n", "malformed HTTP response.\n* Are you trying to connect to a TLS-enabled daemon without TLS?")]
     {
@@ -275,13 +275,13 @@ async fn plain_client_of_a_tls_server_gets_a_hint() {
 }
 
 #[tokio::test]
-async fn dropped_requests_end() {
+async fn dropping_a_request_cancels_it() {
     let server = Server::unix("1.51");
     let client = server.client();
     client.ping().await.unwrap();
     let hanging = timeout(Duration::from_millis(50), client.get("/hang").send()).await;
     assert!(hanging.is_err());
-    server.request_ended().await;
+    server.request_cancelled().await;
     client.get("/text").finish().await.unwrap();
 }
 

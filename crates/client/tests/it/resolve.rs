@@ -48,7 +48,7 @@ fn addresses_are_completed() {
 }
 
 #[test]
-fn wrong_addresses_are_refused_in_dockers_words() {
+fn invalid_addresses_fail_with_docker_messages() {
     for (address, error) in [
         ("foo://x", "invalid bind address format: foo://x"),
         ("tcp://x:y", r#"parse "tcp://x:y": invalid port ":y" after host"#),
@@ -68,7 +68,7 @@ fn wrong_addresses_are_refused_in_dockers_words() {
 }
 
 #[test]
-fn first_source_given_counts() {
+fn endpoint_sources_follow_docker_precedence() {
     let none = flags(&[]);
     let both = [("SWARM_HOST", "tcp://s:1"), ("DOCKER_HOST", "tcp://d:1"), ("DOCKER_CONTEXT", "c")];
     assert_eq!(resolved(&none, &[]).unwrap(), "unix:///run/swarm/swarm.sock");
@@ -85,9 +85,9 @@ fn first_source_given_counts() {
 
 fn write_context(dir: &Path, name: &str, meta: &str) -> std::path::PathBuf {
     let id: String = Sha256::digest(name).iter().map(|b| format!("{b:02x}")).collect();
-    let folder = dir.join("contexts/meta").join(&id);
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("meta.json"), meta).unwrap();
+    let context_dir = dir.join("contexts/meta").join(&id);
+    fs::create_dir_all(&context_dir).unwrap();
+    fs::write(context_dir.join("meta.json"), meta).unwrap();
     dir.join("contexts/tls").join(id).join("docker")
 }
 
@@ -140,7 +140,7 @@ fn contexts_are_found_by_flag_environment_and_configuration() {
 }
 
 #[test]
-fn tls_is_asked_for_by_flags_and_environment() {
+fn flags_and_environment_enable_tls() {
     let dir = tempfile::tempdir().unwrap();
     let certs = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("ca.pem"), "default CA").unwrap();
@@ -200,7 +200,7 @@ fn configuration_files_are_read_leniently() {
 }
 
 #[test]
-fn configuration_folder() {
+fn config_dir_prefers_flag_then_environment() {
     let env = |pairs: &[(&str, &str)]| pairs.iter().copied().collect::<Environment>();
     let home = env(&[("HOME", "/home/me")]);
     assert_eq!(config_dir(None, &home), Path::new("/home/me/.docker"));

@@ -30,11 +30,11 @@ type Body = BoxBody<Bytes, std::io::Error>;
 
 /// State that the server shares with the test.
 #[derive(Default)]
-struct Shared {
+struct ServerState {
     version: String,
     pings: AtomicUsize,
     connections: AtomicUsize,
-    ended: Notify,
+    cancelled: Notify,
     steps: Steps,
 }
 
@@ -48,7 +48,7 @@ impl Default for Steps {
 
 /// A server that runs until the test's runtime stops.
 pub(crate) struct Server {
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     endpoint: Endpoint,
     address: String,
     _dir: Option<tempfile::TempDir>,
@@ -132,29 +132,29 @@ impl Server {
     }
 
     /// Waits until the client cancels a request to `/hang`.
-    pub(crate) async fn request_ended(&self) {
-        self.shared.ended.notified().await;
+    pub(crate) async fn request_cancelled(&self) {
+        self.shared.cancelled.notified().await;
     }
 }
 
-fn shared(version: &str) -> Arc<Shared> {
-    Arc::new(Shared { version: version.into(), ..Default::default() })
+fn shared(version: &str) -> Arc<ServerState> {
+    Arc::new(ServerState { version: version.into(), ..Default::default() })
 }
 
-async fn serve<S>(stream: S, shared: Arc<Shared>)
+async fn serve<S>(stream: S, shared: Arc<ServerState>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     shared.connections.fetch_add(1, Ordering::SeqCst);
     let service = service_fn(move |request| {
         let shared = Arc::clone(&shared);
-        async move { Ok::<_, Infallible>(answer(request, shared).await) }
+        async move { Ok::<_, Infallible>(respond(request, shared).await) }
     });
     // Some tests disconnect on purpose.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades().await;
 }
 
-async fn answer(mut request: Request<Incoming>, shared: Arc<Shared>) -> Response<Body> {
+async fn respond(mut request: Request<Incoming>, shared: Arc<ServerState>) -> Response<Body> {
     let path = request.uri().path().to_string();
     let route = path.strip_prefix("/base").unwrap_or(&path);
     let route = match route.strip_prefix("/v1.") {
@@ -199,13 +199,13 @@ async fn answer(mut request: Request<Incoming>, shared: Arc<Shared>) -> Response
                 .unwrap()
         }
         "/hang" => {
-            struct Ended(Arc<Shared>);
-            impl Drop for Ended {
+            struct CancelGuard(Arc<ServerState>);
+            impl Drop for CancelGuard {
                 fn drop(&mut self) {
-                    self.0.ended.notify_one();
+                    self.0.cancelled.notify_one();
                 }
             }
-            let _ended = Ended(shared);
+            let _guard = CancelGuard(shared);
             std::future::pending().await
         }
         _ => echo(request).await,
@@ -228,11 +228,11 @@ async fn echo(request: Request<Incoming>) -> Response<Body> {
 }
 
 /// Sends one chunk and waits for a step. Then sends a second chunk if `whole`, or else fails.
-fn streamed(shared: Arc<Shared>, whole: bool) -> Response<Body> {
-    let pieces = stream::unfold(0, move |sent| {
+fn streamed(shared: Arc<ServerState>, whole: bool) -> Response<Body> {
+    let chunks = stream::unfold(0, move |sent| {
         let shared = Arc::clone(&shared);
         async move {
-            let piece = match (sent, whole) {
+            let chunk = match (sent, whole) {
                 (0, _) => Ok(Frame::data(Bytes::from("one\n"))),
                 (1, _) => {
                     shared.steps.0.acquire().await.unwrap().forget();
@@ -240,13 +240,13 @@ fn streamed(shared: Arc<Shared>, whole: bool) -> Response<Body> {
                 }
                 _ => return None,
             };
-            Some((piece, sent + 1))
+            Some((chunk, sent + 1))
         }
     });
-    Response::new(BodyExt::boxed(StreamBody::new(Box::pin(pieces) as PieceStream)))
+    Response::new(BodyExt::boxed(StreamBody::new(Box::pin(chunks) as ChunkStream)))
 }
 
-type PieceStream = std::pin::Pin<Box<dyn futures_util::Stream<Item = std::io::Result<Frame<Bytes>>> + Send + Sync>>;
+type ChunkStream = std::pin::Pin<Box<dyn futures_util::Stream<Item = std::io::Result<Frame<Bytes>>> + Send + Sync>>;
 
 fn reply(status: u16, content_type: &str, text: &str) -> Response<Body> {
     Response::builder().status(status).header(CONTENT_TYPE, content_type).body(body(text)).unwrap()

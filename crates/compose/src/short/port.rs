@@ -7,15 +7,15 @@ use std::ops::RangeInclusive;
 use swarm_types::{PortConfig, PortProtocol, PublishMode};
 
 /// Parses a port or a range, published on the routing mesh. Rejects a host IP. Error messages match Docker's.
-pub fn short(text: &str) -> Result<Vec<PortConfig>, String> {
-    match on_host(text)? {
+pub fn parse(text: &str) -> Result<Vec<PortConfig>, String> {
+    match parse_with_host_ip(text)? {
         ("", ports) => Ok(ports),
         _ => Err("hostip is not supported".into()),
     }
 }
 
 /// Also accepts a leading host IP, and returns it or an empty string.
-fn on_host(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
+fn parse_with_host_ip(text: &str) -> Result<(&str, Vec<PortConfig>), String> {
     let (host, published, target) = match text.rsplitn(3, ':').collect::<Vec<_>>()[..] {
         [target, published, host] => (host, published, target),
         [target, published] => ("", published, target),
@@ -69,16 +69,16 @@ pub fn range(text: &str) -> Option<RangeInclusive<u32>> {
 }
 
 /// Converts a port entry to the long syntax.
-pub(crate) fn long(node: &Node<'_>) -> Result<Vec<Value>, ComposeError> {
+pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Vec<Value>, ComposeError> {
     if node.value.is_mapping() {
         return Ok(vec![node.value.clone()]);
     }
     let text = node.text()?;
-    let (host, ports) = on_host(&text).map_err(|why| node.invalid(why))?;
-    Ok(ports.iter().map(|port| written(host, port)).collect())
+    let (host, ports) = parse_with_host_ip(&text).map_err(|reason| node.invalid(reason))?;
+    Ok(ports.iter().map(|port| to_mapping(host, port)).collect())
 }
 
-fn written(host: &str, port: &PortConfig) -> Value {
+fn to_mapping(host: &str, port: &PortConfig) -> Value {
     let mut map = Mapping::new();
     if !host.is_empty() {
         map.insert("host_ip".into(), host.into());

@@ -7,7 +7,7 @@ use serde_norway::{Mapping, Value};
 const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
 /// Converts a mount entry to the long syntax.
-pub(crate) fn long(node: &Node<'_>) -> Result<Value, ComposeError> {
+pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
     if node.value.is_mapping() {
         return Ok(node.value.clone());
     }
@@ -65,8 +65,8 @@ mod tests {
 
     fn read(text: &str) -> String {
         let value = Value::from(text);
-        match long(&Node::new("v", &value)) {
-            Ok(long) => serde_norway::to_string(&long).expect("writes").trim_end().replace('\n', " "),
+        match to_long_syntax(&Node::new("v", &value)) {
+            Ok(long) => serde_norway::to_string(&long).expect("writing succeeds").trim_end().replace('\n', " "),
             Err(error) => error.to_string(),
         }
     }

@@ -1,6 +1,6 @@
 //! Builds the container spec and the log driver of a service.
 
-use super::context::Plan;
+use super::context::StackContext;
 use super::{environment, mounts, payloads};
 use crate::error::Result;
 use crate::node::Node;
@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use swarm_types::capabilities;
 use swarm_types::{AppArmorOpts, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, Nanos, Privileges, SeccompOpts, Ulimit};
 
-pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<ContainerSpec> {
+pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<ContainerSpec> {
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let texts = |key: &str| node.get(key).map_or_else(|| Ok(Vec::new()), |node| node.texts());
-    let switch = |key: &str| node.get(key).map(|node| node.switch()).transpose();
+    let boolean = |key: &str| node.get(key).map(|node| node.boolean()).transpose();
     let (capability_add, capability_drop) = capabilities::effective(&texts("cap_add")?, &texts("cap_drop")?);
     let mut hosts = Vec::new();
     for host in texts("extra_hosts")? {
@@ -21,33 +21,33 @@ pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Contai
     let labels = node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
     Ok(ContainerSpec {
         image: text("image")?,
-        labels: plan.labels(labels),
+        labels: context.labels(labels),
         command: texts("entrypoint")?,
         args: texts("command")?,
         hostname: text("hostname")?,
-        env: environment::of_service(plan, node)?,
+        env: environment::for_service(context, node)?,
         dir: text("working_dir")?,
         user: text("user")?,
         groups: texts("group_add")?,
         privileges: privileges(node)?,
-        init: switch("init")?,
+        init: boolean("init")?,
         stop_signal: text("stop_signal")?,
         stop_grace_period: node.get("stop_grace_period").map(|node| node.duration()).transpose()?,
-        tty: switch("tty")?.unwrap_or_default(),
-        open_stdin: switch("stdin_open")?.unwrap_or_default(),
-        read_only: switch("read_only")?.unwrap_or_default(),
-        mounts: mounts::of_service(plan, key, node)?,
+        tty: boolean("tty")?.unwrap_or_default(),
+        open_stdin: boolean("stdin_open")?.unwrap_or_default(),
+        read_only: boolean("read_only")?.unwrap_or_default(),
+        mounts: mounts::for_service(context, key, node)?,
         healthcheck: node.get("healthcheck").map(|node| health(&node)).transpose()?,
         hosts,
         dns_config: dns(texts("dns")?, texts("dns_search")?, texts("dns_opt")?),
-        secrets: payloads::secrets(plan, key, node)?,
-        configs: payloads::configs(plan, key, node)?,
+        secrets: payloads::secrets(context, key, node)?,
+        configs: payloads::configs(context, key, node)?,
         isolation: text("isolation")?,
         sysctls: node.get("sysctls").map_or_else(|| Ok(BTreeMap::new()), |sysctls| sysctls.labels())?,
         capability_add,
         capability_drop,
         ulimits: ulimits(node)?,
-        oom_score_adj: node.get("oom_score_adj").map(|node| node.whole()).transpose()?.unwrap_or_default(),
+        oom_score_adj: node.get("oom_score_adj").map(|node| node.integer()).transpose()?.unwrap_or_default(),
     })
 }
 
@@ -58,9 +58,9 @@ fn dns(nameservers: Vec<String>, search: Vec<String>, options: Vec<String>) -> O
 
 /// `disable` maps to the test `NONE`.
 fn health(node: &Node<'_>) -> Result<HealthConfig> {
-    node.only(&["disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"])?;
+    node.check_keys(&["disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"])?;
     let test = node.get("test").map_or_else(|| Ok(Vec::new()), |test| test.texts())?;
-    if node.get("disable").map(|node| node.switch()).transpose()?.unwrap_or_default() {
+    if node.get("disable").map(|node| node.boolean()).transpose()?.unwrap_or_default() {
         if !test.is_empty() {
             return Err(node.invalid("test and disable can't be set at the same time"));
         }
@@ -73,7 +73,7 @@ fn health(node: &Node<'_>) -> Result<HealthConfig> {
         timeout: time("timeout")?,
         start_period: time("start_period")?,
         start_interval: time("start_interval")?,
-        retries: node.get("retries").map(|node| node.whole()).transpose()?.unwrap_or_default(),
+        retries: node.get("retries").map(|node| node.integer()).transpose()?.unwrap_or_default(),
     })
 }
 
@@ -82,11 +82,11 @@ fn ulimits(node: &Node<'_>) -> Result<Vec<Ulimit>> {
     let Some(limits) = node.get("ulimits") else { return Ok(Vec::new()) };
     let one = |(name, node): (String, Node<'_>)| {
         if !node.value.is_mapping() {
-            let both = node.whole()?;
+            let both = node.integer()?;
             return Ok(Ulimit { name, soft: both, hard: both });
         }
-        node.only(&["soft", "hard"])?;
-        let limit = |key: &str| node.get(key).map_or_else(|| Err(node.invalid(format!("must have a {key} limit"))), |node| node.whole());
+        node.check_keys(&["soft", "hard"])?;
+        let limit = |key: &str| node.get(key).map_or_else(|| Err(node.invalid(format!("must have a {key} limit"))), |node| node.integer());
         Ok(Ulimit { name, soft: limit("soft")?, hard: limit("hard")? })
     };
     limits.entries()?.into_iter().map(one).collect()
@@ -94,7 +94,7 @@ fn ulimits(node: &Node<'_>) -> Result<Vec<Ulimit>> {
 
 pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
     let Some(logging) = node.get("logging") else { return Ok(None) };
-    logging.only(&["driver", "options"])?;
+    logging.check_keys(&["driver", "options"])?;
     Ok(Some(Driver {
         name: logging.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default(),
         options: logging.get("options").map_or_else(|| Ok(BTreeMap::new()), |options| options.labels())?,
@@ -102,31 +102,31 @@ pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
 }
 
 /// A parsed `security_opt` entry.
-enum Security {
+enum SecurityOption {
     NoNewPrivileges(bool),
     Seccomp(String),
     AppArmor(String),
     Unknown,
 }
 
-fn security(option: &str) -> Security {
+fn security(option: &str) -> SecurityOption {
     let (key, value) = option.split_once([':', '=']).unwrap_or((option, "true"));
     match (key, value) {
-        ("no-new-privileges", value) => Security::NoNewPrivileges(value != "false"),
-        ("seccomp", "unconfined") => Security::Seccomp("unconfined".into()),
-        ("apparmor", "unconfined") => Security::AppArmor("disabled".into()),
-        _ => Security::Unknown,
+        ("no-new-privileges", value) => SecurityOption::NoNewPrivileges(value != "false"),
+        ("seccomp", "unconfined") => SecurityOption::Seccomp("unconfined".into()),
+        ("apparmor", "unconfined") => SecurityOption::AppArmor("disabled".into()),
+        _ => SecurityOption::Unknown,
     }
 }
 
-fn security_options(node: &Node<'_>) -> Result<Vec<(String, Security)>> {
+fn security_options(node: &Node<'_>) -> Result<Vec<(String, SecurityOption)>> {
     let options = node.get("security_opt").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
     Ok(options.into_iter().map(|option| (option.clone(), security(&option))).collect())
 }
 
 /// Returns `security_opt` if it has an entry that services do not support.
-pub(super) fn security_ignored(node: &Node<'_>) -> Result<Vec<String>> {
-    let any = security_options(node)?.iter().any(|(_, known)| matches!(known, Security::Unknown));
+pub(super) fn ignored_keys(node: &Node<'_>) -> Result<Vec<String>> {
+    let any = security_options(node)?.iter().any(|(_, known)| matches!(known, SecurityOption::Unknown));
     Ok(any.then(|| "security_opt".to_owned()).into_iter().collect())
 }
 
@@ -134,14 +134,14 @@ fn privileges(node: &Node<'_>) -> Result<Option<Privileges>> {
     let mut privileges = Privileges::default();
     for (_, option) in security_options(node)? {
         match option {
-            Security::NoNewPrivileges(on) => privileges.no_new_privileges = on,
-            Security::Seccomp(mode) => privileges.seccomp = Some(SeccompOpts { mode, ..SeccompOpts::default() }),
-            Security::AppArmor(mode) => privileges.app_armor = Some(AppArmorOpts { mode }),
-            Security::Unknown => {}
+            SecurityOption::NoNewPrivileges(on) => privileges.no_new_privileges = on,
+            SecurityOption::Seccomp(mode) => privileges.seccomp = Some(SeccompOpts { mode, ..SeccompOpts::default() }),
+            SecurityOption::AppArmor(mode) => privileges.app_armor = Some(AppArmorOpts { mode }),
+            SecurityOption::Unknown => {}
         }
     }
     if let Some(credentials) = node.get("credential_spec") {
-        credentials.only(&["config", "file", "registry"])?;
+        credentials.check_keys(&["config", "file", "registry"])?;
         let text = |key: &str| credentials.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
         let spec = CredentialSpec { config: text("config")?, file: text("file")?, registry: text("registry")? };
         if [&spec.config, &spec.file, &spec.registry].iter().filter(|text| !text.is_empty()).count() != 1 {

@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::node::Node;
-use crate::{Project, Surroundings};
+use crate::{LoadOptions, Project};
 use std::collections::BTreeMap;
 use swarm_types::Labels;
 
@@ -12,16 +12,16 @@ pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The inputs that the conversion of every object needs.
-pub(crate) struct Plan<'a> {
+pub(crate) struct StackContext<'a> {
     pub(super) namespace: &'a str,
     pub(super) sections: BTreeMap<&'static str, BTreeMap<String, Node<'a>>>,
     pub(super) project: &'a Project,
-    pub(super) around: &'a Surroundings<'a>,
+    pub(super) load_options: &'a LoadOptions<'a>,
 }
 
-impl Plan<'_> {
+impl StackContext<'_> {
     /// Prefixes `key` with the stack's name.
-    pub(super) fn scope(&self, key: &str) -> String {
+    pub(super) fn scoped_name(&self, key: &str) -> String {
         format!("{}_{key}", self.namespace)
     }
 
@@ -48,7 +48,7 @@ impl Plan<'_> {
         match external(object)? {
             Some(Some(name)) => Ok(name),
             Some(None) => Ok(key.to_owned()),
-            None => Ok(self.scope(key)),
+            None => Ok(self.scoped_name(key)),
         }
     }
 }
@@ -57,8 +57,8 @@ impl Plan<'_> {
 pub(crate) fn external(object: &Node<'_>) -> Result<Option<Option<String>>> {
     let Some(external) = object.get("external") else { return Ok(None) };
     if external.value.is_mapping() {
-        external.only(&["name"])?;
+        external.check_keys(&["name"])?;
         return Ok(Some(external.get("name").map(|name| name.text()).transpose()?));
     }
-    Ok(external.switch()?.then_some(None))
+    Ok(external.boolean()?.then_some(None))
 }

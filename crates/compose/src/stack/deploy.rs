@@ -22,11 +22,11 @@ const KEYS: [&str; 10] = [
 ];
 
 pub(super) fn check_keys(deploy: &Node<'_>) -> Result<()> {
-    deploy.only(&KEYS)
+    deploy.check_keys(&KEYS)
 }
 
 /// Returns the keys under `deploy` that have no effect.
-pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
+pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     let deploy = service.get("deploy");
     let resources = deploy.as_ref().and_then(|deploy| deploy.get("resources"));
     let reservations = resources.and_then(|resources| resources.get("reservations"));
@@ -46,8 +46,8 @@ pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Serv
     let mode = of_deploy("mode").map(|mode| mode.text()).transpose()?.unwrap_or_default();
     let replicas = of_deploy("replicas").or_else(|| service.get("scale"));
     let at = replicas.clone();
-    let replicas: Option<u64> = replicas.map(|node| node.whole()).transpose()?;
-    let max_concurrent: Option<u64> = of_deploy("max_concurrent").map(|node| node.whole()).transpose()?;
+    let replicas: Option<u64> = replicas.map(|node| node.integer()).transpose()?;
+    let max_concurrent: Option<u64> = of_deploy("max_concurrent").map(|node| node.integer()).transpose()?;
     let only_replicated = |node: &Node<'_>| node.invalid("replicas can only be used with replicated or replicated-job mode");
     let none = ServiceMode::default();
     match (mode.as_str(), at) {
@@ -67,27 +67,27 @@ pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Serv
 pub(super) fn resources(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Option<ResourceRequirements>> {
     let resources = deploy.and_then(|deploy| deploy.get("resources"));
     if let Some(resources) = &resources {
-        resources.only(&["limits", "reservations"])?;
+        resources.check_keys(&["limits", "reservations"])?;
     }
     let part = |key: &str| resources.as_ref().and_then(|resources| resources.get(key));
     let (limits, reservations) = (part("limits"), part("reservations"));
     if let Some(limits) = &limits {
-        limits.only(&["cpus", "memory", "pids"])?;
+        limits.check_keys(&["cpus", "memory", "pids"])?;
     }
     if let Some(reservations) = &reservations {
-        reservations.only(&["cpus", "memory", "generic_resources", "devices", "pids"])?;
+        reservations.check_keys(&["cpus", "memory", "generic_resources", "devices", "pids"])?;
     }
     let cpus = |node: Option<Node<'_>>| node.map_or(Ok(0), |node| nano_cpus(&node));
     let bytes = |node: Option<Node<'_>>| node.map_or(Ok(0), |node| node.bytes());
     let limit = Limits {
-        nano_cpus: cpus(either(limits.as_ref(), service, "cpus", "cpus"))?,
-        memory_bytes: bytes(either(limits.as_ref(), service, "memory", "mem_limit"))?,
-        pids: either(limits.as_ref(), service, "pids", "pids_limit").map_or(Ok(0), |node| node.whole())?,
+        nano_cpus: cpus(key_or_legacy(limits.as_ref(), service, "cpus", "cpus"))?,
+        memory_bytes: bytes(key_or_legacy(limits.as_ref(), service, "memory", "mem_limit"))?,
+        pids: key_or_legacy(limits.as_ref(), service, "pids", "pids_limit").map_or(Ok(0), |node| node.integer())?,
         generic_resources: Vec::new(),
     };
     let reserved = Resources {
         nano_cpus: cpus(reservations.as_ref().and_then(|part| part.get("cpus")))?,
-        memory_bytes: bytes(either(reservations.as_ref(), service, "memory", "mem_reservation"))?,
+        memory_bytes: bytes(key_or_legacy(reservations.as_ref(), service, "memory", "mem_reservation"))?,
         generic_resources: generic(reservations.as_ref())?,
     };
     let swap = service.get("memswap_limit").map(|node| swap(&node, limit.memory_bytes)).transpose()?;
@@ -95,13 +95,13 @@ pub(super) fn resources(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
         limits: (limit != Limits::default()).then_some(limit),
         reservations: (reserved != Resources::default()).then_some(reserved),
         swap_bytes: swap,
-        memory_swappiness: service.get("mem_swappiness").map(|node| node.whole()).transpose()?,
+        memory_swappiness: service.get("mem_swappiness").map(|node| node.integer()).transpose()?,
     };
     Ok((requirements != ResourceRequirements::default()).then_some(requirements))
 }
 
 /// Returns `key` of `part`, or else the service-level key `old`.
-fn either<'a>(part: Option<&Node<'a>>, service: &Node<'a>, key: &str, old: &str) -> Option<Node<'a>> {
+fn key_or_legacy<'a>(part: Option<&Node<'a>>, service: &Node<'a>, key: &str, old: &str) -> Option<Node<'a>> {
     part.and_then(|part| part.get(key)).or_else(|| service.get(old))
 }
 
@@ -123,11 +123,11 @@ fn nano_cpus(node: &Node<'_>) -> Result<i64> {
 fn generic(reservations: Option<&Node<'_>>) -> Result<Vec<GenericResource>> {
     let Some(list) = reservations.and_then(|node| node.get("generic_resources")) else { return Ok(Vec::new()) };
     let one = |item: Node<'_>| {
-        item.only(&["discrete_resource_spec"])?;
+        item.check_keys(&["discrete_resource_spec"])?;
         let spec = item.get("discrete_resource_spec").ok_or_else(|| item.invalid("must have a discrete_resource_spec"))?;
-        spec.only(&["kind", "value"])?;
+        spec.check_keys(&["kind", "value"])?;
         let kind = spec.get("kind").map(|kind| kind.text()).transpose()?.unwrap_or_default();
-        Ok(GenericResource::Discrete { kind, value: spec.get("value").map_or(Ok(0), |value| value.whole())? })
+        Ok(GenericResource::Discrete { kind, value: spec.get("value").map_or(Ok(0), |value| value.integer())? })
     };
     list.items()?.into_iter().map(one).collect()
 }
@@ -135,20 +135,20 @@ fn generic(reservations: Option<&Node<'_>>) -> Result<Vec<GenericResource>> {
 /// The service-level `restart` applies if `deploy` has no `restart_policy`.
 pub(super) fn restart(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Option<RestartPolicy>> {
     let Some(policy) = deploy.and_then(|deploy| deploy.get("restart_policy")) else {
-        return service.get("restart").map_or(Ok(None), |node| old_restart(&node));
+        return service.get("restart").map_or(Ok(None), |node| legacy_restart(&node));
     };
-    policy.only(&["condition", "delay", "max_attempts", "window"])?;
+    policy.check_keys(&["condition", "delay", "max_attempts", "window"])?;
     let time = |key: &str| -> Result<Option<Nanos>> { policy.get(key).map(|node| node.duration()).transpose() };
     let condition = policy.get("condition").map(|node| node.text()?.parse().map_err(|_| node.invalid("must be none, on-failure or any")));
     Ok(Some(RestartPolicy {
         condition: condition.transpose()?.unwrap_or_default(),
         delay: time("delay")?,
-        max_attempts: policy.get("max_attempts").map(|node| node.whole()).transpose()?,
+        max_attempts: policy.get("max_attempts").map(|node| node.integer()).transpose()?,
         window: time("window")?,
     }))
 }
 
-fn old_restart(node: &Node<'_>) -> Result<Option<RestartPolicy>> {
+fn legacy_restart(node: &Node<'_>) -> Result<Option<RestartPolicy>> {
     let text = node.text()?;
     let policy = |condition, max_attempts| Some(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() });
     match text.split_once(':').unwrap_or((&text, "")) {
@@ -172,11 +172,11 @@ pub(super) fn placement(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
     });
     let mut placement = Placement { platforms: platforms.collect(), ..Placement::default() };
     let Some(given) = deploy.and_then(|deploy| deploy.get("placement")) else { return Ok(placement) };
-    given.only(&["constraints", "preferences", "max_replicas_per_node"])?;
+    given.check_keys(&["constraints", "preferences", "max_replicas_per_node"])?;
     placement.constraints = given.get("constraints").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
-    placement.max_replicas = given.get("max_replicas_per_node").map_or(Ok(0), |node| node.whole())?;
+    placement.max_replicas = given.get("max_replicas_per_node").map_or(Ok(0), |node| node.integer())?;
     for item in given.get("preferences").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
-        item.only(&["spread"])?;
+        item.check_keys(&["spread"])?;
         let spread_descriptor = item.get("spread").map(|spread| spread.text()).transpose()?.unwrap_or_default();
         placement.preferences.push(PlacementPreference { spread: Some(SpreadOver { spread_descriptor }) });
     }
@@ -185,7 +185,7 @@ pub(super) fn placement(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
 
 /// Converts `update_config` or `rollback_config`. Parallelism defaults to 1.
 pub(super) fn policy(node: &Node<'_>) -> Result<UpdateConfig> {
-    node.only(&["parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order"])?;
+    node.check_keys(&["parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order"])?;
     let time = |key: &str| -> Result<Option<Nanos>> { node.get(key).map(|node| node.duration()).transpose() };
     let word = |key: &str| node.get(key).map(|node| node.text().map(|text| (node, text))).transpose();
     let action = word("failure_action")?.map(|(node, text)| text.parse::<FailureAction>().map_err(|error| node.invalid(error.to_string())));
@@ -193,7 +193,7 @@ pub(super) fn policy(node: &Node<'_>) -> Result<UpdateConfig> {
     #[expect(clippy::cast_possible_truncation, reason = "a share from 0 to 1")]
     let max_failure_ratio = node.get("max_failure_ratio").map_or(Ok(0.0), |node| node.float())? as f32;
     Ok(UpdateConfig {
-        parallelism: node.get("parallelism").map_or(Ok(1), |node| node.whole())?,
+        parallelism: node.get("parallelism").map_or(Ok(1), |node| node.integer())?,
         delay: time("delay")?.unwrap_or_default(),
         failure_action: action.transpose()?,
         monitor: time("monitor")?,

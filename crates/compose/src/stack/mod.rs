@@ -15,8 +15,8 @@ pub use networks::StackNetwork;
 
 use crate::error::Result;
 use crate::node::Node;
-use crate::{Project, Surroundings};
-use context::Plan;
+use crate::{LoadOptions, Project};
+use context::StackContext;
 use serde_norway::Value;
 use std::collections::BTreeMap;
 use swarm_types::{PayloadSpec, ServiceSpec};
@@ -45,24 +45,24 @@ pub struct StackService {
 
 impl Project {
     /// Converts the project into the stack `namespace`.
-    pub fn stack(&self, namespace: &str, around: &Surroundings<'_>) -> Result<Stack> {
+    pub fn stack(&self, namespace: &str, load_options: &LoadOptions<'_>) -> Result<Stack> {
         let mut sections = BTreeMap::new();
         for name in ["services", "networks", "volumes", "secrets", "configs"] {
             let section = self.tree.get(name).unwrap_or(&Value::Null);
             sections.insert(name, Node::new(name, section).entries()?);
         }
-        let plan = Plan { namespace, sections, project: self, around };
-        let warnings = unsupported::check(&plan)?;
+        let context = StackContext { namespace, sections, project: self, load_options };
+        let warnings = unsupported::check(&context)?;
         let mut services = Vec::new();
-        for (key, node) in plan.section("services") {
-            services.push(StackService { key: key.clone(), spec: service::spec(&plan, key, node)? });
+        for (key, node) in context.section("services") {
+            services.push(StackService { key: key.clone(), spec: service::spec(&context, key, node)? });
         }
-        let (networks, external_networks) = networks::of_stack(&plan)?;
+        let (networks, external_networks) = networks::for_stack(&context)?;
         Ok(Stack {
             networks,
             external_networks,
-            secrets: payloads::of_stack(&plan, payloads::SECRETS)?,
-            configs: payloads::of_stack(&plan, payloads::CONFIGS)?,
+            secrets: payloads::for_stack(&context, payloads::SECRETS)?,
+            configs: payloads::for_stack(&context, payloads::CONFIGS)?,
             services,
             warnings,
         })

@@ -1,15 +1,15 @@
 //! Converts a service's `volumes` and `tmpfs` into mounts.
 
-use super::context::{Plan, external};
+use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
-pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Result<Vec<Mount>> {
+pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<Mount>> {
     let mut mounts = Vec::new();
     for item in service.get("volumes").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
-        mounts.push(mount(plan, key, &item)?);
+        mounts.push(mount(context, key, &item)?);
     }
     for item in service.get("tmpfs").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
         mounts.push(tmpfs(&item)?.0);
@@ -18,7 +18,7 @@ pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Resu
 }
 
 /// Returns the mount options that have no effect.
-pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
+pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     let mounts = service.get("volumes").map_or_else(|| Ok(Vec::new()), |volumes| volumes.items())?;
     let of_mount = |mount: &Node<'_>| {
         let mut ignored = mount.present_keys("volumes", &["cluster"]);
@@ -35,8 +35,8 @@ pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
     Ok(ignored)
 }
 
-fn mount(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
-    node.only(&["type", "source", "target", "read_only", "consistency", "bind", "volume", "tmpfs", "image", "cluster"])?;
+fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
+    node.check_keys(&["type", "source", "target", "read_only", "consistency", "bind", "volume", "tmpfs", "image", "cluster"])?;
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
     let kind = node
         .get("type")
@@ -46,7 +46,7 @@ fn mount(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
         kind,
         source: text("source")?,
         target: text("target")?,
-        read_only: node.get("read_only").map(|node| node.switch()).transpose()?.unwrap_or_default(),
+        read_only: node.get("read_only").map(|node| node.boolean()).transpose()?.unwrap_or_default(),
         consistency: text("consistency")?,
         ..Mount::default()
     };
@@ -58,12 +58,12 @@ fn mount(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
         }
     }
     match kind {
-        MountType::Bind => bind(plan, node, mount),
-        MountType::Volume | MountType::Cluster => volume(plan, key, node, mount),
+        MountType::Bind => bind(context, node, mount),
+        MountType::Volume | MountType::Cluster => volume(context, key, node, mount),
         MountType::Tmpfs if !mount.source.is_empty() => Err(node.invalid("invalid tmpfs source, source must be empty")),
         MountType::Tmpfs => {
             let options = node.get("tmpfs").map(|tmpfs| {
-                tmpfs.only(&["size", "mode"])?;
+                tmpfs.check_keys(&["size", "mode"])?;
                 let size_bytes = tmpfs.get("size").map_or(Ok(0), |size| size.bytes())?;
                 Ok(TmpfsOptions { size_bytes, mode: tmpfs.get("mode").map_or(Ok(0), |mode| mode.mode())?, ..TmpfsOptions::default() })
             });
@@ -71,7 +71,7 @@ fn mount(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
         }
         MountType::Image => {
             let options = node.get("image").map(|image| {
-                image.only(&["subpath"])?;
+                image.check_keys(&["subpath"])?;
                 Ok(ImageOptions { subpath: image.get("subpath").map_or_else(|| Ok(String::new()), |path| path.text())? })
             });
             Ok(Mount { image_options: options.transpose()?, ..mount })
@@ -80,16 +80,16 @@ fn mount(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Mount> {
     }
 }
 
-fn bind(plan: &Plan<'_>, node: &Node<'_>, mount: Mount) -> Result<Mount> {
+fn bind(context: &StackContext<'_>, node: &Node<'_>, mount: Mount) -> Result<Mount> {
     if mount.source.is_empty() {
         return Err(node.invalid("invalid bind source, source cannot be empty"));
     }
     let options = node.get("bind").map(|bind| {
-        bind.only(&["propagation", "create_host_path", "selinux", "recursive"])?;
+        bind.check_keys(&["propagation", "create_host_path", "selinux", "recursive"])?;
         let recursive = bind.get("recursive").map(|word| word.text()).transpose()?.unwrap_or_default();
         let options = BindOptions {
             propagation: bind.get("propagation").map(|word| word.text()).transpose()?.unwrap_or_default(),
-            create_mountpoint: bind.get("create_host_path").map(|node| node.switch()).transpose()?.unwrap_or_default(),
+            create_mountpoint: bind.get("create_host_path").map(|node| node.boolean()).transpose()?.unwrap_or_default(),
             non_recursive: recursive == "disabled",
             read_only_non_recursive: recursive == "writable",
             read_only_force_recursive: recursive == "readonly",
@@ -99,28 +99,28 @@ fn bind(plan: &Plan<'_>, node: &Node<'_>, mount: Mount) -> Result<Mount> {
         Ok((!is_label_alone).then_some(options))
     });
     let bind_options = options.transpose()?.flatten();
-    Ok(Mount { source: plan.project.host_path(&mount.source, plan.around), bind_options, ..mount })
+    Ok(Mount { source: context.project.host_path(&mount.source, context.load_options), bind_options, ..mount })
 }
 
-fn volume(plan: &Plan<'_>, key: &str, node: &Node<'_>, mut mount: Mount) -> Result<Mount> {
+fn volume(context: &StackContext<'_>, key: &str, node: &Node<'_>, mut mount: Mount) -> Result<Mount> {
     let given = node.get("volume");
     let mut options = VolumeOptions::default();
     if let Some(given) = &given {
-        given.only(&["nocopy", "subpath", "labels", "selinux"])?;
-        options.no_copy = given.get("nocopy").map(|node| node.switch()).transpose()?.unwrap_or_default();
+        given.check_keys(&["nocopy", "subpath", "labels", "selinux"])?;
+        options.no_copy = given.get("nocopy").map(|node| node.boolean()).transpose()?.unwrap_or_default();
         options.subpath = given.get("subpath").map(|node| node.text()).transpose()?.unwrap_or_default();
     }
     if mount.source.is_empty() {
         mount.volume_options = given.is_some().then_some(options);
         return Ok(mount);
     }
-    let Some(object) = plan.object("volumes", &mount.source) else {
+    let Some(object) = context.object("volumes", &mount.source) else {
         return Err(ComposeError::service(key, format!("undefined volume {:?}", mount.source)));
     };
-    object.only(&["name", "driver", "driver_opts", "labels", "external"])?;
-    mount.source = plan.name_of(&mount.source, object)?;
+    object.check_keys(&["name", "driver", "driver_opts", "labels", "external"])?;
+    mount.source = context.name_of(&mount.source, object)?;
     if external(object)?.is_none() {
-        options.labels = plan.labels(object.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default());
+        options.labels = context.labels(object.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default());
         let driver = Driver {
             name: object.get("driver").map(|driver| driver.text()).transpose()?.unwrap_or_default(),
             options: object.get("driver_opts").map(|options| options.labels()).transpose()?.unwrap_or_default(),

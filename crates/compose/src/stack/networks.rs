@@ -1,6 +1,6 @@
 //! Converts the networks of a stack and the network attachments of its services.
 
-use super::context::{Plan, external};
+use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
@@ -21,39 +21,40 @@ pub struct StackNetwork {
 }
 
 /// Returns the settings under a service's `networks` by network key.
-fn used<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>> {
+fn network_settings<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>> {
     Ok(service.get("networks").map(|networks| networks.entries()).transpose()?.unwrap_or_default())
 }
 
 /// Returns `network_mode` if it is `host` or `none`. The service then has no other network.
-pub(super) fn own_mode(service: &Node<'_>) -> Result<Option<String>> {
+pub(super) fn predefined_mode(service: &Node<'_>) -> Result<Option<String>> {
     let mode = service.get("network_mode").map(|mode| mode.text()).transpose()?;
     Ok(mode.filter(|mode| mode == "host" || mode == "none"))
 }
 
 /// Returns the attachment options that have no effect.
-pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
-    Ok(used(service)?.values().flat_map(|node| node.present_keys("networks", &IGNORED)).collect())
+pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
+    Ok(network_settings(service)?.values().flat_map(|node| node.present_keys("networks", &IGNORED)).collect())
 }
 
 /// Returns the service's attachments, sorted by network name.
-pub(super) fn of_service(plan: &Plan<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
-    if let Some(target) = own_mode(service)? {
+pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
+    if let Some(target) = predefined_mode(service)? {
         return Ok(vec![NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() }]);
     }
-    let used = used(service)?;
+    let used = network_settings(service)?;
     if used.is_empty() {
-        let target = plan.object("networks", DEFAULT).map_or_else(|| Ok(plan.scope(DEFAULT)), |node| plan.name_of(DEFAULT, node))?;
+        let target =
+            context.object("networks", DEFAULT).map_or_else(|| Ok(context.scoped_name(DEFAULT)), |node| context.name_of(DEFAULT, node))?;
         return Ok(vec![attachment(target, Vec::new(), key, BTreeMap::new())]);
     }
     let mut attachments = Vec::new();
     for (name, settings) in used {
-        let target = match plan.object("networks", &name) {
-            Some(network) => plan.name_of(&name, network)?,
-            None if name == DEFAULT => plan.scope(DEFAULT),
+        let target = match context.object("networks", &name) {
+            Some(network) => context.name_of(&name, network)?,
+            None if name == DEFAULT => context.scoped_name(DEFAULT),
             None => return Err(ComposeError::service(key, format!("undefined network {name:?}"))),
         };
-        settings.only(&[&IGNORED[..], &["aliases", "driver_opts"]].concat())?;
+        settings.check_keys(&[&IGNORED[..], &["aliases", "driver_opts"]].concat())?;
         let aliases = settings.get("aliases").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
         let options = settings.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
         attachments.push(attachment(target, aliases, key, options));
@@ -73,26 +74,26 @@ fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: 
 }
 
 /// Returns the networks to create and the names of the external networks. Omits unused networks.
-pub(super) fn of_stack(plan: &Plan<'_>) -> Result<(Vec<StackNetwork>, Vec<String>)> {
+pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<StackNetwork>, Vec<String>)> {
     let mut names = BTreeSet::new();
-    for service in plan.section("services").values() {
-        if own_mode(service)?.is_some() {
+    for service in context.section("services").values() {
+        if predefined_mode(service)?.is_some() {
             continue;
         }
-        let used = used(service)?;
+        let used = network_settings(service)?;
         if used.is_empty() {
             names.insert(DEFAULT.to_owned());
         }
         names.extend(used.into_keys());
     }
-    let (mut to_make, mut there) = (Vec::new(), Vec::new());
+    let (mut to_create, mut external_names) = (Vec::new(), Vec::new());
     for key in names {
-        let Some(network) = plan.object("networks", &key) else {
-            to_make.push(StackNetwork { name: plan.scope(&key), create: plain(plan) });
+        let Some(network) = context.object("networks", &key) else {
+            to_create.push(StackNetwork { name: context.scoped_name(&key), create: default_request(context) });
             continue;
         };
-        let name = plan.name_of(&key, network)?;
-        network.only(&[
+        let name = context.name_of(&key, network)?;
+        network.check_keys(&[
             "name",
             "driver",
             "driver_opts",
@@ -105,42 +106,42 @@ pub(super) fn of_stack(plan: &Plan<'_>) -> Result<(Vec<StackNetwork>, Vec<String
             "enable_ipv6",
         ])?;
         if external(network)?.is_some() {
-            there.push(name);
+            external_names.push(name);
         } else {
-            to_make.push(StackNetwork { name, create: create(plan, network)? });
+            to_create.push(StackNetwork { name, create: create(context, network)? });
         }
     }
-    Ok((to_make, there))
+    Ok((to_create, external_names))
 }
 
-fn plain(plan: &Plan<'_>) -> NetworkCreate {
-    NetworkCreate { driver: DRIVER_OVERLAY.to_owned(), labels: plan.labels(BTreeMap::new()), ..NetworkCreate::default() }
+fn default_request(context: &StackContext<'_>) -> NetworkCreate {
+    NetworkCreate { driver: DRIVER_OVERLAY.to_owned(), labels: context.labels(BTreeMap::new()), ..NetworkCreate::default() }
 }
 
-fn create(plan: &Plan<'_>, network: &Node<'_>) -> Result<NetworkCreate> {
-    let switch = |key: &str| network.get(key).map(|node| node.switch()).transpose();
-    let mut create = plain(plan);
+fn create(context: &StackContext<'_>, network: &Node<'_>) -> Result<NetworkCreate> {
+    let boolean = |key: &str| network.get(key).map(|node| node.boolean()).transpose();
+    let mut create = default_request(context);
     if let Some(driver) = network.get("driver") {
         create.driver = driver.text()?;
         if create.driver == "bridge" {
-            return Err(driver.invalid("\"bridge\" makes networks of one host: leave it out, and the network reaches all of the swarm"));
+            return Err(driver.invalid("\"bridge\" creates a single-host network: omit the driver to create an overlay network"));
         }
     }
     create.options = network.get("driver_opts").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?;
-    create.labels = plan.labels(network.get("labels").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?);
-    create.internal = switch("internal")?.unwrap_or_default();
-    create.attachable = switch("attachable")?.unwrap_or_default();
-    create.enable_ipv4 = switch("enable_ipv4")?;
-    create.enable_ipv6 = switch("enable_ipv6")?;
+    create.labels = context.labels(network.get("labels").map_or_else(|| Ok(BTreeMap::new()), |node| node.labels())?);
+    create.internal = boolean("internal")?.unwrap_or_default();
+    create.attachable = boolean("attachable")?.unwrap_or_default();
+    create.enable_ipv4 = boolean("enable_ipv4")?;
+    create.enable_ipv6 = boolean("enable_ipv6")?;
     create.ipam = network.get("ipam").map(|node| ipam(&node)).transpose()?;
     Ok(create)
 }
 
 fn ipam(node: &Node<'_>) -> Result<Ipam> {
-    node.only(&["driver", "config", "options"])?;
+    node.check_keys(&["driver", "config", "options"])?;
     let mut config = Vec::new();
     for item in node.get("config").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
-        item.only(&["subnet", "ip_range", "gateway", "aux_addresses"])?;
+        item.check_keys(&["subnet", "ip_range", "gateway", "aux_addresses"])?;
         let text = |key: &str| item.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
         let subnet = text("subnet")?;
         if !subnet.is_empty() && subnet.parse::<ipnet::IpNet>().is_err() {

@@ -1,28 +1,28 @@
 //! Converts the secrets and configs of a stack, and the references to them.
 
-use super::context::{Plan, external};
+use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::{ConfigReference, Driver, FileTarget, PayloadSpec, RuntimeTarget, SecretReference};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Kind {
+pub(super) struct PayloadKind {
     section: &'static str,
     word: &'static str,
 }
 
-pub(super) const SECRETS: Kind = Kind { section: "secrets", word: "secret" };
-pub(super) const CONFIGS: Kind = Kind { section: "configs", word: "config" };
+pub(super) const SECRETS: PayloadKind = PayloadKind { section: "secrets", word: "secret" };
+pub(super) const CONFIGS: PayloadKind = PayloadKind { section: "configs", word: "config" };
 
 /// Files are world-readable by default.
 const MODE: u32 = 0o444;
 
 /// Returns the secrets or configs to create.
-pub(super) fn of_stack(plan: &Plan<'_>, kind: Kind) -> Result<Vec<PayloadSpec>> {
+pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result<Vec<PayloadSpec>> {
     let mut specs = Vec::new();
-    for (key, node) in plan.section(kind.section) {
-        node.only(&["name", "file", "content", "environment", "external", "labels", "driver", "driver_opts", "template_driver"])?;
+    for (key, node) in context.section(kind.section) {
+        node.check_keys(&["name", "file", "content", "environment", "external", "labels", "driver", "driver_opts", "template_driver"])?;
         if external(node)?.is_some() {
             continue;
         }
@@ -33,9 +33,9 @@ pub(super) fn of_stack(plan: &Plan<'_>, kind: Kind) -> Result<Vec<PayloadSpec>> 
         let driver = (driver != Driver::default()).then_some(driver);
         let template = node.get("template_driver").map(|driver| driver.text()).transpose()?;
         specs.push(PayloadSpec {
-            name: plan.name_of(key, node)?,
-            labels: plan.labels(node.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default()),
-            data: if driver.is_some() { Vec::new() } else { data(plan, kind, node)? }.into(),
+            name: context.name_of(key, node)?,
+            labels: context.labels(node.get("labels").map(|labels| labels.labels()).transpose()?.unwrap_or_default()),
+            data: if driver.is_some() { Vec::new() } else { data(context, kind, node)? }.into(),
             driver,
             templating: template.filter(|name| !name.is_empty()).map(|name| Driver { name, ..Driver::default() }),
         });
@@ -43,10 +43,10 @@ pub(super) fn of_stack(plan: &Plan<'_>, kind: Kind) -> Result<Vec<PayloadSpec>> 
     Ok(specs)
 }
 
-fn data(plan: &Plan<'_>, kind: Kind, node: &Node<'_>) -> Result<Vec<u8>> {
+fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_>) -> Result<Vec<u8>> {
     if let Some(file) = node.get("file") {
-        let path = plan.project.path(&file.text()?);
-        return (plan.around.read)(&path).map_err(|why| ComposeError::Unreadable { path, why });
+        let path = context.project.path(&file.text()?);
+        return (context.load_options.read)(&path).map_err(|reason| ComposeError::Unreadable { path, reason });
     }
     if let Some(content) = node.get("content") {
         return Ok(content.text()?.into_bytes());
@@ -55,7 +55,8 @@ fn data(plan: &Plan<'_>, kind: Kind, node: &Node<'_>) -> Result<Vec<u8>> {
         return Err(node.invalid(format!("{} must have a file, content, environment or external", kind.word)));
     };
     let name = variable.text()?;
-    let value = (plan.around.variables)(&name).ok_or_else(|| variable.invalid(format!("environment variable {name:?} is not set")))?;
+    let value =
+        (context.load_options.variables)(&name).ok_or_else(|| variable.invalid(format!("environment variable {name:?} is not set")))?;
     Ok(value.into_bytes())
 }
 
@@ -65,17 +66,17 @@ struct Reference {
     file: FileTarget,
 }
 
-fn references(plan: &Plan<'_>, kind: Kind, service: &str, node: &Node<'_>) -> Result<Vec<Reference>> {
+fn references(context: &StackContext<'_>, kind: PayloadKind, service: &str, node: &Node<'_>) -> Result<Vec<Reference>> {
     let mut references = Vec::new();
     for item in node.get(kind.section).map_or_else(|| Ok(Vec::new()), |node| node.items())? {
-        item.only(&["source", "target", "uid", "gid", "mode"])?;
+        item.check_keys(&["source", "target", "uid", "gid", "mode"])?;
         let text = |key: &str| item.get(key).map(|node| node.text()).transpose();
         let source = text("source")?.ok_or_else(|| item.invalid("must have a source"))?;
-        let Some(object) = plan.object(kind.section, &source) else {
+        let Some(object) = context.object(kind.section, &source) else {
             return Err(ComposeError::service(service, format!("undefined {} {source:?}", kind.word)));
         };
         references.push(Reference {
-            name: plan.name_of(&source, object)?,
+            name: context.name_of(&source, object)?,
             file: FileTarget {
                 name: text("target")?.filter(|target| !target.is_empty()).unwrap_or(source),
                 uid: text("uid")?.unwrap_or_else(|| "0".into()),
@@ -89,23 +90,23 @@ fn references(plan: &Plan<'_>, kind: Kind, service: &str, node: &Node<'_>) -> Re
 }
 
 /// Returns a service's secret references without ids.
-pub(super) fn secrets(plan: &Plan<'_>, service: &str, node: &Node<'_>) -> Result<Vec<SecretReference>> {
-    let references = references(plan, SECRETS, service, node)?;
+pub(super) fn secrets(context: &StackContext<'_>, service: &str, node: &Node<'_>) -> Result<Vec<SecretReference>> {
+    let references = references(context, SECRETS, service, node)?;
     let secret = |Reference { name, file }| SecretReference { file: Some(file), secret_id: String::new(), secret_name: name };
     Ok(references.into_iter().map(secret).collect())
 }
 
 /// Returns a service's config references without ids. The credential spec's config has a runtime target instead of a file.
-pub(super) fn configs(plan: &Plan<'_>, service: &str, node: &Node<'_>) -> Result<Vec<ConfigReference>> {
-    let references = references(plan, CONFIGS, service, node)?;
+pub(super) fn configs(context: &StackContext<'_>, service: &str, node: &Node<'_>) -> Result<Vec<ConfigReference>> {
+    let references = references(context, CONFIGS, service, node)?;
     let config = |Reference { name, file }| ConfigReference { file: Some(file), config_name: name, ..ConfigReference::default() };
     let mut configs: Vec<ConfigReference> = references.into_iter().map(config).collect();
     if let Some(key) = node.get("credential_spec").and_then(|credentials| credentials.get("config")) {
         let key = key.text()?;
-        let Some(object) = plan.object(CONFIGS.section, &key) else {
+        let Some(object) = context.object(CONFIGS.section, &key) else {
             return Err(ComposeError::service(service, format!("undefined config {key:?}")));
         };
-        let config_name = plan.name_of(&key, object)?;
+        let config_name = context.name_of(&key, object)?;
         configs.push(ConfigReference { runtime: Some(RuntimeTarget {}), config_name, ..ConfigReference::default() });
     }
     Ok(configs)

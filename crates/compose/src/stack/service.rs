@@ -1,6 +1,6 @@
 //! Builds the spec of one service, including its published ports.
 
-use super::context::{IMAGE_LABEL, Plan};
+use super::context::{IMAGE_LABEL, StackContext};
 use super::{container, deploy, networks};
 use crate::ComposeError;
 use crate::error::Result;
@@ -8,25 +8,25 @@ use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
 use swarm_types::{EndpointMode, EndpointSpec, PortConfig, PublishMode, ServiceSpec, TaskSpec};
 
-pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<ServiceSpec> {
+pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<ServiceSpec> {
     let deploy = node.get("deploy");
     let image = node.get("image").map(|image| image.text()).transpose()?.unwrap_or_default();
-    ImageReference::parse(&image).map_err(|error| ComposeError::Image { service: key.to_owned(), why: error.to_string() })?;
-    let name = plan.scope(key);
+    ImageReference::parse(&image).map_err(|error| ComposeError::Image { service: key.to_owned(), reason: error.to_string() })?;
+    let name = context.scoped_name(key);
     check_service_name(&name).map_err(|error| ComposeError::service(key, error.to_string()))?;
     let mut labels = deploy.as_ref().and_then(|deploy| deploy.get("labels")).map(|labels| labels.labels()).transpose()?.unwrap_or_default();
     labels.insert(IMAGE_LABEL.to_owned(), image);
     let policy = |key: &str| deploy.as_ref().and_then(|deploy| deploy.get(key)).map(|node| deploy::policy(&node)).transpose();
     Ok(ServiceSpec {
         name,
-        labels: plan.labels(labels),
+        labels: context.labels(labels),
         mode: deploy::mode(node, deploy.as_ref())?,
         task_template: TaskSpec {
-            container_spec: Some(container::spec(plan, key, node)?),
+            container_spec: Some(container::spec(context, key, node)?),
             resources: deploy::resources(node, deploy.as_ref())?,
             restart_policy: deploy::restart(node, deploy.as_ref())?,
             placement: Some(deploy::placement(node, deploy.as_ref())?),
-            networks: networks::of_service(plan, key, node)?,
+            networks: networks::for_service(context, key, node)?,
             log_driver: container::log_driver(node)?,
             ..TaskSpec::default()
         },
@@ -38,14 +38,14 @@ pub(super) fn spec(plan: &Plan<'_>, key: &str, node: &Node<'_>) -> Result<Servic
 }
 
 /// Returns the port options that have no effect.
-pub(super) fn ignored(service: &Node<'_>) -> Result<Vec<String>> {
+pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     let ports = service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())?;
     Ok(ports.iter().flat_map(|port| port.present_keys("ports", &["app_protocol"])).collect())
 }
 
 /// Returns a warning if [`endpoint`] drops ports.
-pub(super) fn ports_left_out(key: &str, service: &Node<'_>) -> Result<Option<String>> {
-    let Some(mode) = networks::own_mode(service)? else { return Ok(None) };
+pub(super) fn dropped_ports_warning(key: &str, service: &Node<'_>) -> Result<Option<String>> {
+    let Some(mode) = networks::predefined_mode(service)? else { return Ok(None) };
     let any = ports(service)?.iter().any(|port| port.publish_mode == PublishMode::Ingress);
     Ok(any.then(|| format!("service {key}: ignoring ports, as the routing mesh does not reach containers with network_mode {mode}")))
 }
@@ -54,7 +54,7 @@ fn endpoint(node: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<EndpointSpec> 
     let mode = deploy.and_then(|deploy| deploy.get("endpoint_mode"));
     let mode = mode.map(|mode| mode.text()?.to_lowercase().parse::<EndpointMode>().map_err(|error| mode.invalid(error.to_string())));
     let mut ports = ports(node)?;
-    if networks::own_mode(node)?.is_some() {
+    if networks::predefined_mode(node)?.is_some() {
         // The daemon would reject routing mesh ports halfway through the deployment. Host ports stay, because they keep the tasks on
         // different nodes.
         ports.retain(|port| port.publish_mode == PublishMode::Host);
@@ -74,8 +74,8 @@ fn ports(service: &Node<'_>) -> Result<Vec<PortConfig>> {
 
 /// Converts a port in long syntax. `published` may be a range.
 fn port(node: &Node<'_>) -> Result<Vec<PortConfig>> {
-    node.only(&["name", "mode", "host_ip", "target", "published", "protocol", "app_protocol"])?;
-    let target = node.get("target").map_or_else(|| Err(node.invalid("must have a target")), |target| target.whole::<u16>())?;
+    node.check_keys(&["name", "mode", "host_ip", "target", "published", "protocol", "app_protocol"])?;
+    let target = node.get("target").map_or_else(|| Err(node.invalid("must have a target")), |target| target.integer::<u16>())?;
     let published = match node.get("published") {
         None => 0..=0,
         Some(published) => {

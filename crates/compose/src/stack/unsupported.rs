@@ -1,13 +1,13 @@
 //! Classifies service options. An unsupported option causes a warning, or an error if it is unsafe to ignore.
 
-use super::context::{Plan, external};
+use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use std::collections::BTreeSet;
 
 /// Keys of a service that have an effect.
-const HONOURED: &[&str] = &[
+const SUPPORTED: &[&str] = &[
     "image",
     "command",
     "entrypoint",
@@ -123,22 +123,22 @@ const FORBIDDEN: &[(&str, &str)] = &[
 ];
 
 /// Rejects unknown keys.
-pub(crate) fn only_known(service: &Node<'_>) -> Result<()> {
-    let all = [HONOURED, IGNORED].concat();
+pub(crate) fn check_service_keys(service: &Node<'_>) -> Result<()> {
+    let all = [SUPPORTED, IGNORED].concat();
     let tabled = DEPRECATED.iter().chain(FORBIDDEN).map(|(key, _)| *key);
-    service.only(&all.into_iter().chain(tabled).collect::<Vec<_>>())?;
+    service.check_keys(&all.into_iter().chain(tabled).collect::<Vec<_>>())?;
     service.get("deploy").map_or(Ok(()), |deploy| super::deploy::check_keys(&deploy))
 }
 
 /// Checks the keys of all services and returns the warnings.
-pub(super) fn check(plan: &Plan<'_>) -> Result<Vec<String>> {
+pub(super) fn check(context: &StackContext<'_>) -> Result<Vec<String>> {
     let (mut ignored, mut deprecated, mut forbidden) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for (key, service) in plan.section("services") {
-        only_known(service)?;
+    for (key, service) in context.section("services") {
+        check_service_keys(service)?;
         if service.get("image").is_none() {
-            return Err(ComposeError::Image { service: key.clone(), why: "no image specified".into() });
+            return Err(ComposeError::Image { service: key.clone(), reason: "no image specified".into() });
         }
-        let network_mode = super::networks::own_mode(service)?.is_some();
+        let network_mode = super::networks::predefined_mode(service)?.is_some();
         let has = |key: &&str| service.get(key).is_some();
         ignored.extend(
             IGNORED
@@ -152,38 +152,38 @@ pub(super) fn check(plan: &Plan<'_>) -> Result<Vec<String>> {
                 })
                 .map(str::to_owned),
         );
-        ignored.extend(super::container::security_ignored(service)?);
-        ignored.extend(super::networks::ignored(service)?);
-        ignored.extend(super::deploy::ignored(service)?);
-        ignored.extend(super::mounts::ignored(service)?);
-        ignored.extend(super::service::ignored(service)?);
+        ignored.extend(super::container::ignored_keys(service)?);
+        ignored.extend(super::networks::ignored_keys(service)?);
+        ignored.extend(super::deploy::ignored_keys(service)?);
+        ignored.extend(super::mounts::ignored_keys(service)?);
+        ignored.extend(super::service::ignored_keys(service)?);
         deprecated.extend(DEPRECATED.iter().filter(|(key, _)| has(key)));
         forbidden.extend(FORBIDDEN.iter().filter(|(key, _)| has(key)));
     }
     if !forbidden.is_empty() {
-        return Err(ComposeError::Forbidden { keys: forbidden.into_iter().map(|(key, why)| format!("{key}: {why}")).collect() });
+        return Err(ComposeError::Forbidden { keys: forbidden.into_iter().map(|(key, reason)| format!("{key}: {reason}")).collect() });
     }
     let mut warnings = Vec::new();
     if !ignored.is_empty() {
         warnings.push(format!("Ignoring unsupported options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
     }
     if !deprecated.is_empty() {
-        let lines: Vec<String> = deprecated.into_iter().map(|(key, why)| format!("{key}: {why}")).collect();
+        let lines: Vec<String> = deprecated.into_iter().map(|(key, reason)| format!("{key}: {reason}")).collect();
         warnings.push(format!("Ignoring deprecated options:\n\n{}\n", lines.join("\n")));
     }
-    for (key, service) in plan.section("services") {
-        warnings.extend(super::service::ports_left_out(key, service)?);
+    for (key, service) in context.section("services") {
+        warnings.extend(super::service::dropped_ports_warning(key, service)?);
     }
-    warnings.extend(plan.project.open_ports()?);
-    warnings.extend(old_externals(plan)?);
+    warnings.extend(context.project.host_ip_warnings()?);
+    warnings.extend(external_name_warnings(context)?);
     Ok(warnings)
 }
 
 /// Returns a warning for each deprecated `external.name`.
-fn old_externals(plan: &Plan<'_>) -> Result<Vec<String>> {
+fn external_name_warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     for (section, kind) in [("networks", "network"), ("volumes", "volume"), ("secrets", "secret"), ("configs", "config")] {
-        for (key, node) in plan.section(section) {
+        for (key, node) in context.section(section) {
             if let Some(Some(_)) = external(node)? {
                 warnings.push(format!("{kind} {key}: {kind}.external.name is deprecated. Please set {kind}.name with external: true"));
             }

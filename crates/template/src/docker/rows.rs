@@ -143,6 +143,6 @@ pub fn render_rows(format: &str, header: &Header, rows: impl IntoIterator<Item =
         return Ok(body);
     }
     // Like Docker, ignore errors in the header, because the template already worked for the rows.
-    let (headings, _) = template.functions(&header_functions()).render_partly(&Value::from(header.0.clone()));
+    let (headings, _) = template.functions(&header_functions()).render_partial(&Value::from(header.0.clone()));
     Ok(align_tabs(&format!("{headings}\n{body}")))
 }

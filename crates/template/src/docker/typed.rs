@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::json;
 use crate::structs::Struct;
-use crate::value::{List, Map, Named, Value};
+use crate::value::{List, Map, NamedValue, Value};
 
 /// The API objects whose Go types are known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,7 +236,7 @@ fn integer(go_type: &str, json: &Value) -> Option<Value> {
         "time.Duration" => Value::duration(text.parse().ok()?),
         "fs.FileMode" => {
             let mode: u32 = text.parse().ok()?;
-            Named::with_text(go_type, Value::Uint(mode.into()), &mode_text(mode))
+            NamedValue::with_text(go_type, Value::Uint(mode.into()), &mode_text(mode))
         }
         _ => return None,
     })

@@ -1,7 +1,7 @@
 //! Go's built-in template functions.
 
 use super::item::Item;
-use super::signature::{Expected, Signature};
+use super::signature::{ParamType, Signature};
 use super::{collections, compare, escape};
 use crate::function::{FunctionError, Param};
 use crate::gofmt::{pointee, sprint, sprintf, sprintln};
@@ -30,9 +30,9 @@ pub(crate) enum Builtin {
     Ge,
 }
 
-const REFLECTED: Expected = Expected::Reflected;
-const ANY: Expected = Expected::Param(Param::Any);
-const STRING: Expected = Expected::Param(Param::String);
+const REFLECTED: ParamType = ParamType::Reflected;
+const ANY: ParamType = ParamType::Param(Param::Any);
+const STRING: ParamType = ParamType::Param(Param::String);
 
 impl Builtin {
     pub(crate) fn named(name: &str) -> Option<Builtin> {
@@ -61,7 +61,7 @@ impl Builtin {
     }
 
     pub(super) fn signature(self) -> Signature<'static> {
-        let (fixed, rest): (&[Expected], _) = match self {
+        let (fixed, rest): (&[ParamType], _) = match self {
             Builtin::And | Builtin::Or | Builtin::Index | Builtin::Slice | Builtin::Call | Builtin::Eq => (&[REFLECTED], Some(REFLECTED)),
             Builtin::Not | Builtin::Len => (&[REFLECTED], None),
             Builtin::Print | Builtin::Println | Builtin::Html | Builtin::Js | Builtin::UrlQuery => (&[], Some(ANY)),
@@ -141,14 +141,14 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
         }
     };
     let arguments = &items[1..];
-    let wanted = function.params.len();
+    let required = function.params.len();
     let given = arguments.len();
     if function.variadic.is_some() {
-        if given < wanted {
-            return Err(FunctionError::new(format!("wrong number of args for {callee}: got {given} want at least {wanted}")));
+        if given < required {
+            return Err(FunctionError::new(format!("wrong number of args for {callee}: got {given} want at least {required}")));
         }
-    } else if given != wanted {
-        return Err(FunctionError::new(format!("wrong number of args for {callee}: got {given} want {wanted}")));
+    } else if given != required {
+        return Err(FunctionError::new(format!("wrong number of args for {callee}: got {given} want {required}")));
     }
     let mut values = Vec::with_capacity(given);
     for (i, item) in arguments.iter().enumerate() {

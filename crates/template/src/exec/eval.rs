@@ -1,7 +1,7 @@
 //! Evaluates pipelines, commands and field chains.
 
 use super::item::Item;
-use super::walk::{At, Run, State};
+use super::walk::{ExecResult, Location, Renderer};
 use crate::function::Function;
 use crate::lang::{Command, NumberLiteral, Operand, Pipe};
 use crate::value::Value;
@@ -9,17 +9,17 @@ use crate::value::Value;
 use super::template::MissingKey;
 
 /// The result of the previous pipeline stage, which becomes the last argument of a command.
-pub(super) type Final = Option<Item>;
+pub(super) type PipedValue = Option<Item>;
 
-impl<'t> State<'t> {
+impl<'t> Renderer<'t> {
     /// Returns the value of the last command, and declares or assigns the pipeline's variables.
-    pub(super) fn pipeline(&mut self, dot: &Item, pipe: &'t Pipe) -> Run<Item> {
+    pub(super) fn pipeline(&mut self, dot: &Item, pipe: &'t Pipe) -> ExecResult<Item> {
         self.step()?;
-        self.at(At::Pipe(pipe));
-        let mut last: Final = None;
+        self.at(Location::Pipe(pipe));
+        let mut last: PipedValue = None;
         for command in &pipe.commands {
             let mut item = self.command(dot, command, last.take())?;
-            item.interface = false; // What an interface holds is what counts from here on.
+            item.interface = false; // Later stages see the dynamic type.
             last = Some(item);
         }
         let item = last.unwrap_or_else(Item::invalid);
@@ -33,24 +33,24 @@ impl<'t> State<'t> {
         Ok(item)
     }
 
-    fn command(&mut self, dot: &Item, command: &'t Command, last: Final) -> Run<Item> {
+    fn command(&mut self, dot: &Item, command: &'t Command, last: PipedValue) -> ExecResult<Item> {
         let words = &command.words;
         let first = &words[0];
         match first {
             Operand::Identifier { name, .. } => {
-                return self.call_named(dot, name, first, At::Command(command), &words[1..], last);
+                return self.call_named(dot, name, first, Location::Command(command), &words[1..], last);
             }
             Operand::Pipe(pipe) => {
-                self.refuse_arguments(words, &last)?;
-                return self.deeper(|s| s.pipeline(dot, pipe));
+                self.reject_arguments(words, &last)?;
+                return self.nested(|s| s.pipeline(dot, pipe));
             }
             Operand::Field { .. } | Operand::Variable { .. } | Operand::Chain { .. } => {
                 return self.chain(dot, first, words, last);
             }
             _ => {}
         }
-        self.at(At::Operand(first));
-        self.refuse_arguments(words, &last)?;
+        self.at(Location::Operand(first));
+        self.reject_arguments(words, &last)?;
         match first {
             Operand::Nil { .. } => self.fail("nil is not a command"),
             Operand::Number { number, .. } => self.ideal_constant(first, number),
@@ -61,7 +61,7 @@ impl<'t> State<'t> {
         }
     }
 
-    fn refuse_arguments(&self, words: &[Operand], last: &Final) -> Run<()> {
+    fn reject_arguments(&self, words: &[Operand], last: &PipedValue) -> ExecResult<()> {
         if words.len() > 1 || last.is_some() {
             return self.fail(format!("can't give argument to non-function {}", words[0]));
         }
@@ -69,22 +69,22 @@ impl<'t> State<'t> {
     }
 
     /// Evaluates a field, variable or chain operand. `words` and `last` are the arguments of its last name.
-    pub(super) fn chain(&mut self, dot: &Item, operand: &'t Operand, words: &'t [Operand], last: Final) -> Run<Item> {
-        self.at(At::Operand(operand));
+    pub(super) fn chain(&mut self, dot: &Item, operand: &'t Operand, words: &'t [Operand], last: PipedValue) -> ExecResult<Item> {
+        self.at(Location::Operand(operand));
         let (receiver, names) = match operand {
             Operand::Field { names, .. } => (dot.clone(), names.as_slice()),
             Operand::Variable { names, .. } => {
                 let receiver = self.variable(&names[0])?;
                 if names.len() == 1 {
-                    self.refuse_arguments_of(operand, words, &last)?;
+                    self.reject_arguments_of(operand, words, &last)?;
                     return Ok(receiver);
                 }
                 (receiver, &names[1..])
             }
             Operand::Chain { inner, names, .. } => {
                 let receiver = match &**inner {
-                    Operand::Pipe(pipe) => self.deeper(|s| s.pipeline(dot, pipe))?,
-                    Operand::Identifier { name, .. } => self.call_named(dot, name, inner, At::Operand(inner), &[], None)?,
+                    Operand::Pipe(pipe) => self.nested(|s| s.pipeline(dot, pipe))?,
+                    Operand::Identifier { name, .. } => self.call_named(dot, name, inner, Location::Operand(inner), &[], None)?,
                     inner => {
                         return self.fail(format!("indirection through {inner} in {operand}"));
                     }
@@ -101,7 +101,7 @@ impl<'t> State<'t> {
         self.field(dot, last_name, operand, words, last, &receiver)
     }
 
-    fn refuse_arguments_of(&self, operand: &Operand, words: &[Operand], last: &Final) -> Run<()> {
+    fn reject_arguments_of(&self, operand: &Operand, words: &[Operand], last: &PipedValue) -> ExecResult<()> {
         if words.len() > 1 || last.is_some() {
             return self.fail(format!("can't give argument to non-function {operand}"));
         }
@@ -109,7 +109,15 @@ impl<'t> State<'t> {
     }
 
     /// Evaluates the field, map entry or method `name` of `receiver`.
-    fn field(&mut self, dot: &Item, name: &str, operand: &'t Operand, words: &'t [Operand], last: Final, receiver: &Item) -> Run<Item> {
+    fn field(
+        &mut self,
+        dot: &Item,
+        name: &str,
+        operand: &'t Operand,
+        words: &'t [Operand],
+        last: PipedValue,
+        receiver: &Item,
+    ) -> ExecResult<Item> {
         self.step()?;
         if receiver.is_invalid() {
             if self.template.missing_key == MissingKey::Error {
@@ -119,7 +127,7 @@ impl<'t> State<'t> {
         }
         let arguments = words.get(1..).unwrap_or(&[]);
         if let Some(method) = method(&receiver.value, name) {
-            return self.call(dot, &method, name, At::Operand(operand), arguments, last);
+            return self.call(dot, &method, name, Location::Operand(operand), arguments, last);
         }
         let has_arguments = !arguments.is_empty() || last.is_some();
         let type_name = receiver.static_type();
@@ -159,8 +167,8 @@ impl<'t> State<'t> {
     }
 
     /// Gives an untyped numeric constant its default type.
-    pub(super) fn ideal_constant(&mut self, operand: &'t Operand, number: &NumberLiteral) -> Run<Item> {
-        self.at(At::Operand(operand));
+    pub(super) fn ideal_constant(&mut self, operand: &'t Operand, number: &NumberLiteral) -> ExecResult<Item> {
+        self.at(Location::Operand(operand));
         if let Some((re, im)) = number.complex {
             return Ok(Item::new(Value::Complex(re, im)));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::builtin::Builtin;
-use super::walk::State;
+use super::walk::Renderer;
 use crate::function::Functions;
 use crate::lang::{ParseError, Trees, parse};
 use crate::value::Value;
@@ -106,12 +106,12 @@ impl Template {
 
     /// Renders the template with `data` as `.` and `$`. An error discards the partial output.
     pub fn render(&self, data: &Value) -> Result<String, ExecError> {
-        let (text, error) = self.render_partly(data);
+        let (text, error) = self.render_partial(data);
         error.map_or(Ok(text), Err)
     }
 
     /// Returns the output up to the first error, and that error.
-    pub fn render_partly(&self, data: &Value) -> (String, Option<ExecError>) {
-        State::run(self, data)
+    pub fn render_partial(&self, data: &Value) -> (String, Option<ExecError>) {
+        Renderer::run(self, data)
     }
 }

@@ -8,7 +8,7 @@ use crate::value::Value;
 
 /// The syntax element being evaluated, for error messages.
 #[derive(Clone, Copy)]
-pub(super) enum At<'t> {
+pub(super) enum Location<'t> {
     Node(&'t Node),
     Branch(&'t Branch),
     Call(&'t TemplateCall),
@@ -17,34 +17,35 @@ pub(super) enum At<'t> {
     Operand(&'t Operand),
 }
 
-impl At<'_> {
+impl Location<'_> {
     fn pos(self) -> usize {
         match self {
-            At::Node(Node::Text { pos, .. } | Node::Action { pos, .. }) | At::Node(Node::Break { pos } | Node::Continue { pos }) => *pos,
-            At::Node(Node::Branch(branch)) => branch.pos,
-            At::Node(Node::Template(call)) => call.pos,
-            At::Branch(branch) => branch.pos,
-            At::Call(call) => call.pos,
-            At::Pipe(pipe) => pipe.pos,
-            At::Command(command) => command.pos,
-            At::Operand(operand) => operand.pos(),
+            Location::Node(Node::Text { pos, .. } | Node::Action { pos, .. })
+            | Location::Node(Node::Break { pos } | Node::Continue { pos }) => *pos,
+            Location::Node(Node::Branch(branch)) => branch.pos,
+            Location::Node(Node::Template(call)) => call.pos,
+            Location::Branch(branch) => branch.pos,
+            Location::Call(call) => call.pos,
+            Location::Pipe(pipe) => pipe.pos,
+            Location::Command(command) => command.pos,
+            Location::Operand(operand) => operand.pos(),
         }
     }
 
-    fn shown(self) -> String {
+    fn display(self) -> String {
         match self {
-            At::Node(node) => node.to_string(),
-            At::Branch(branch) => branch.to_string(),
-            At::Call(call) => call.to_string(),
-            At::Pipe(pipe) => pipe.to_string(),
-            At::Command(command) => command.to_string(),
-            At::Operand(operand) => operand.to_string(),
+            Location::Node(node) => node.to_string(),
+            Location::Branch(branch) => branch.to_string(),
+            Location::Call(call) => call.to_string(),
+            Location::Pipe(pipe) => pipe.to_string(),
+            Location::Command(command) => command.to_string(),
+            Location::Operand(operand) => operand.to_string(),
         }
     }
 }
 
 /// Boxed: the error is large and rare.
-pub(super) type Run<T> = Result<T, Box<ExecError>>;
+pub(super) type ExecResult<T> = Result<T, Box<ExecError>>;
 
 /// Control flow after a node. `Break` and `Continue` leave the innermost `range` body.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,21 +56,21 @@ enum Flow {
 }
 
 /// The state of one rendering.
-pub(super) struct State<'t> {
+pub(super) struct Renderer<'t> {
     pub(super) template: &'t Template,
     /// The name of the template being executed.
     current: &'t str,
-    at: Option<At<'t>>,
+    at: Option<Location<'t>>,
     variables: Vec<(&'t str, Item)>,
     out: String,
     steps: usize,
     depth: usize,
 }
 
-impl<'t> State<'t> {
+impl<'t> Renderer<'t> {
     pub(super) fn run(template: &'t Template, data: &Value) -> (String, Option<ExecError>) {
         let dot = Item::new(data.clone());
-        let mut state = State {
+        let mut state = Renderer {
             template,
             current: &template.name,
             at: None,
@@ -85,12 +86,12 @@ impl<'t> State<'t> {
         (state.out, result.err().map(|error| *error))
     }
 
-    pub(super) fn at(&mut self, at: At<'t>) {
+    pub(super) fn at(&mut self, at: Location<'t>) {
         self.at = Some(at);
     }
 
     pub(super) fn error(&self, message: impl Into<String>) -> Box<ExecError> {
-        let (pos, context) = self.at.map_or((0, String::new()), |at| (at.pos(), at.shown()));
+        let (pos, context) = self.at.map_or((0, String::new()), |at| (at.pos(), at.display()));
         let before = &self.template.text[..pos];
         let line = 1 + before.matches('\n').count();
         let column = pos - before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -102,19 +103,19 @@ impl<'t> State<'t> {
         })
     }
 
-    pub(super) fn fail<T>(&self, message: impl Into<String>) -> Run<T> {
+    pub(super) fn fail<T>(&self, message: impl Into<String>) -> ExecResult<T> {
         Err(self.error(message))
     }
 
     /// Counts a step of work, so that no template runs forever.
-    pub(super) fn step(&mut self) -> Run<()> {
+    pub(super) fn step(&mut self) -> ExecResult<()> {
         self.steps += 1;
         let max = self.template.limits.steps_max;
         if self.steps > max { self.fail(format!("exceeded maximum of {max} steps")) } else { Ok(()) }
     }
 
     /// Runs `work` one level deeper, so that no template exhausts the stack.
-    pub(super) fn deeper<T>(&mut self, work: impl FnOnce(&mut Self) -> Run<T>) -> Run<T> {
+    pub(super) fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> ExecResult<T>) -> ExecResult<T> {
         let max = self.template.limits.depth_max;
         if self.depth == max {
             return self.fail(format!("exceeded maximum template depth ({max})"));
@@ -125,7 +126,7 @@ impl<'t> State<'t> {
         result
     }
 
-    pub(super) fn check_size(&self, bytes: usize) -> Run<()> {
+    pub(super) fn check_size(&self, bytes: usize) -> ExecResult<()> {
         let max = self.template.limits.bytes_max;
         if bytes > max { self.fail(format!("exceeded maximum of {max} bytes")) } else { Ok(()) }
     }
@@ -134,14 +135,14 @@ impl<'t> State<'t> {
         self.variables.push((name, item));
     }
 
-    pub(super) fn variable(&self, name: &str) -> Run<Item> {
+    pub(super) fn variable(&self, name: &str) -> ExecResult<Item> {
         match self.variables.iter().rev().find(|(known, _)| *known == name) {
             Some((_, item)) => Ok(item.clone()),
             None => self.fail(format!("undefined variable: {name}")),
         }
     }
 
-    pub(super) fn assign(&mut self, name: &str, item: Item) -> Run<()> {
+    pub(super) fn assign(&mut self, name: &str, item: Item) -> ExecResult<()> {
         match self.variables.iter_mut().rev().find(|(known, _)| *known == name) {
             Some((_, value)) => {
                 *value = item;
@@ -151,13 +152,13 @@ impl<'t> State<'t> {
         }
     }
 
-    fn write(&mut self, text: &str) -> Run<()> {
+    fn write(&mut self, text: &str) -> ExecResult<()> {
         self.check_size(self.out.len() + text.len())?;
         self.out.push_str(text);
         Ok(())
     }
 
-    fn body(&mut self, dot: &Item, nodes: &'t [Node]) -> Run<Flow> {
+    fn body(&mut self, dot: &Item, nodes: &'t [Node]) -> ExecResult<Flow> {
         for node in nodes {
             self.step()?;
             let flow = self.node(dot, node)?;
@@ -168,35 +169,35 @@ impl<'t> State<'t> {
         Ok(Flow::Next)
     }
 
-    fn node(&mut self, dot: &Item, node: &'t Node) -> Run<Flow> {
-        self.at(At::Node(node));
+    fn node(&mut self, dot: &Item, node: &'t Node) -> ExecResult<Flow> {
+        self.at(Location::Node(node));
         match node {
             Node::Text { text, .. } => self.write(text)?,
             Node::Action { pipe, .. } => {
                 let item = self.pipeline(dot, pipe)?;
                 if pipe.variables.is_empty() {
-                    self.at(At::Node(node));
+                    self.at(Location::Node(node));
                     self.print(node, &item)?;
                 }
             }
             Node::Branch(branch) => {
                 // Variables declared in a control structure go out of scope at its end.
                 let mark = self.variables.len();
-                let flow = self.deeper(|s| match branch.kind {
+                let flow = self.nested(|s| match branch.kind {
                     BranchKind::Range => s.range(dot, branch),
                     BranchKind::If | BranchKind::With => s.if_or_with(dot, branch),
                 })?;
                 self.variables.truncate(mark);
                 return Ok(flow);
             }
-            Node::Template(call) => self.deeper(|s| s.call_template(dot, call))?,
+            Node::Template(call) => self.nested(|s| s.call_template(dot, call))?,
             Node::Break { .. } => return Ok(Flow::Break),
             Node::Continue { .. } => return Ok(Flow::Continue),
         }
         Ok(Flow::Next)
     }
 
-    fn print(&mut self, node: &Node, item: &Item) -> Run<()> {
+    fn print(&mut self, node: &Node, item: &Item) -> ExecResult<()> {
         let text = match &item.value {
             Value::Function(function) => {
                 return self.fail(format!("can't print {node} of type {}", function.go_type()));
@@ -206,7 +207,7 @@ impl<'t> State<'t> {
         self.write(&text)
     }
 
-    fn if_or_with(&mut self, dot: &Item, branch: &'t Branch) -> Run<Flow> {
+    fn if_or_with(&mut self, dot: &Item, branch: &'t Branch) -> ExecResult<Flow> {
         let item = self.pipeline(dot, &branch.pipe)?;
         if item.value.is_true() {
             let dot = if branch.kind == BranchKind::With { &item } else { dot };
@@ -216,15 +217,15 @@ impl<'t> State<'t> {
         }
     }
 
-    fn else_body(&mut self, dot: &Item, branch: &'t Branch) -> Run<Flow> {
+    fn else_body(&mut self, dot: &Item, branch: &'t Branch) -> ExecResult<Flow> {
         match &branch.else_body {
             Some(body) => self.body(dot, body),
             None => Ok(Flow::Next),
         }
     }
 
-    fn range(&mut self, dot: &Item, branch: &'t Branch) -> Run<Flow> {
-        self.at(At::Branch(branch));
+    fn range(&mut self, dot: &Item, branch: &'t Branch) -> ExecResult<Flow> {
+        self.at(Location::Branch(branch));
         let item = self.pipeline(dot, &branch.pipe)?;
         let count = match item.value.basic() {
             Value::Int(n) => u64::try_from(*n).unwrap_or(0),
@@ -277,7 +278,7 @@ impl<'t> State<'t> {
     }
 
     /// Runs the body once. A single variable receives the element; two receive the index and the element.
-    fn iteration(&mut self, branch: &'t Branch, index: Item, element: Item) -> Run<Flow> {
+    fn iteration(&mut self, branch: &'t Branch, index: Item, element: Item) -> ExecResult<Flow> {
         self.step()?;
         let mark = self.variables.len();
         match branch.pipe.variables.as_slice() {
@@ -294,7 +295,7 @@ impl<'t> State<'t> {
     }
 
     /// Sets a variable of a `range`: the one declared `from_top` below `mark`, or an outer one.
-    fn set(&mut self, branch: &Branch, name: &str, mark: usize, from_top: usize, item: Item) -> Run<()> {
+    fn set(&mut self, branch: &Branch, name: &str, mark: usize, from_top: usize, item: Item) -> ExecResult<()> {
         if branch.pipe.assigns {
             return self.assign(name, item);
         }
@@ -302,8 +303,8 @@ impl<'t> State<'t> {
         Ok(())
     }
 
-    fn call_template(&mut self, dot: &Item, call: &'t TemplateCall) -> Run<()> {
-        self.at(At::Call(call));
+    fn call_template(&mut self, dot: &Item, call: &'t TemplateCall) -> ExecResult<()> {
+        self.at(Location::Call(call));
         let Some((name, body)) = self.template.trees.get_key_value(&call.name) else {
             return self.fail(format!("template {} not defined", quote(&call.name)));
         };

@@ -31,7 +31,7 @@ impl Flags {
     }
 
     /// Truncates `text` to the precision, counted in characters.
-    pub(super) fn cut<'t>(&self, text: &'t str) -> &'t str {
+    pub(super) fn truncate<'t>(&self, text: &'t str) -> &'t str {
         match self.precision.and_then(|max| text.char_indices().nth(max)) {
             Some((end, _)) => &text[..end],
             None => text,

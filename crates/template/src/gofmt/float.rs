@@ -59,9 +59,9 @@ fn general(value: f64, precision: Option<usize>) -> String {
     // Go switches to exponent form when the exponent reaches the precision, which defaults to six. The threshold drops to the digit count
     // if those digits cover the integer part.
     let threshold = match digits_max {
-        Some(wanted) => {
-            let wanted = i32::try_from(wanted).unwrap_or(i32::MAX);
-            if wanted > count && count >= point { count } else { wanted }
+        Some(limit) => {
+            let limit = i32::try_from(limit).unwrap_or(i32::MAX);
+            if limit > count && count >= point { count } else { limit }
         }
         None => 6,
     };
@@ -134,8 +134,8 @@ fn hex(value: f64, precision: Option<usize>) -> String {
     }
     let mut digits = format!("{:015x}", fraction & ((1 << 60) - 1));
     match precision {
-        Some(wanted) if wanted < digits.len() => digits.truncate(wanted),
-        Some(wanted) => digits.extend(std::iter::repeat_n('0', wanted - digits.len())),
+        Some(limit) if limit < digits.len() => digits.truncate(limit),
+        Some(limit) => digits.extend(std::iter::repeat_n('0', limit - digits.len())),
         None => digits.truncate(digits.trim_end_matches('0').len()),
     }
     let dot = if digits.is_empty() { "" } else { "." };

@@ -38,7 +38,7 @@ impl Printer {
             (Value::Nil, _) => self.bad_verb(None, verb),
             (_, 'T') => {
                 let name = value.type_name();
-                self.padded(self.flags.cut(&name).to_string().as_str());
+                self.padded(self.flags.truncate(&name).to_string().as_str());
             }
             (Value::NilPointer(_), 'p') => {
                 let prefix = if self.flags.sharp { "" } else { "0x" };
@@ -143,7 +143,7 @@ impl Printer {
                 'q' => self.print_quoted(&String::from_utf8_lossy(&bytes)),
                 _ => {
                     let text = String::from_utf8_lossy(&bytes);
-                    self.padded(self.flags.cut(&text).to_string().as_str());
+                    self.padded(self.flags.truncate(&text).to_string().as_str());
                 }
             };
         }
@@ -214,7 +214,7 @@ impl Printer {
     fn print_text(&mut self, value: &Value, text: &str, verb: char) {
         match verb {
             'v' if self.flags.sharp_v => self.print_quoted(text),
-            'v' | 's' => self.padded(self.flags.cut(text).to_string().as_str()),
+            'v' | 's' => self.padded(self.flags.truncate(text).to_string().as_str()),
             'q' => self.print_quoted(text),
             'x' | 'X' => self.print_hex(text.as_bytes(), verb == 'X'),
             _ => self.bad_verb(Some(value), verb),
@@ -222,7 +222,7 @@ impl Printer {
     }
 
     fn print_quoted(&mut self, text: &str) {
-        let text = self.flags.cut(text);
+        let text = self.flags.truncate(text);
         let quoted = if self.flags.sharp && can_backquote(text) {
             format!("`{text}`")
         } else if self.flags.plus {
@@ -374,21 +374,21 @@ fn with_point(text: &str, verb: char, precision: Option<usize>) -> String {
         _ => text.find(['e', 'E']),
     };
     let (number, tail) = text.split_at(tail_at.unwrap_or(text.len()));
-    let mut wanted = match verb {
+    let mut zeros = match verb {
         'v' | 'g' | 'G' | 'x' => precision.unwrap_or(6),
         _ => 0,
     };
     let digits = number.chars().filter(|c| *c != '.');
     let significant = digits.skip_while(|c| *c == '0').count();
-    wanted = wanted.saturating_sub(significant);
+    zeros = zeros.saturating_sub(significant);
     let mut text = number.to_string();
     if !number.contains('.') {
         if number == "0" {
-            wanted = wanted.saturating_sub(1);
+            zeros = zeros.saturating_sub(1);
         }
         text.push('.');
     }
-    text.push_str(&"0".repeat(wanted));
+    text.push_str(&"0".repeat(zeros));
     text.push_str(tail);
     text
 }

@@ -8,7 +8,7 @@ use crate::value::Value;
 const NUMBER_MAX: i64 = 1_000_000;
 
 pub(super) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Option<String> {
-    let mut state = State { rest: format, values, next: 0, reordered: false, good_index: true, printer: Printer::default() };
+    let mut state = FormatParser { rest: format, values, next: 0, reordered: false, good_index: true, printer: Printer::default() };
     let mut any_reordered = false;
     while let Some(at) = state.rest.find('%') {
         state.printer.push_str(&state.rest[..at]);
@@ -27,7 +27,7 @@ pub(super) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Optio
     (text.len() <= bytes_max).then_some(text)
 }
 
-struct State<'f> {
+struct FormatParser<'f> {
     rest: &'f str,
     values: &'f [Value],
     /// Index of the next argument.
@@ -38,7 +38,7 @@ struct State<'f> {
     printer: Printer,
 }
 
-impl<'f> State<'f> {
+impl<'f> FormatParser<'f> {
     /// Prints one verb; the `%` is already read.
     fn verb(&mut self) {
         self.printer.flags = Flags::default();

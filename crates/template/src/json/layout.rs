@@ -8,13 +8,13 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
     let mut out = String::with_capacity(json.len() * 2);
     let mut depth = 0usize;
     let mut opened = false;
-    for piece in Pieces::of(json) {
-        let closes = matches!(piece, "]" | "}");
+    for token in Tokens::new(json) {
+        let closes = matches!(token, "]" | "}");
         if opened && !closes {
             depth += 1;
             new_line(&mut out, indent, depth);
         }
-        match piece {
+        match token {
             "{" | "[" => {}
             "," => {
                 out.push(',');
@@ -31,8 +31,8 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
             }
             _ => {}
         }
-        opened = matches!(piece, "{" | "[");
-        out.push_str(piece);
+        opened = matches!(token, "{" | "[");
+        out.push_str(token);
     }
     Ok(out)
 }
@@ -40,7 +40,7 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
 /// Removes all space between members.
 pub fn compact(json: &str) -> Result<String, JsonError> {
     parse(json)?;
-    Ok(Pieces::of(json).collect())
+    Ok(Tokens::new(json).collect())
 }
 
 fn new_line(out: &mut String, indent: &str, depth: usize) {
@@ -51,17 +51,17 @@ fn new_line(out: &mut String, indent: &str, depth: usize) {
 }
 
 /// Splits valid JSON into punctuation, strings and other literals.
-struct Pieces<'t> {
+struct Tokens<'t> {
     rest: &'t str,
 }
 
-impl<'t> Pieces<'t> {
-    fn of(json: &'t str) -> Pieces<'t> {
-        Pieces { rest: json }
+impl<'t> Tokens<'t> {
+    fn new(json: &'t str) -> Tokens<'t> {
+        Tokens { rest: json }
     }
 }
 
-impl<'t> Iterator for Pieces<'t> {
+impl<'t> Iterator for Tokens<'t> {
     type Item = &'t str;
 
     fn next(&mut self) -> Option<&'t str> {
@@ -72,9 +72,9 @@ impl<'t> Iterator for Pieces<'t> {
             b'"' => string_len(self.rest),
             _ => self.rest.find(['{', '}', '[', ']', ',', ':', ' ', '\t', '\r', '\n']).unwrap_or(self.rest.len()),
         };
-        let (piece, rest) = self.rest.split_at(len);
+        let (token, rest) = self.rest.split_at(len);
         self.rest = rest;
-        Some(piece)
+        Some(token)
     }
 }
 

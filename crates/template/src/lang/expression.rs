@@ -3,11 +3,11 @@
 use super::ast::{Command, NumberLiteral, Operand, Pipe};
 use super::lexer::{Kind, Token};
 use super::literal;
-use super::parser::{Parsed, Parser};
+use super::parser::{ParseResult, Parser};
 use crate::gofmt::quote;
 
 impl Parser<'_> {
-    pub(super) fn pipeline(&mut self, context: &str, end: Kind) -> Parsed<Pipe> {
+    pub(super) fn pipeline(&mut self, context: &str, end: Kind) -> ParseResult<Pipe> {
         let pos = self.peek_non_space().pos;
         let mut pipe = Pipe { pos, assigns: false, variables: Vec::new(), commands: Vec::new() };
         self.declarations(&mut pipe, context)?;
@@ -30,7 +30,7 @@ impl Parser<'_> {
                 | Kind::String
                 | Kind::Variable
                 | Kind::LeftParen => {
-                    self.back(token);
+                    self.push_back(token);
                     let command = self.command()?;
                     pipe.commands.push(command);
                 }
@@ -40,7 +40,7 @@ impl Parser<'_> {
     }
 
     /// `$x :=`, `$x =`, and `$i, $e :=` for `range`.
-    fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Parsed<()> {
+    fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> ParseResult<()> {
         while self.peek_non_space().kind == Kind::Variable {
             let variable = self.next();
             // A space is a token of its own and must be put back too if this is an argument.
@@ -63,11 +63,11 @@ impl Parser<'_> {
                     }
                 }
                 _ => {
-                    self.back(next);
+                    self.push_back(next);
                     if after.kind == Kind::Space {
-                        self.back(after);
+                        self.push_back(after);
                     }
-                    self.back(variable);
+                    self.push_back(variable);
                     return Ok(());
                 }
             }
@@ -80,7 +80,7 @@ impl Parser<'_> {
         pipe.variables.push(variable.text);
     }
 
-    fn check_pipeline(&self, pipe: &Pipe, context: &str) -> Parsed<()> {
+    fn check_pipeline(&self, pipe: &Pipe, context: &str) -> ParseResult<()> {
         if pipe.commands.is_empty() {
             return self.error(format!("missing value for {context}"));
         }
@@ -95,7 +95,7 @@ impl Parser<'_> {
     }
 
     /// Parses the operands of one command. Consumes a following `|`, but not the end of the pipeline.
-    fn command(&mut self) -> Parsed<Command> {
+    fn command(&mut self) -> ParseResult<Command> {
         let pos = self.peek_non_space().pos;
         let mut words = Vec::new();
         loop {
@@ -106,7 +106,7 @@ impl Parser<'_> {
             let token = self.next();
             match token.kind {
                 Kind::Space => continue,
-                Kind::RightDelim | Kind::RightParen => self.back(token),
+                Kind::RightDelim | Kind::RightParen => self.push_back(token),
                 Kind::Pipe => {}
                 _ => return self.unexpected(&token, "operand"),
             }
@@ -119,7 +119,7 @@ impl Parser<'_> {
     }
 
     /// Parses a term and its field accesses. Returns `None` if no operand follows.
-    fn operand(&mut self) -> Parsed<Option<Operand>> {
+    fn operand(&mut self) -> ParseResult<Option<Operand>> {
         let Some(term) = self.term()? else {
             return Ok(None);
         };
@@ -148,7 +148,7 @@ impl Parser<'_> {
         }))
     }
 
-    fn term(&mut self) -> Parsed<Option<Operand>> {
+    fn term(&mut self) -> ParseResult<Option<Operand>> {
         let token = self.next_non_space();
         let pos = token.pos;
         Ok(Some(match token.kind {
@@ -178,13 +178,13 @@ impl Parser<'_> {
                 Operand::Text { pos, quoted: token.text, text }
             }
             _ => {
-                self.back(token);
+                self.push_back(token);
                 return Ok(None);
             }
         }))
     }
 
-    fn number(&self, token: &Token) -> Parsed<NumberLiteral> {
+    fn number(&self, token: &Token) -> ParseResult<NumberLiteral> {
         literal::number(token.kind, &token.text).or_else(|reason| self.error(reason))
     }
 }

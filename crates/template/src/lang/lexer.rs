@@ -93,7 +93,7 @@ pub(crate) struct Token {
 
 impl Token {
     /// Formats the token for error messages.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn display(&self) -> String {
         match self.kind {
             Kind::Eof => "EOF".into(),
             Kind::Error => self.text.clone(),

@@ -31,7 +31,7 @@ pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
     number.uint = unsigned(text);
     number.int = signed(text);
     if number.int == Some(0) {
-        number.uint = Some(0); // -0 is no unsigned number to the reader.
+        number.uint = Some(0); // `unsigned` rejects "-0".
     }
     match (number.int, number.uint) {
         (Some(n), _) => number.float = Some(n as f64),

@@ -20,7 +20,7 @@ pub(crate) fn parse(name: &str, text: &str, is_function: &dyn Fn(&str) -> bool) 
     let mut parser = Parser {
         name,
         lexer: Lexer::new(text),
-        ahead: Vec::new(),
+        lookahead: Vec::new(),
         last_line: 1,
         scope: Scope::new(),
         nesting: 0,
@@ -50,7 +50,7 @@ pub(super) struct Parser<'t> {
     name: &'t str,
     lexer: Lexer<'t>,
     /// A stack of pushed-back tokens.
-    ahead: Vec<Token>,
+    lookahead: Vec<Token>,
     /// The line of the lexer's last token, for errors.
     last_line: usize,
     pub(super) scope: Scope,
@@ -66,7 +66,7 @@ enum Terminator {
 }
 
 impl Terminator {
-    fn shown(&self) -> &'static str {
+    fn display(&self) -> &'static str {
         match self {
             Terminator::End => "{{end}}",
             Terminator::Else => "{{else}}",
@@ -79,11 +79,11 @@ enum Item {
     Terminator(Terminator),
 }
 
-pub(super) type Parsed<T> = Result<T, ParseError>;
+pub(super) type ParseResult<T> = Result<T, ParseError>;
 
 impl Parser<'_> {
     pub(super) fn next(&mut self) -> Token {
-        if let Some(token) = self.ahead.pop() {
+        if let Some(token) = self.lookahead.pop() {
             return token;
         }
         let token = self.lexer.next_token();
@@ -91,16 +91,16 @@ impl Parser<'_> {
         token
     }
 
-    pub(super) fn back(&mut self, token: Token) {
-        self.ahead.push(token);
+    pub(super) fn push_back(&mut self, token: Token) {
+        self.lookahead.push(token);
     }
 
     pub(super) fn peek(&mut self) -> &Token {
-        if self.ahead.is_empty() {
+        if self.lookahead.is_empty() {
             let token = self.next();
-            self.ahead.push(token);
+            self.lookahead.push(token);
         }
-        &self.ahead[self.ahead.len() - 1]
+        &self.lookahead[self.lookahead.len() - 1]
     }
 
     pub(super) fn next_non_space(&mut self) -> Token {
@@ -114,17 +114,17 @@ impl Parser<'_> {
 
     pub(super) fn peek_non_space(&mut self) -> &Token {
         let token = self.next_non_space();
-        self.back(token);
+        self.push_back(token);
         self.peek()
     }
 
-    pub(super) fn error<T>(&self, message: impl Into<String>) -> Parsed<T> {
+    pub(super) fn error<T>(&self, message: impl Into<String>) -> ParseResult<T> {
         Err(ParseError { name: self.name.to_string(), line: self.last_line, message: message.into() })
     }
 
-    pub(super) fn unexpected<T>(&self, token: &Token, context: &str) -> Parsed<T> {
+    pub(super) fn unexpected<T>(&self, token: &Token, context: &str) -> ParseResult<T> {
         if token.kind != Kind::Error {
-            return self.error(format!("unexpected {} in {context}", token.shown()));
+            return self.error(format!("unexpected {} in {context}", token.display()));
         }
         let mut message = token.text.clone();
         let started = self.scope.action_line;
@@ -136,13 +136,13 @@ impl Parser<'_> {
         self.error(message)
     }
 
-    fn expect(&mut self, kind: Kind, context: &str) -> Parsed<Token> {
+    fn expect(&mut self, kind: Kind, context: &str) -> ParseResult<Token> {
         let token = self.next_non_space();
         if token.kind == kind { Ok(token) } else { self.unexpected(&token, context) }
     }
 
     /// Runs `parse` one level deeper.
-    pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.nesting == NESTING_MAX {
             return self.error(format!("exceeded maximum nesting depth ({NESTING_MAX})"));
         }
@@ -152,14 +152,14 @@ impl Parser<'_> {
         result
     }
 
-    fn in_new_scope<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn in_new_scope<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         let outer = std::mem::replace(&mut self.scope, Scope::new());
         let result = self.nested(parse);
         self.scope = outer;
         result
     }
 
-    fn add(&mut self, name: &str, body: Vec<Node>) -> Parsed<()> {
+    fn add(&mut self, name: &str, body: Vec<Node>) -> ParseResult<()> {
         match self.trees.get(name) {
             Some(existing) if !is_empty_body(existing) => {
                 if is_empty_body(&body) {
@@ -174,7 +174,7 @@ impl Parser<'_> {
         }
     }
 
-    fn top_level(&mut self) -> Parsed<Vec<Node>> {
+    fn top_level(&mut self) -> ParseResult<Vec<Node>> {
         let mut body = Vec::new();
         while self.peek().kind != Kind::Eof {
             if self.peek().kind == Kind::LeftDelim {
@@ -184,33 +184,33 @@ impl Parser<'_> {
                     self.in_new_scope(Self::definition)?;
                     continue;
                 }
-                self.back(token);
-                self.back(delim);
+                self.push_back(token);
+                self.push_back(delim);
             }
             match self.text_or_action()? {
                 Item::Node(node) => body.push(node),
                 Item::Terminator(end) => {
-                    return self.error(format!("unexpected {}", end.shown()));
+                    return self.error(format!("unexpected {}", end.display()));
                 }
             }
         }
         Ok(body)
     }
 
-    fn definition(&mut self) -> Parsed<()> {
+    fn definition(&mut self) -> ParseResult<()> {
         const CONTEXT: &str = "define clause";
         let token = self.next_non_space();
         let name = self.template_name(&token, CONTEXT)?;
         self.expect(Kind::RightDelim, CONTEXT)?;
         let (body, end) = self.item_list()?;
         if !matches!(end, Terminator::End) {
-            return self.error(format!("unexpected {} in {CONTEXT}", end.shown()));
+            return self.error(format!("unexpected {} in {CONTEXT}", end.display()));
         }
         self.add(&name, body)
     }
 
     /// Nodes up to an `{{end}}` or `{{else}}`.
-    fn item_list(&mut self) -> Parsed<(Vec<Node>, Terminator)> {
+    fn item_list(&mut self) -> ParseResult<(Vec<Node>, Terminator)> {
         let mut list = Vec::new();
         while self.peek_non_space().kind != Kind::Eof {
             match self.text_or_action()? {
@@ -221,7 +221,7 @@ impl Parser<'_> {
         self.error("unexpected EOF")
     }
 
-    fn text_or_action(&mut self) -> Parsed<Item> {
+    fn text_or_action(&mut self) -> ParseResult<Item> {
         let token = self.next_non_space();
         match token.kind {
             Kind::Text => Ok(Item::Node(Node::Text { pos: token.pos, text: token.text })),
@@ -237,7 +237,7 @@ impl Parser<'_> {
         }
     }
 
-    fn action(&mut self) -> Parsed<Item> {
+    fn action(&mut self) -> ParseResult<Item> {
         let token = self.next_non_space();
         let node = match token.kind {
             Kind::End => {
@@ -247,11 +247,11 @@ impl Parser<'_> {
             Kind::Else => return self.else_control(),
             Kind::Block => self.block()?,
             Kind::Break => {
-                self.leave_range("{{break}}")?;
+                self.loop_control("{{break}}")?;
                 Node::Break { pos: token.pos }
             }
             Kind::Continue => {
-                self.leave_range("{{continue}}")?;
+                self.loop_control("{{continue}}")?;
                 Node::Continue { pos: token.pos }
             }
             Kind::If => self.nested(|p| p.control(BranchKind::If))?,
@@ -260,7 +260,7 @@ impl Parser<'_> {
             Kind::Template => self.template_call()?,
             _ => {
                 let pos = token.pos;
-                self.back(token);
+                self.push_back(token);
                 // Variables declared here last until the enclosing "end".
                 Node::Action { pos, pipe: self.pipeline("command", Kind::RightDelim)? }
             }
@@ -268,7 +268,7 @@ impl Parser<'_> {
         Ok(Item::Node(node))
     }
 
-    fn leave_range(&mut self, word: &str) -> Parsed<()> {
+    fn loop_control(&mut self, word: &str) -> ParseResult<()> {
         self.expect(Kind::RightDelim, word)?;
         if self.scope.range_depth == 0 {
             return self.error(format!("{word} outside {{{{range}}}}"));
@@ -276,7 +276,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn else_control(&mut self) -> Parsed<Item> {
+    fn else_control(&mut self) -> ParseResult<Item> {
         // For "else if" and "else with", `else_body` consumes the second keyword.
         if !matches!(self.peek_non_space().kind, Kind::If | Kind::With) {
             self.expect(Kind::RightDelim, "else")?;
@@ -284,7 +284,7 @@ impl Parser<'_> {
         Ok(Item::Terminator(Terminator::Else))
     }
 
-    fn control(&mut self, kind: BranchKind) -> Parsed<Node> {
+    fn control(&mut self, kind: BranchKind) -> ParseResult<Node> {
         let context = match kind {
             BranchKind::If => "if",
             BranchKind::With => "with",
@@ -308,11 +308,11 @@ impl Parser<'_> {
     }
 
     /// Parses the body after `{{else}}`. `{{else if}}` becomes a nested `if`.
-    fn else_body(&mut self, kind: BranchKind) -> Parsed<Vec<Node>> {
+    fn else_body(&mut self, kind: BranchKind) -> ParseResult<Vec<Node>> {
         let same = match kind {
             BranchKind::If => Kind::If,
             BranchKind::With => Kind::With,
-            BranchKind::Range => Kind::RightDelim, // Has no such form; never next here.
+            BranchKind::Range => Kind::RightDelim, // `else range` does not exist, so this never matches.
         };
         if self.peek().kind == same {
             self.next();
@@ -321,11 +321,11 @@ impl Parser<'_> {
         let (body, end) = self.item_list()?;
         match end {
             Terminator::End => Ok(body),
-            Terminator::Else => self.error(format!("expected end; found {}", end.shown())),
+            Terminator::Else => self.error(format!("expected end; found {}", end.display())),
         }
     }
 
-    fn block(&mut self) -> Parsed<Node> {
+    fn block(&mut self) -> ParseResult<Node> {
         const CONTEXT: &str = "block clause";
         let token = self.next_non_space();
         let name = self.template_name(&token, CONTEXT)?;
@@ -334,13 +334,13 @@ impl Parser<'_> {
         let (body, end) = self.in_new_scope(Self::item_list)?;
         if !matches!(end, Terminator::End) {
             self.last_line = line;
-            return self.error(format!("unexpected {} in {CONTEXT}", end.shown()));
+            return self.error(format!("unexpected {} in {CONTEXT}", end.display()));
         }
         self.add(&name, body)?;
         Ok(Node::Template(TemplateCall { pos: token.pos, name, pipe: Some(pipe) }))
     }
 
-    fn template_call(&mut self) -> Parsed<Node> {
+    fn template_call(&mut self) -> ParseResult<Node> {
         const CONTEXT: &str = "template clause";
         let token = self.next_non_space();
         let name = self.template_name(&token, CONTEXT)?;
@@ -348,13 +348,13 @@ impl Parser<'_> {
         let pipe = if next.kind == Kind::RightDelim {
             None
         } else {
-            self.back(next);
+            self.push_back(next);
             Some(self.pipeline(CONTEXT, Kind::RightDelim)?)
         };
         Ok(Node::Template(TemplateCall { pos: token.pos, name, pipe }))
     }
 
-    fn template_name(&self, token: &Token, context: &str) -> Parsed<String> {
+    fn template_name(&self, token: &Token, context: &str) -> ParseResult<String> {
         match token.kind {
             Kind::String | Kind::RawString => literal::string(&token.text).or_else(|reason| self.error(reason)),
             _ => self.unexpected(token, context),

@@ -45,7 +45,7 @@ fn service_templates_see_service_node_and_task() {
 }
 
 #[test]
-fn service_templates_refuse_what_is_not_there() {
+fn service_templates_reject_unknown_names() {
     for (template, error) in [
         ("{{.Nope}}", "template: expansion:1:2: executing \"expansion\" at <.Nope>: can't evaluate field Nope in type *template.Context"),
         (
@@ -95,7 +95,7 @@ fn methods_and_functions_as_values_can_be_called() {
 }
 
 #[test]
-fn durations_print_like_gos() {
+fn durations_print_as_in_go() {
     let data = Struct::new("P").field("Delay", Value::duration(5_000_000_000)).into();
     assert_eq!(
         render("{{.Delay}} {{.Delay.Seconds}} {{json .Delay}} {{printf \"%d\" .Delay}} {{.Delay.String}}", &data).unwrap(),
@@ -106,13 +106,13 @@ fn durations_print_like_gos() {
 #[test]
 fn output_up_to_an_error_is_kept_on_request() {
     let template = Template::parse("a{{1}}{{index \"x\" 9}}b", &Functions::new()).unwrap();
-    let (text, error) = template.render_partly(&Value::Nil);
+    let (text, error) = template.render_partial(&Value::Nil);
     assert_eq!(text, "a1");
     assert!(error.unwrap().message.contains("index out of range: 9"));
 }
 
 #[test]
-fn hostile_templates_end() {
+fn hostile_templates_hit_a_limit() {
     let doubling = r#"{{$x := "aaaaaaaaaaaaaaaa"}}{{range 64}}{{$x = print $x $x}}{{end}}"#;
     let recursion = r#"{{define "x"}}{{if true}}{{template "x" .}}{{end}}{{end}}{{template "x"}}"#;
     for (template, message) in [

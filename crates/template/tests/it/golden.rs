@@ -1,4 +1,4 @@
-//! Templates and what the docker client (28.2, Go 1.24) printed for them.
+//! Compares template output with recordings of the docker CLI (28.2, Go 1.24).
 //!
 //! The files in `golden/` were recorded by running `docker volume inspect --format …` (typed data)
 //! and `docker config inspect --format …` (raw data, after the typed attempt failed) against a
@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use serde_json::json;
-use swarm_template::{Inspector, List, Map, Named, Struct, Value};
+use swarm_template::{Inspector, List, Map, NamedValue, Struct, Value};
 
 fn status() -> serde_json::Value {
     json!({
@@ -129,5 +129,5 @@ fn generated_templates_print_what_docker_prints() {
 fn values_can_be_shared_between_threads() {
     fn assert_shareable<T: Send + Sync>() {}
     assert_shareable::<Value>();
-    assert_shareable::<Arc<Named>>();
+    assert_shareable::<Arc<NamedValue>>();
 }

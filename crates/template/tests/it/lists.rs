@@ -97,7 +97,7 @@ fn quiet_replaces_the_keywords_only() {
 }
 
 #[test]
-fn unfit_formats_are_errors() {
+fn invalid_formats_are_errors() {
     let unknown =
         "template parsing error: template: :1:12: executing \"\" at <.Foo>: can't evaluate field Foo in type *formatter.volumeContext";
     assert_eq!(list(r"table {{.Name}}\t{{.Foo}}").unwrap_err(), unknown);
@@ -117,7 +117,7 @@ fn unfit_formats_are_errors() {
 }
 
 #[test]
-fn columns_last_as_long_as_lines_have_them() {
+fn columns_span_adjacent_lines() {
     assert_eq!(align_tabs("a\tb\tc"), "a         b         c");
     assert_eq!(align_tabs("a\tb\n"), "a         b\n");
     assert_eq!(align_tabs("long-long-long\tb\nplain\nx\ty"), "long-long-long   b\nplain\nx         y");

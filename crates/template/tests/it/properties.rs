@@ -6,7 +6,7 @@ use swarm_template::{
 };
 
 /// Fragments from which random templates are built.
-const PIECES: &[&str] = &[
+const FRAGMENTS: &[&str] = &[
     "{{",
     "}}",
     "{{-",
@@ -78,7 +78,7 @@ const PIECES: &[&str] = &[
 ];
 
 fn template_like() -> impl Strategy<Value = String> {
-    prop::collection::vec(prop::sample::select(PIECES), 0..24).prop_map(|pieces| pieces.concat())
+    prop::collection::vec(prop::sample::select(FRAGMENTS), 0..24).prop_map(|fragments| fragments.concat())
 }
 
 fn data() -> Value {
@@ -91,7 +91,7 @@ fn data() -> Value {
 fn run(text: &str) {
     let limits = Limits { steps_max: 2_000, bytes_max: 1 << 16, depth_max: 100 };
     if let Ok(template) = Template::parse(text, &client_functions()) {
-        let (output, _) = template.limits(limits).render_partly(&data());
+        let (output, _) = template.limits(limits).render_partial(&data());
         assert!(output.len() <= limits.bytes_max);
     }
     let _ = Template::parse(text, &service_functions());
@@ -132,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn durations_survive_being_written(nanos in any::<i64>()) {
+    fn durations_round_trip(nanos in any::<i64>()) {
         prop_assert_eq!(duration::parse(&duration::format(nanos)), Ok(nanos));
     }
 

@@ -34,7 +34,7 @@ fn durations_are_read_as_go_reads_them() {
 }
 
 #[test]
-fn wrong_durations_are_refused_in_gos_words() {
+fn invalid_durations_fail_with_go_messages() {
     for (text, error) in [
         ("x", r#"time: invalid duration "x""#),
         ("", r#"time: invalid duration """#),
@@ -78,7 +78,7 @@ fn durations_are_written_as_go_writes_them() {
 }
 
 #[test]
-fn long_durations_are_rounded_for_people() {
+fn human_durations_are_rounded() {
     for (nanos, text) in [
         (-5 * SECOND, "Less than a second"),
         (450_000_000, "Less than a second"),
@@ -168,7 +168,7 @@ fn memory_is_read_as_docker_reads_it() {
 }
 
 #[test]
-fn processors_are_exact_to_the_billionth() {
+fn cpu_counts_parse_exactly() {
     for (text, nanos) in [
         ("0.5", 500_000_000),
         ("1", 1_000_000_000),
