@@ -1,10 +1,10 @@
 //! Tests that each invalid input gets one clear error and changes nothing.
 
 mod bodies;
-mod later;
 mod names;
 mod specs;
 mod tasks;
+mod unsupported;
 mod updates;
 
 use anyhow::{Result, anyhow, ensure};
@@ -92,8 +92,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("version conflicts", updates::a_stale_version_is_refused),
                 ("one of two updates", updates::of_two_updates_at_once_one_wins),
                 ("renames and duplicates", updates::names_are_kept_and_unique),
-                ("unknown flags", later::unknown_flags_are_named),
-                ("what later versions do", later::late_fields_are_named),
+                ("unknown flags", unsupported::unknown_flags_are_named),
+                ("what later versions do", unsupported::late_fields_are_named),
                 ("names of nothing", names::names_that_match_nothing),
                 ("names of several", names::names_that_match_several),
                 ("filters", names::bad_filters_are_refused),

@@ -5,7 +5,7 @@
 
 mod compare;
 mod help;
-mod normal;
+mod normalize;
 mod script;
 mod side;
 

@@ -1,7 +1,7 @@
 //! Tests the unmodified docker CLI against our socket: Debian 12's version, and a newer one if it is installed.
 
 mod nodes;
-mod passed_through;
+mod passthrough;
 mod services;
 mod streams;
 mod swarm;
@@ -91,14 +91,14 @@ const CLUSTER: &[Check<Scene>] = &[
 ];
 
 const ENGINE: &[Check<Scene>] = &[
-    ("run and ps", passed_through::containers_run),
+    ("run and ps", passthrough::containers_run),
     ("exec and attach", streams::exec_and_attach_have_both_directions),
     ("logs -f and events", streams::logs_and_events_flow),
-    ("build and cp", passed_through::images_are_built_and_files_copied),
-    ("images, volumes and networks", passed_through::other_objects_are_dockerds),
-    ("stats", passed_through::stats_are_shown),
+    ("build and cp", passthrough::images_are_built_and_files_copied),
+    ("images, volumes and networks", passthrough::other_objects_are_dockerds),
+    ("stats", passthrough::stats_are_shown),
     ("TLS", tls::tcp_with_tls_serves_those_with_a_certificate),
-    ("the same answers", passed_through::answers_are_those_of_dockerd),
+    ("the same answers", passthrough::answers_are_those_of_dockerd),
     ("API versions", versions::engine_calls_in_every_version),
     ("refused API versions", versions::others_are_refused),
 ];

@@ -2,9 +2,9 @@
 //!
 //! No acknowledged write is lost, no rejected write appears later, and no container on a connected host is restarted.
 
-mod cut;
 mod kills;
-mod majority;
+mod partition;
+mod quorum;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -29,8 +29,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         set_up,
         &[
             ("leaders are killed", kills::leaders_are_killed),
-            ("the majority is lost", majority::is_lost),
-            ("the leader is cut off", cut::leader_is_cut_off),
+            ("the majority is lost", quorum::is_lost),
+            ("the leader is cut off", partition::leader_is_cut_off),
         ],
     )]
 }

@@ -1,6 +1,7 @@
 //! Runs every cluster test: `cluster-tests --help`.
 
 mod agents;
+mod autolock_and_ca;
 mod bad_input;
 mod clocks;
 mod conformance;
@@ -10,24 +11,23 @@ mod encrypted;
 mod examples;
 mod external_ca;
 mod failover;
-mod healing_hosts;
-mod healing_tasks;
+mod host_failures;
 mod ipv6;
 mod jobs;
 mod joining;
-mod locks_and_roots;
 mod logs;
-mod network_life;
+mod network_changes;
 mod newer_engine;
 mod nodes;
-mod objects;
 mod overlay;
 mod registry;
 mod restarts;
 mod roles;
+mod secrets_and_configs;
 mod services_container;
 mod services_lifecycle;
 mod stacks;
+mod task_failures;
 mod updates;
 
 use std::process::ExitCode;
@@ -36,18 +36,18 @@ fn main() -> ExitCode {
     // The longest scenarios come first, so that none of them runs alone at the end.
     let scenarios = [
         conformance::scenarios,
-        locks_and_roots::scenarios,
+        autolock_and_ca::scenarios,
         roles::scenarios,
         overlay::scenarios,
-        network_life::scenarios,
+        network_changes::scenarios,
         examples::scenarios,
-        healing_hosts::scenarios,
+        host_failures::scenarios,
         updates::scenarios,
         failover::scenarios,
         joining::scenarios,
         services_lifecycle::scenarios,
         services_container::scenarios,
-        healing_tasks::scenarios,
+        task_failures::scenarios,
         nodes::scenarios,
         docker_cli::scenarios,
         clocks::scenarios,
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
         jobs::scenarios,
         newer_engine::scenarios,
         docker_py::scenarios,
-        objects::scenarios,
+        secrets_and_configs::scenarios,
         stacks::scenarios,
     ];
     let scenarios: Vec<_> = scenarios.into_iter().flat_map(|of_module| of_module()).collect();

@@ -1,8 +1,6 @@
 //! Tests cluster networks with real containers on three hosts: reachability, client addresses, daemon failures and cleanup.
 
-#[path = "overlay/attachable.rs"]
 mod attachable;
-#[path = "overlay/faults.rs"]
 mod faults;
 
 use std::collections::BTreeSet;

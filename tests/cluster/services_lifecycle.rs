@@ -2,9 +2,9 @@
 
 mod changing;
 mod creating;
+mod listing;
 mod offline;
-mod placing;
-mod showing;
+mod placement;
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("quiet", creating::quiet),
                 ("progress of what cannot run", creating::progress_of_what_cannot_run),
                 ("global services", creating::global),
-                ("table of services", showing::table_of_services),
-                ("table of tasks", showing::table_of_tasks),
-                ("formats", showing::formats),
-                ("filters of services", showing::filters_of_services),
-                ("filters of tasks", showing::filters_of_tasks),
-                ("names, ids and prefixes", showing::names),
-                ("inspect", showing::inspect),
+                ("table of services", listing::table_of_services),
+                ("table of tasks", listing::table_of_tasks),
+                ("formats", listing::formats),
+                ("filters of services", listing::filters_of_services),
+                ("filters of tasks", listing::filters_of_tasks),
+                ("names, ids and prefixes", listing::names),
+                ("inspect", listing::inspect),
                 ("scale", changing::scale),
                 ("scale that is refused", changing::refused_scale),
                 ("update", changing::update_of_the_image),
@@ -47,14 +47,14 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             Order::Independent,
             || Cluster::formed(1, 2),
             &[
-                ("tasks are spread", placing::tasks_are_spread),
-                ("constraints", placing::constraints),
-                ("labels that change", placing::labels_that_change),
-                ("constraints that cannot be read", placing::refused_constraints),
-                ("maximum for each node", placing::maximum_for_each_node),
-                ("preferences", placing::preferences),
-                ("reservations", placing::reservations),
-                ("history", placing::history),
+                ("tasks are spread", placement::tasks_are_spread),
+                ("constraints", placement::constraints),
+                ("labels that change", placement::labels_that_change),
+                ("constraints that cannot be read", placement::refused_constraints),
+                ("maximum for each node", placement::maximum_for_each_node),
+                ("preferences", placement::preferences),
+                ("reservations", placement::reservations),
+                ("history", placement::history),
             ],
         ),
         Scenario::new(

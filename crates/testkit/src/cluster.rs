@@ -9,11 +9,11 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::agent::{AgentOptions, AgentProc};
-use crate::bed::Bed;
 use crate::faults::FaultInjector;
 use crate::host::{Host, tail};
 use crate::http::{Request, Response};
 use crate::output::Output;
+use crate::testbed::Bed;
 use crate::wait;
 
 /// How long the nodes may take to become ready.

@@ -10,7 +10,6 @@
 
 mod agent;
 mod archive;
-mod bed;
 mod capture;
 mod client;
 mod cluster;
@@ -23,10 +22,10 @@ mod images;
 mod output;
 mod process;
 mod switch;
+mod testbed;
 mod wait;
 
 pub use agent::{AgentOptions, AgentProc, bin_dir};
-pub use bed::{Bed, KeptBed, sweep_leftovers};
 pub use capture::{Capture, Frame};
 pub use client::{DockerClient, docker_client};
 pub use cluster::{Cluster, Role};
@@ -36,4 +35,5 @@ pub use http::{Request, Response};
 pub use images::{BUSYBOX, EXIT, HEALTH, SLEEP, WEB_1, WEB_2};
 pub use output::{COMMAND_DEADLINE, Output, run, run_with_input, run_within};
 pub use process::Process;
+pub use testbed::{Bed, KeptBed, sweep_leftovers};
 pub use wait::until;

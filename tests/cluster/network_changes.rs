@@ -1,7 +1,6 @@
 //! Tests cluster networks under load, during partitions and agent kills, and on hosts with strict firewalls.
 
-#[path = "network_life/cut_off.rs"]
-mod cut_off;
+mod convergence;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -36,12 +35,12 @@ const GRACEFUL: &str = "httpd -p 8080 -h /www; trap 'sleep 1; exit 0' TERM; whil
 const CHECKS: &[Check<Cluster>] = &[
     ("published ports work behind Docker's own DROP and strict filters", strict_hosts),
     ("an operator's own rules for published ports count", operators_rules),
-    ("a name leads to nobody whose task ended", cut_off::names_follow),
+    ("a name leads to nobody whose task ended", convergence::names_follow),
     ("internal networks have names and peers, and no way out", internal_network),
     ("the first instruction finds the others, by the template's settings, and a host name hides no service", resolver_settings),
     ("idle connections are remembered for hours", idle_connections),
     ("no request fails while a service is updated, scaled and drained", nothing_fails),
-    ("a node that was cut off knows the present tasks soon after it is back", cut_off::cut_off),
+    ("a node that was cut off knows the present tasks soon after it is back", convergence::cut_off),
     ("services come and go with an agent killed, and no address is lost", churn),
 ];
 

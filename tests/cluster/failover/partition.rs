@@ -9,7 +9,7 @@ use swarm_testkit::{Cluster, Request, Response};
 use swarm_tests::services::task_lines;
 use swarm_tests::{LATER, SOON};
 
-use super::majority::says_so;
+use super::quorum::says_so;
 use super::writer::{Written, everywhere, found, write_one};
 use super::{HOSTS, MANAGERS, REPLICAS, STEADY, WORKERS, leader, lives, open_sessions, sessions_unbroken, untouched};
 
