@@ -13,8 +13,8 @@ pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
     let first = cluster.host(1);
     let address = |host: &Host| format!("{}:{PORT}", host.ip());
     first.docker(&["swarm", "init", "--advertise-addr", &address(first), "--listen-addr", &address(first)])?.ok()?;
-    let count = cluster.bed().hosts().len();
-    for host in &cluster.bed().hosts()[1..] {
+    let count = cluster.testbed().hosts().len();
+    for host in &cluster.testbed().hosts()[1..] {
         let role = if host.number() <= managers { "manager" } else { "worker" };
         let token = first.docker(&["swarm", "join-token", "-q", role])?.ok()?;
         let own = address(host);

@@ -7,9 +7,9 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use swarm_testkit::{AgentOptions, AgentProc, Cluster, Output, Request, Role, SLEEP, bin_dir, run};
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::{Life, SOON, create_service, node_id, service_spec, task_containers, text_at, texts_at};
+use swarm_testkit::{AgentOptions, AgentProcess, Cluster, Output, Request, Role, SLEEP, bin_dir, run};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::{ContainerRun, TIMEOUT, create_service, node_id, service_spec, task_containers, text_at, texts_at};
 
 /// The replicas of the service that must stay undisturbed.
 const TASKS: usize = 4;
@@ -18,21 +18,21 @@ const STEADY: &str = "steady";
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
-            "agents that end",
-            Order::Sequence,
+            "agent restarts",
+            CheckOrder::Sequence,
             with_steady_tasks,
             &[
-                ("SIGTERM and SIGINT", signals_end_an_agent_in_order),
-                ("kill -9 of a worker's agent", a_killed_worker_agent_adopts),
+                ("SIGTERM and SIGINT", signals_stop_an_agent_gracefully),
+                ("kill -9 of a worker's agent", a_killed_worker_agent_adopts_its_containers),
                 ("kill -9 of a manager's agent", a_manager_outlives_its_agent),
                 ("kill -9 of agent and manager", agent_and_manager_die_together),
-                ("an ordered restart of a manager's host", a_manager_host_restarts_in_order),
+                ("a graceful restart of a manager's agent", a_managers_agent_restarts_gracefully),
                 ("a second agent on the same state", a_second_agent_is_refused),
             ],
         ),
         Scenario::new(
             "agent settings",
-            Order::Sequence,
+            CheckOrder::Sequence,
             || Cluster::formed(1, 1),
             &[
                 ("the node's description", a_node_describes_its_host),
@@ -46,62 +46,62 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn with_steady_tasks() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 1)?;
     create_service(&cluster, 1, &service_spec(STEADY, SLEEP, TASKS as u64))?;
-    cluster.wait_running(STEADY, TASKS, SOON)?;
+    cluster.wait_running(STEADY, TASKS, TIMEOUT)?;
     Ok(cluster)
 }
 
 /// The tasks and containers at one point in time.
 #[derive(Debug, PartialEq)]
-struct Moment {
+struct Snapshot {
     /// Container of each task.
     tasks: BTreeMap<String, Value>,
     /// Containers of all hosts.
-    containers: BTreeMap<String, Life>,
+    containers: BTreeMap<String, ContainerRun>,
 }
 
-fn moment(cluster: &Cluster) -> Result<Moment> {
-    let running = cluster.wait_running(STEADY, TASKS, SOON)?;
+fn take_snapshot(cluster: &Cluster) -> Result<Snapshot> {
+    let running = cluster.wait_running(STEADY, TASKS, TIMEOUT)?;
     // No task was replaced, so the running tasks are the only ones.
     let all = cluster.tasks(STEADY)?;
     ensure!(all.len() == TASKS, "more tasks than expected: {all:?}");
     let container = |task: &Value| task["Status"]["ContainerStatus"]["ContainerID"].clone();
     let tasks = running.iter().map(|task| (text_at(task, "/ID").unwrap_or_default(), container(task))).collect();
     let mut containers = BTreeMap::new();
-    for host in cluster.bed().hosts() {
+    for host in cluster.testbed().hosts() {
         containers.extend(task_containers(host)?);
     }
     ensure!(containers.len() == TASKS, "containers: {containers:?}");
-    Ok(Moment { tasks, containers })
+    Ok(Snapshot { tasks, containers })
 }
 
-/// Checks that `between` has no effect on tasks and containers.
-fn unnoticed(cluster: &Cluster, between: impl FnOnce() -> Result<()>) -> Result<()> {
-    let before = moment(cluster)?;
-    between()?;
+/// Checks that `disruption` has no effect on tasks and containers.
+fn expect_tasks_undisturbed(cluster: &Cluster, disruption: impl FnOnce() -> Result<()>) -> Result<()> {
+    let before = take_snapshot(cluster)?;
+    disruption()?;
     cluster.wait_ready(1, 1)?;
-    let after = moment(cluster)?;
+    let after = take_snapshot(cluster)?;
     ensure!(before == after, "before: {before:?}\nafter: {after:?}");
     // The agent has resumed its work: it applies later changes, and only those.
     cluster.swarm(1, &["service", "update", "--detach", "--label-add", "touched=1", STEADY])?.ok()?;
     cluster.swarm(1, &["service", "scale", "--detach", &format!("{STEADY}={}", TASKS + 2)])?.ok()?;
-    cluster.wait_running(STEADY, TASKS + 2, SOON)?;
+    cluster.wait_running(STEADY, TASKS + 2, TIMEOUT)?;
     cluster.swarm(1, &["service", "scale", "--detach", &format!("{STEADY}={TASKS}")])?.ok()?;
-    cluster.wait_running(STEADY, TASKS, SOON)?;
-    cluster.until("the two gone", SOON, || {
+    cluster.wait_running(STEADY, TASKS, TIMEOUT)?;
+    cluster.until("the removal of the two extra tasks", TIMEOUT, || {
         let tasks = cluster.tasks(STEADY)?;
         ensure!(tasks.len() == TASKS, "{tasks:?}");
         Ok(())
     })
 }
 
-fn signals_end_an_agent_in_order(cluster: &Cluster) -> Result<()> {
+fn signals_stop_an_agent_gracefully(cluster: &Cluster) -> Result<()> {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        unnoticed(cluster, || {
+        expect_tasks_undisturbed(cluster, || {
             let on_host = task_containers(cluster.host(2))?;
             ensure!(!on_host.is_empty(), "no task runs there");
             // This also checks the exit code.
             cluster.agent(2).stop_with(signal)?;
-            ensure!(task_containers(cluster.host(2))? == on_host, "containers changed while it is away");
+            ensure!(task_containers(cluster.host(2))? == on_host, "containers changed while the agent was down");
             cluster.agent(2).start_again()
         })
         .context(signal)?;
@@ -109,8 +109,8 @@ fn signals_end_an_agent_in_order(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn a_killed_worker_agent_adopts(cluster: &Cluster) -> Result<()> {
-    unnoticed(cluster, || {
+fn a_killed_worker_agent_adopts_its_containers(cluster: &Cluster) -> Result<()> {
+    expect_tasks_undisturbed(cluster, || {
         cluster.agent(2).kill()?;
         cluster.agent(2).start_again()
     })
@@ -119,12 +119,12 @@ fn a_killed_worker_agent_adopts(cluster: &Cluster) -> Result<()> {
 fn a_manager_outlives_its_agent(cluster: &Cluster) -> Result<()> {
     let agent = cluster.agent(1);
     let manager = agent.manager().context("no manager process")?;
-    unnoticed(cluster, || {
+    expect_tasks_undisturbed(cluster, || {
         agent.kill()?;
         ensure!(manager.alive(), "the manager died with its agent");
         agent.start_again()?;
         // The agent serves cluster requests again as soon as it has found the manager.
-        cluster.until("the manager behind the agent", SOON, || agent.api(&Request::get("/nodes"))?.json())?;
+        cluster.until("the manager behind the agent", TIMEOUT, || agent.api(&Request::get("/nodes"))?.json())?;
         Ok(())
     })?;
     let found = agent.manager().context("no manager process")?;
@@ -137,7 +137,7 @@ fn a_manager_outlives_its_agent(cluster: &Cluster) -> Result<()> {
 fn agent_and_manager_die_together(cluster: &Cluster) -> Result<()> {
     let agent = cluster.agent(1);
     let manager = agent.manager().context("no manager process")?;
-    unnoticed(cluster, || {
+    expect_tasks_undisturbed(cluster, || {
         agent.kill()?;
         manager.kill()?;
         agent.start_again()
@@ -147,8 +147,8 @@ fn agent_and_manager_die_together(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn a_manager_host_restarts_in_order(cluster: &Cluster) -> Result<()> {
-    unnoticed(cluster, || cluster.agent(1).restart())
+fn a_managers_agent_restarts_gracefully(cluster: &Cluster) -> Result<()> {
+    expect_tasks_undisturbed(cluster, || cluster.agent(1).restart())
 }
 
 fn a_second_agent_is_refused(cluster: &Cluster) -> Result<()> {
@@ -169,14 +169,14 @@ fn a_second_agent_is_refused(cluster: &Cluster) -> Result<()> {
     output.fails_with(&first.socket().display().to_string())?;
     ensure!(output.code() == Some(1), "{output}");
     ensure!(first.api(&Request::get("/_ping"))?.header("swarm") == Some("active/worker"));
-    moment(cluster).map(drop)
+    take_snapshot(cluster).map(drop)
 }
 
 fn a_node_describes_its_host(cluster: &Cluster) -> Result<()> {
     for number in [1, 2] {
         let engine = cluster.host(number).docker_api(&Request::get("/info"))?.json()?;
         let node = cluster.node(number)?;
-        let told = &node["Description"];
+        let description = &node["Description"];
         let cpus = engine["NCPU"].as_u64().context("no NCPU")?;
         for (pointer, expected) in [
             ("/Hostname", json!(cluster.host(number).hostname())),
@@ -186,13 +186,13 @@ fn a_node_describes_its_host(cluster: &Cluster) -> Result<()> {
             ("/Resources/MemoryBytes", engine["MemTotal"].clone()),
             ("/Engine/EngineVersion", engine["ServerVersion"].clone()),
         ] {
-            ensure!(told.pointer(pointer) == Some(&expected), "{pointer} should be {expected}: {told}");
+            ensure!(description.pointer(pointer) == Some(&expected), "{pointer} should be {expected}: {description}");
         }
-        let plugins = told["Engine"]["Plugins"].as_array().context("no plugins")?;
-        let told: Vec<_> = plugins.iter().map(|plugin| (&plugin["Type"], &plugin["Name"])).collect();
+        let plugins = description["Engine"]["Plugins"].as_array().context("no plugins")?;
+        let description: Vec<_> = plugins.iter().map(|plugin| (&plugin["Type"], &plugin["Name"])).collect();
         for (kind, names) in [("Volume", "Volume"), ("Network", "Network"), ("Log", "Log")] {
             for name in engine["Plugins"][names].as_array().context("no plugins of the engine")? {
-                ensure!(told.contains(&(&json!(kind), name)), "{kind} {name} is missing: {told:?}");
+                ensure!(description.contains(&(&json!(kind), name)), "{kind} {name} is missing: {description:?}");
             }
         }
         let shown = cluster.swarm(1, &["node", "inspect", "--pretty", cluster.host(number).hostname()])?.ok()?;
@@ -248,7 +248,7 @@ fn wrong_settings_are_refused_by_name(cluster: &Cluster) -> Result<()> {
         let is_named = output.stderr.contains(named) && output.stderr.contains(path);
         ensure!(!output.status.success() && is_named, "{content:?} should be named: {output}");
     }
-    ensure!(!state_dir.exists(), "a refused agent made its folder");
+    ensure!(!state_dir.exists(), "an agent with invalid settings created its state directory");
     Ok(())
 }
 
@@ -264,7 +264,7 @@ fn settings_come_from_flags_and_file(cluster: &Cluster) -> Result<()> {
             host.ip()
         ),
     )?;
-    let agent = AgentProc::start(
+    let agent = AgentProcess::start(
         host,
         AgentOptions {
             name: "third".to_owned(),
@@ -292,7 +292,7 @@ fn settings_come_from_flags_and_file(cluster: &Cluster) -> Result<()> {
     for line in log.lines() {
         ensure!(serde_json::from_str::<Value>(line).is_ok_and(|value| value.is_object()), "not JSON: {line}");
     }
-    ensure!(log.contains("\"DEBUG\""), "nothing at the asked level:\n{log}");
+    ensure!(log.contains("\"DEBUG\""), "no line at the configured level:\n{log}");
     agent.swarm(&["leave"])?.ok()?;
     agent.stop()
 }

@@ -10,28 +10,28 @@ mod updates;
 use anyhow::{Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Request, Response, SLEEP};
-use swarm_tests::scenario::{Order, Scenario, Subject};
-use swarm_tests::{SOON, create_service, service_spec, text_at};
+use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
+use swarm_tests::{TIMEOUT, create_service, service_spec, text_at};
 
 /// The service that every cluster of these tests has, with one replica.
 const WEB: &str = "web";
 
 /// A manager and a worker with one service.
-struct Scene {
+struct Setup {
     cluster: Cluster,
 }
 
-impl Subject for Scene {
+impl Fixture for Setup {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
 }
 
-impl Scene {
+impl Setup {
     fn up() -> Result<Self> {
         let cluster = Cluster::formed(1, 1)?;
         create_service(&cluster, 1, &service_spec(WEB, SLEEP, 1))?;
-        cluster.wait_running(WEB, 1, SOON)?;
+        cluster.wait_running(WEB, 1, TIMEOUT)?;
         Ok(Self { cluster })
     }
 
@@ -49,11 +49,11 @@ impl Scene {
     }
 
     /// Checks that the closure has no effect on the cluster.
-    fn nothing_changes(&self, done: impl FnOnce() -> Result<()>) -> Result<()> {
+    fn expect_no_change(&self, action: impl FnOnce() -> Result<()>) -> Result<()> {
         let before = self.contents()?;
-        done()?;
+        action()?;
         let after = self.contents()?;
-        ensure!(before == after, "it changed something:\n{before}\n{after}");
+        ensure!(before == after, "the request changed the cluster:\n{before}\n{after}");
         Ok(())
     }
 
@@ -66,7 +66,7 @@ impl Scene {
     }
 
     /// Returns an object and its `version=` parameter.
-    fn versioned(&self, path: &str) -> Result<(Value, String)> {
+    fn get_with_version(&self, path: &str) -> Result<(Value, String)> {
         let object = self.get(path)?.json()?;
         let version = format!("version={}", object["Version"]["Index"]);
         Ok((object, version))
@@ -81,33 +81,33 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "bad requests",
-            Order::Independent,
-            Scene::up,
+            CheckOrder::Independent,
+            Setup::up,
             &[
                 ("malformed bodies", bodies::malformed_json_is_refused),
                 ("wrong types", bodies::wrong_types_are_named),
                 ("huge bodies", bodies::huge_bodies_are_refused),
-                ("specs", specs::bad_specs_are_refused_with_dockers_words),
+                ("specs", specs::bad_specs_get_dockers_errors),
                 ("nodes and the swarm", specs::bad_node_and_swarm_specs_are_refused),
                 ("version conflicts", updates::a_stale_version_is_refused),
-                ("one of two updates", updates::of_two_updates_at_once_one_wins),
-                ("renames and duplicates", updates::names_are_kept_and_unique),
+                ("concurrent updates", updates::of_two_updates_at_once_one_wins),
+                ("renames and duplicates", updates::names_are_immutable_and_unique),
                 ("unknown flags", unsupported::unknown_flags_are_named),
-                ("what later versions do", unsupported::late_fields_are_named),
-                ("names of nothing", names::names_that_match_nothing),
-                ("names of several", names::names_that_match_several),
+                ("unsupported fields", unsupported::unsupported_fields_are_named),
+                ("unknown names", names::unknown_names),
+                ("ambiguous names", names::ambiguous_names),
                 ("filters", names::bad_filters_are_refused),
             ],
         ),
         Scenario::new(
             "tasks that cannot run",
-            Order::Independent,
-            Scene::up,
+            CheckOrder::Independent,
+            Setup::up,
             &[
                 ("an image that does not exist", tasks::a_missing_image_rejects_the_task),
-                ("a port taken on the host", tasks::a_port_taken_by_somebody_else),
+                ("a port taken on the host", tasks::a_port_taken_by_another_process),
                 ("a port taken by a service", tasks::a_port_taken_by_another_service),
-                ("reserved labels", tasks::reserved_labels_are_ours),
+                ("reserved labels", tasks::reserved_labels_cannot_be_overridden),
             ],
         ),
     ]

@@ -3,9 +3,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{Bed, Cluster, SLEEP};
-use swarm_tests::scenario::{Check, Order, Scenario};
-use swarm_tests::{LATER, SOON, create_service, remove_service, service_spec, swarm_info};
+use swarm_testkit::{Cluster, SLEEP, Testbed};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, remove_service, service_spec, swarm_info};
 
 const DAY: i64 = 24 * 3600;
 const MANAGER: u8 = 1;
@@ -13,50 +13,50 @@ const WORKER: u8 = 2;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let checks: &[Check<Cluster>] = &[
-        ("a worker in 1970 says so and is not promoted", worker_behind),
-        ("a worker that boots a year ahead says so and returns", worker_ahead),
-        ("a single manager that boots a year ahead returns", manager_ahead),
-        ("a single manager that boots in 1970 returns", manager_behind),
+        ("a worker in 1970 reports its clock and is not promoted", worker_behind),
+        ("a worker that boots a year ahead reports its clock and recovers", worker_ahead),
+        ("a single manager that boots a year ahead recovers", manager_ahead),
+        ("a single manager that boots in 1970 recovers", manager_behind),
     ];
-    vec![Scenario::new("clocks", Order::Sequence, || Cluster::with_faults(Bed::up(2)?)?.form(1, 1), checks)]
+    vec![Scenario::new("clocks", CheckOrder::Sequence, || Cluster::with_faults(Testbed::up(2)?)?.form(1, 1), checks)]
 }
 
 fn worker_behind(cluster: &Cluster) -> Result<()> {
-    boot(cluster, WORKER, offset_to_1970()?)?;
+    restart_with_clock(cluster, WORKER, offset_to_1970()?)?;
     wait_for_clock_warning(cluster, WORKER)?;
-    cluster.until("the clock in the node's status", SOON, || names_clock(&cluster.node(WORKER)?["Status"].to_string()))?;
+    cluster.until("the clock in the node's status", TIMEOUT, || expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string()))?;
     let promoted = cluster.docker(MANAGER, &["node", "promote", cluster.host(WORKER).hostname()])?;
     ensure!(promoted.code() == Some(1), "{promoted}");
-    names_clock(&promoted.stderr)?;
-    set_right(cluster, WORKER)
+    expect_clock_warning(&promoted.stderr)?;
+    correct_clock(cluster, WORKER)
 }
 
 fn worker_ahead(cluster: &Cluster) -> Result<()> {
-    boot(cluster, WORKER, 365 * DAY)?;
+    restart_with_clock(cluster, WORKER, 365 * DAY)?;
     wait_for_clock_warning(cluster, WORKER)?;
-    set_right(cluster, WORKER)
+    correct_clock(cluster, WORKER)
 }
 
 fn manager_ahead(cluster: &Cluster) -> Result<()> {
     let renewals = || cluster.agent(MANAGER).log_tail(10_000).matches("the certificate was renewed").count();
     let wait_for_renewal = |before| {
-        cluster.until("a new certificate", SOON, || {
+        cluster.until("a new certificate", TIMEOUT, || {
             ensure!(renewals() > before, "there is none");
             Ok(())
         })
     };
     let before = renewals();
-    boot(cluster, MANAGER, 365 * DAY)?;
+    restart_with_clock(cluster, MANAGER, 365 * DAY)?;
     wait_for_renewal(before)?;
     let before = renewals();
-    set_right(cluster, MANAGER)?;
+    correct_clock(cluster, MANAGER)?;
     wait_for_renewal(before)
 }
 
 fn manager_behind(cluster: &Cluster) -> Result<()> {
-    boot(cluster, MANAGER, offset_to_1970()?)?;
+    restart_with_clock(cluster, MANAGER, offset_to_1970()?)?;
     wait_for_clock_warning(cluster, MANAGER)?;
-    set_right(cluster, MANAGER)
+    correct_clock(cluster, MANAGER)
 }
 
 fn offset_to_1970() -> Result<i64> {
@@ -64,7 +64,7 @@ fn offset_to_1970() -> Result<i64> {
 }
 
 /// Restarts the agent and the manager of a host with another clock.
-fn boot(cluster: &Cluster, number: u8, clock_offset: i64) -> Result<()> {
+fn restart_with_clock(cluster: &Cluster, number: u8, clock_offset: i64) -> Result<()> {
     let agent = cluster.agent(number);
     agent.kill()?;
     agent.manager().map_or(Ok(()), |manager| manager.kill())?;
@@ -72,27 +72,27 @@ fn boot(cluster: &Cluster, number: u8, clock_offset: i64) -> Result<()> {
     agent.start_again()
 }
 
-fn names_clock(text: &str) -> Result<()> {
+fn expect_clock_warning(text: &str) -> Result<()> {
     ensure!(text.contains("this host's clock says ") && text.contains(": set the clock"), "should name the clock: {text}");
     Ok(())
 }
 
 fn wait_for_clock_warning(cluster: &Cluster, number: u8) -> Result<()> {
-    cluster.until("the clock in docker info", SOON, || names_clock(&cluster.docker(number, &["info"])?.to_string()))
+    cluster.until("the clock in docker info", TIMEOUT, || expect_clock_warning(&cluster.docker(number, &["info"])?.to_string()))
 }
 
 /// Corrects the clock. The warning must disappear, and both nodes must run new tasks.
-fn set_right(cluster: &Cluster, number: u8) -> Result<()> {
+fn correct_clock(cluster: &Cluster, number: u8) -> Result<()> {
     cluster.faults(number).set_clock_offset(0)?;
-    cluster.until("the end of the warning", LATER, || {
+    cluster.until("the end of the warning", LONG_TIMEOUT, || {
         let info = swarm_info(cluster.agent(number))?;
-        ensure!(info["LocalNodeState"] == "active" && names_clock(&info.to_string()).is_err(), "{info}");
+        ensure!(info["LocalNodeState"] == "active" && expect_clock_warning(&info.to_string()).is_err(), "{info}");
         Ok(())
     })?;
     cluster.wait_ready(1, 1)?;
     let mut spec = service_spec("everywhere", SLEEP, 0);
     spec["Mode"] = serde_json::json!({"Global": {}});
     create_service(cluster, MANAGER, &spec)?;
-    cluster.wait_running("everywhere", 2, LATER)?;
+    cluster.wait_running("everywhere", 2, LONG_TIMEOUT)?;
     remove_service(cluster, MANAGER, "everywhere")
 }

@@ -13,57 +13,57 @@ use anyhow::{Result, ensure};
 use script::Case;
 use side::Side;
 use std::time::Instant;
-use swarm_testkit::{AgentOptions, AgentProc, Bed};
-use swarm_tests::scenario::{Order, Scenario, Subject};
+use swarm_testkit::{AgentOptions, AgentProcess, Testbed};
+use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "docker help",
-            Order::Independent,
+            CheckOrder::Independent,
             || Ok(()),
-            &[("every command and flag of docker is there", |()| help::every_command_and_flag_of_docker_is_there())],
+            &[("every command and flag of docker exists", |()| help::every_command_and_flag_of_docker_is_there())],
         ),
         Scenario::new(
             "conformance",
-            Order::Sequence,
-            Scene::up,
+            CheckOrder::Sequence,
+            Setup::up,
             &[
-                ("swarm", |scene| scene.compare(include_str!("conformance/cases/swarm.txt"))),
-                ("services", |scene| scene.compare(include_str!("conformance/cases/services.txt"))),
-                ("service faults", |scene| scene.compare(include_str!("conformance/cases/service_faults.txt"))),
-                ("secrets and configs", |scene| scene.compare(include_str!("conformance/cases/payloads.txt"))),
-                ("networks", |scene| scene.compare(include_str!("conformance/cases/networks.txt"))),
-                ("tasks", |scene| scene.compare(include_str!("conformance/cases/tasks.txt"))),
-                ("logs", |scene| scene.compare(include_str!("conformance/cases/logs.txt"))),
-                ("stacks", |scene| scene.compare(include_str!("conformance/cases/stacks.txt"))),
-                ("events", |scene| scene.compare(include_str!("conformance/cases/events.txt"))),
+                ("swarm", |setup| setup.compare(include_str!("conformance/cases/swarm.txt"))),
+                ("services", |setup| setup.compare(include_str!("conformance/cases/services.txt"))),
+                ("service errors", |setup| setup.compare(include_str!("conformance/cases/service_faults.txt"))),
+                ("secrets and configs", |setup| setup.compare(include_str!("conformance/cases/payloads.txt"))),
+                ("networks", |setup| setup.compare(include_str!("conformance/cases/networks.txt"))),
+                ("tasks", |setup| setup.compare(include_str!("conformance/cases/tasks.txt"))),
+                ("logs", |setup| setup.compare(include_str!("conformance/cases/logs.txt"))),
+                ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
+                ("events", |setup| setup.compare(include_str!("conformance/cases/events.txt"))),
             ],
         ),
     ]
 }
 
 /// Docker Swarm and our agent, each on its own host.
-struct Scene {
-    agent: AgentProc,
+struct Setup {
+    agent: AgentProcess,
     ours: Side,
     docker: Side,
-    _bed: Bed,
+    _testbed: Testbed,
 }
 
-impl Subject for Scene {
+impl Fixture for Setup {
     fn logs(&self) -> String {
         self.agent.log_tail(20)
     }
 }
 
-impl Scene {
+impl Setup {
     fn up() -> Result<Self> {
-        let bed = Bed::up(2)?;
-        let agent = AgentProc::start(bed.host(1), AgentOptions::default())?;
-        let ours = Side::new(bed.host(1), agent.socket())?;
-        let docker = Side::new(bed.host(2), bed.host(2).docker_socket())?;
-        Ok(Self { agent, ours, docker, _bed: bed })
+        let testbed = Testbed::up(2)?;
+        let agent = AgentProcess::start(testbed.host(1), AgentOptions::default())?;
+        let ours = Side::new(testbed.host(1), agent.socket())?;
+        let docker = Side::new(testbed.host(2), testbed.host(2).docker_socket())?;
+        Ok(Self { agent, ours, docker, _testbed: testbed })
     }
 
     /// Runs the cases of a script on both sides at the same time.

@@ -12,23 +12,23 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, DockerClient, Output, docker_client, run, run_with_input};
-use swarm_tests::scenario::{Check, Order, Scenario, Subject, Unavailable};
+use swarm_tests::scenario::{Check, CheckOrder, Fixture, MissingPrerequisite, Scenario};
 
 /// A docker client and hosts that are not yet in a swarm.
-struct Scene {
+struct Setup {
     cluster: Cluster,
     client: &'static DockerClient,
 }
 
-impl Subject for Scene {
+impl Fixture for Setup {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
 }
 
-impl Scene {
+impl Setup {
     fn up(major: u32, hosts: u8) -> Result<Self> {
-        let client = docker_client(major).ok_or_else(|| Unavailable(format!("the machine has no docker client {major}")))?;
+        let client = docker_client(major).ok_or_else(|| MissingPrerequisite(format!("the machine has no docker client {major}")))?;
         Ok(Self { cluster: Cluster::up(hosts)?, client })
     }
 
@@ -37,7 +37,7 @@ impl Scene {
         self.cluster.agent(number).docker_with(self.client, args)
     }
 
-    /// Like [`Scene::docker`], with standard input.
+    /// Like [`Setup::docker`], with standard input.
     fn docker_with_input(&self, number: u8, args: &[&str], input: &[u8]) -> Result<Output> {
         let mut command = self.cluster.host(number).docker_command(self.client, &self.cluster.agent(number).url());
         command.args(args);
@@ -52,7 +52,7 @@ impl Scene {
     }
 
     /// Checks that the client failed because the object does not exist. Older clients print their own message.
-    fn finds_no(&self, output: &Output, kind: &str, name: &str) -> Result<()> {
+    fn expect_not_found(&self, output: &Output, kind: &str, name: &str) -> Result<()> {
         ensure!(output.code() == Some(1), "{output}");
         if self.client.version.0 <= 20 {
             output.fails_with(&format!("Error: No such {kind}: {name}"))
@@ -73,9 +73,9 @@ impl Scene {
     }
 }
 
-const CLUSTER: &[Check<Scene>] = &[
+const CLUSTER: &[Check<Setup>] = &[
     ("outside a swarm", swarm::outside_a_swarm),
-    ("init, join-token and join", swarm::a_cluster_is_made),
+    ("init, join-token and join", swarm::a_cluster_is_formed),
     ("info", swarm::info_has_a_swarm_section),
     ("swarm update", swarm::the_swarm_is_changed),
     ("node ls and inspect", nodes::nodes_are_shown),
@@ -85,30 +85,30 @@ const CLUSTER: &[Check<Scene>] = &[
     ("service update", services::a_service_is_updated_with_progress),
     ("service scale and rm", services::a_service_is_scaled_and_removed),
     ("a global service on a terminal", services::a_terminal_gets_bars),
-    ("events", streams::the_clusters_events_are_told),
+    ("events", streams::cluster_events_are_streamed),
     ("API versions", versions::cluster_calls_in_every_version),
     ("leave and node rm", swarm::nodes_leave),
 ];
 
-const ENGINE: &[Check<Scene>] = &[
+const ENGINE: &[Check<Setup>] = &[
     ("run and ps", passthrough::containers_run),
     ("exec and attach", streams::exec_and_attach_have_both_directions),
     ("logs -f and events", streams::logs_and_events_flow),
     ("build and cp", passthrough::images_are_built_and_files_copied),
-    ("images, volumes and networks", passthrough::other_objects_are_dockerds),
+    ("images, volumes and networks", passthrough::other_objects_pass_through),
     ("stats", passthrough::stats_are_shown),
-    ("TLS", tls::tcp_with_tls_serves_those_with_a_certificate),
-    ("the same answers", passthrough::answers_are_those_of_dockerd),
+    ("TLS", tls::tls_requires_a_client_certificate),
+    ("responses equal dockerd's", passthrough::responses_equal_those_of_dockerd),
     ("API versions", versions::engine_calls_in_every_version),
-    ("refused API versions", versions::others_are_refused),
+    ("refused API versions", versions::unsupported_versions_are_rejected),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
-        Scenario::new("docker cli 20 on a cluster", Order::Sequence, || Scene::up(20, 2), CLUSTER),
-        Scenario::new("docker cli 28 on a cluster", Order::Sequence, || Scene::up(28, 2), CLUSTER),
-        Scenario::new("docker cli 20 on the engine", Order::Sequence, || Scene::up(20, 1), ENGINE),
-        Scenario::new("docker cli 28 on the engine", Order::Sequence, || Scene::up(28, 1), ENGINE),
+        Scenario::new("docker cli 20 on a cluster", CheckOrder::Sequence, || Setup::up(20, 2), CLUSTER),
+        Scenario::new("docker cli 28 on a cluster", CheckOrder::Sequence, || Setup::up(28, 2), CLUSTER),
+        Scenario::new("docker cli 20 on the engine", CheckOrder::Sequence, || Setup::up(20, 1), ENGINE),
+        Scenario::new("docker cli 28 on the engine", CheckOrder::Sequence, || Setup::up(28, 1), ENGINE),
     ]
 }
 

@@ -2,45 +2,45 @@
 
 use anyhow::Result;
 use swarm_testkit::Cluster;
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::walkthrough::{follow, make_images};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::walkthrough::{build_images, run_walkthrough};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "example vote",
-            Order::Sequence,
+            CheckOrder::Sequence,
             || with_images(&["vote"]),
-            &[("its walkthrough holds", |cluster| follow(cluster, "vote"))],
+            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "vote"))],
         ),
         Scenario::new(
             "example tomcat",
-            Order::Sequence,
+            CheckOrder::Sequence,
             || with_images(&["tomcat"]),
-            &[("its walkthrough holds", |cluster| follow(cluster, "tomcat"))],
+            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "tomcat"))],
         ),
         Scenario::new(
             "example etcd",
-            Order::Sequence,
+            CheckOrder::Sequence,
             || with_images(&["etcd"]),
-            &[("its walkthrough holds", |cluster| follow(cluster, "etcd"))],
+            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "etcd"))],
         ),
         Scenario::new(
             "example galera-wordpress",
-            Order::Sequence,
+            CheckOrder::Sequence,
             || with_images(&["etcd", "galera", "wordpress"]),
-            &[("its walkthrough holds", |cluster| follow(cluster, "galera-wordpress"))],
+            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "galera-wordpress"))],
         ),
         Scenario::new(
             "example observability",
-            Order::Sequence,
+            CheckOrder::Sequence,
             || with_images(&["node-exporter", "prometheus"]),
-            &[("its walkthrough holds", |cluster| follow(cluster, "observability"))],
+            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "observability"))],
         ),
     ]
 }
 
 fn with_images(names: &[&str]) -> Result<Cluster> {
-    make_images(names)?;
+    build_images(names)?;
     Cluster::formed(3, 0)
 }

@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_pki::RootCa;
 use swarm_testkit::{Cluster, Host, Role};
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::{LATER, SOON, says};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stderr};
 
 const AUTHORITY: &str = include_str!("external_ca/authority.py");
 const PORT: u16 = 8888;
@@ -19,12 +19,12 @@ const PORT: u16 = 8888;
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "external ca",
-        Order::Sequence,
+        CheckOrder::Sequence,
         set_up,
         &[
-            ("an authority that is not there", nobody_is_there),
-            ("from the cluster's own root to another's and back", there_and_back),
-            ("cfssl from the first certificate on", cfssl_from_the_beginning),
+            ("an unreachable CA is rejected", an_unreachable_ca_is_rejected),
+            ("rotation to an external root and back", rotation_to_an_external_root_and_back),
+            ("init with cfssl", init_with_cfssl),
         ],
     )]
 }
@@ -38,20 +38,20 @@ fn set_up() -> Result<Cluster> {
 }
 
 /// An external CA on the first host. Dropping it kills the server.
-struct Authority {
+struct ExternalCa {
     host: Arc<Host>,
-    folder: PathBuf,
+    directory: PathBuf,
     root: String,
     url: String,
     running: Child,
 }
 
-impl Drop for Authority {
+impl Drop for ExternalCa {
     fn drop(&mut self) {
         // The child is only `nsenter`. The server is a separate process inside the host.
-        let folder = self.folder.display().to_string();
+        let directory = self.directory.display().to_string();
         for process in self.host.processes() {
-            if process.args.iter().any(|word| word.contains(&folder)) {
+            if process.args.iter().any(|word| word.contains(&directory)) {
                 // The process may have exited already.
                 drop(process.kill());
             }
@@ -61,24 +61,24 @@ impl Drop for Authority {
     }
 }
 
-impl Authority {
+impl ExternalCa {
     /// Creates a root and starts an HTTPS server for it. `words` builds the server's command line from its directory. `clients` holds
     /// additional PEM roots whose client certificates the server accepts.
     fn start(cluster: &Cluster, name: &str, clients: &str, words: impl Fn(&str) -> Vec<String>) -> Result<Self> {
         let host = cluster.host(1);
-        let folder = host.dir().join(name);
-        fs::create_dir_all(&folder)?;
+        let directory = host.dir().join(name);
+        fs::create_dir_all(&directory)?;
         let root = RootCa::create(SystemTime::now())?;
-        fs::write(folder.join("ca.pem"), root.cert_pem())?;
-        fs::write(folder.join("ca.key"), root.key_pem().as_bytes())?;
-        fs::write(folder.join("clients.pem"), format!("{}{clients}", root.cert_pem()))?;
+        fs::write(directory.join("ca.pem"), root.cert_pem())?;
+        fs::write(directory.join("ca.key"), root.key_pem().as_bytes())?;
+        fs::write(directory.join("clients.pem"), format!("{}{clients}", root.cert_pem()))?;
         let config = json!({"signing": {
             "default": {"expiry": "2160h", "usages": ["digital signature", "key encipherment", "server auth", "client auth"]},
             "profiles": {"CA": {"expiry": "8760h", "usages": ["cert sign", "crl sign"], "ca_constraint": {"is_ca": true}}},
         }});
-        fs::write(folder.join("config.json"), config.to_string())?;
-        fs::write(folder.join("names"), format!("subjectAltName = IP:{}", host.ip()))?;
-        let path = folder.display().to_string();
+        fs::write(directory.join("config.json"), config.to_string())?;
+        fs::write(directory.join("names"), format!("subjectAltName = IP:{}", host.ip()))?;
+        let path = directory.display().to_string();
         let certify = format!(
             "cd {path} && openssl req -newkey rsa:2048 -nodes -keyout server.key -subj /CN=authority 2>/dev/null |
              openssl x509 -req -days 9 -extfile names -CA ca.pem -CAkey ca.key -out server.pem"
@@ -86,92 +86,96 @@ impl Authority {
         host.sh(&certify)?.ok()?;
         let words = words(&path);
         let mut command = host.command(&words[0]);
-        command.args(&words[1..]).stdin(Stdio::null()).stdout(File::create(folder.join("said"))?).stderr(File::create(folder.join("log"))?);
+        command
+            .args(&words[1..])
+            .stdin(Stdio::null())
+            .stdout(File::create(directory.join("said"))?)
+            .stderr(File::create(directory.join("log"))?);
         let running = command.spawn().with_context(|| words[0].clone())?;
         let url = format!("https://{}:{PORT}/api/v1/cfssl/sign", host.ip());
-        let authority = Self { host: Arc::clone(host), folder, root: root.cert_pem().to_owned(), url, running };
-        cluster.until("the authority's port", SOON, || host.connect((host.ip(), PORT), SOON).map(drop))?;
+        let authority = Self { host: Arc::clone(host), directory, root: root.cert_pem().to_owned(), url, running };
+        cluster.until("the authority's port", TIMEOUT, || host.connect((host.ip(), PORT), TIMEOUT).map(drop))?;
         Ok(authority)
     }
 
     /// Returns the value for `--external-ca`.
     fn flag(&self) -> String {
-        format!("protocol=cfssl,url={},cacert={}", self.url, self.folder.join("ca.pem").display())
+        format!("protocol=cfssl,url={},cacert={}", self.url, self.directory.join("ca.pem").display())
     }
 
-    fn said(&self) -> Result<String> {
-        Ok(fs::read_to_string(self.folder.join("said"))?)
+    fn stdout(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.directory.join("said"))?)
     }
 }
 
-fn nobody_is_there(cluster: &Cluster) -> Result<()> {
-    let told = "Error response from daemon: rpc error: code = InvalidArgument desc = there must be at least one valid, reachable \
+fn an_unreachable_ca_is_rejected(cluster: &Cluster) -> Result<()> {
+    let message = "Error response from daemon: rpc error: code = InvalidArgument desc = there must be at least one valid, reachable \
                 external CA corresponding to the current CA certificate";
     let nowhere = format!("protocol=cfssl,url=https://{}:{PORT}/sign", cluster.host(1).ip());
-    says(&cluster.swarm(1, &["update", "--external-ca", &nowhere])?, 1, told)?;
-    says(&cluster.docker(1, &["swarm", "update", "--external-ca", &nowhere])?, 1, told)
+    expect_stderr(&cluster.swarm(1, &["update", "--external-ca", &nowhere])?, 1, message)?;
+    expect_stderr(&cluster.docker(1, &["swarm", "update", "--external-ca", &nowhere])?, 1, message)
 }
 
 /// Waits until no rotation is in progress and every node is ready, trusts `root` and has a certificate from it.
-fn is_in_force(cluster: &Cluster, root: &str, nodes: usize) -> Result<()> {
-    cluster.until("the root on every node", LATER, || {
-        let swarm = cluster.ask(&swarm_testkit::Request::get("/swarm"))?;
-        ensure!(swarm["RootRotationInProgress"] == false, "a change is under way");
+fn wait_for_root(cluster: &Cluster, root: &str, nodes: usize) -> Result<()> {
+    cluster.until("the root on every node", LONG_TIMEOUT, || {
+        let swarm = cluster.query(&swarm_testkit::Request::get("/swarm"))?;
+        ensure!(swarm["RootRotationInProgress"] == false, "a root rotation is in progress");
         let all = cluster.nodes()?;
-        let is_well = |node: &&serde_json::Value| {
+        let has_root = |node: &&serde_json::Value| {
             let info = &node["Description"]["TLSInfo"];
             let trusted = info["TrustRoot"].as_str().unwrap_or_default();
             let issuer = info["CertIssuerPublicKey"] == swarm["TLSInfo"]["CertIssuerPublicKey"];
             trusted.trim() == root.trim() && issuer && node["Status"]["State"] == "ready"
         };
-        ensure!(all.iter().filter(is_well).count() == nodes, "{all:?}");
+        ensure!(all.iter().filter(has_root).count() == nodes, "{all:?}");
         Ok(())
     })
 }
 
-fn there_and_back(cluster: &Cluster) -> Result<()> {
+fn rotation_to_an_external_root_and_back(cluster: &Cluster) -> Result<()> {
     let old = cluster.swarm(1, &["ca"])?.ok()?;
     let start =
         |path: &str| ["python3", "-c", AUTHORITY, path, &cluster.host(1).ip().to_string(), &PORT.to_string()].map(String::from).into();
-    let authority = Authority::start(cluster, "own", &old, start)?;
-    let certificate = authority.folder.join("ca.pem").display().to_string();
+    let authority = ExternalCa::start(cluster, "own", &old, start)?;
+    let certificate = authority.directory.join("ca.pem").display().to_string();
     let change = ["ca", "--rotate", "--quiet", "--ca-cert", &certificate, "--external-ca", &authority.flag()];
     cluster.swarm(1, &change)?.ok()?;
-    is_in_force(cluster, &authority.root, 2)?;
+    wait_for_root(cluster, &authority.root, 2)?;
     cluster.join(3, Role::Manager)?;
     cluster.wait_ready(2, 1)?;
-    is_in_force(cluster, &authority.root, 3)?;
-    let said = authority.said()?;
-    ensure!(said.lines().filter(|line| *line == "signs node for swarm-manager").count() >= 3, "{said}");
+    wait_for_root(cluster, &authority.root, 3)?;
+    let stdout = authority.stdout()?;
+    ensure!(stdout.lines().filter(|line| *line == "signs node for swarm-manager").count() >= 3, "{stdout}");
 
     // The cluster does not have the key of the current root, so the external CA cross-signs the next root.
     let own = cluster.swarm(1, &["ca", "--rotate", "--quiet"])?.ok()?;
-    is_in_force(cluster, &own, 3)?;
-    ensure!(authority.said()?.contains("signs CA for swarm-manager"), "{}", authority.said()?);
+    wait_for_root(cluster, &own, 3)?;
+    ensure!(authority.stdout()?.contains("signs CA for swarm-manager"), "{}", authority.stdout()?);
     for number in [3, 2, 1] {
         cluster.swarm(number, &["leave", "--force"])?.ok()?;
     }
     Ok(())
 }
 
-fn cfssl_from_the_beginning(cluster: &Cluster) -> Result<()> {
+fn init_with_cfssl(cluster: &Cluster) -> Result<()> {
     let address = cluster.host(1).ip().to_string();
     let start = |path: &str| {
         let file = |name: &str| format!("{path}/{name}");
         let flags =
             [("ca", "ca.pem"), ("ca-key", "ca.key"), ("config", "config.json"), ("tls-cert", "server.pem"), ("tls-key", "server.key")];
         let files = flags.map(|(flag, name)| format!("-{flag}={}", file(name)));
-        let place = [format!("-address={address}"), format!("-port={PORT}")];
-        ["cfssl".to_owned(), "serve".to_owned()].into_iter().chain(files).chain(place).collect()
+        let listen_flags = [format!("-address={address}"), format!("-port={PORT}")];
+        ["cfssl".to_owned(), "serve".to_owned()].into_iter().chain(files).chain(listen_flags).collect()
     };
-    let authority = Authority::start(cluster, "cfssl", "", start)?;
+    let authority = ExternalCa::start(cluster, "cfssl", "", start)?;
     let bare = format!("protocol=cfssl,url={}", authority.url);
-    let told = "Error response from daemon: an external CA of a new swarm has to be named with its root certificate (cacert=FILE)";
-    says(&cluster.swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &bare])?, 1, told)?;
+    let message = "Error response from daemon: an external CA of a new swarm has to be named with its root certificate (cacert=FILE)";
+    expect_stderr(&cluster.swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &bare])?, 1, message)?;
     cluster.swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &authority.flag()])?.ok()?;
     cluster.join(2, Role::Worker)?;
     cluster.wait_ready(1, 1)?;
-    is_in_force(cluster, &authority.root, 2)?;
+    wait_for_root(cluster, &authority.root, 2)?;
     let shown = cluster.docker(2, &["info"])?.ok()?;
     ensure!(shown.contains("Is Manager: false"), "{shown}");
     let shown = cluster.docker(1, &["info"])?.ok()?;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, SLEEP};
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::{Life, SOON, create_service, service_spec, task_containers, text_at};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::{ContainerRun, TIMEOUT, create_service, service_spec, task_containers_on, text_at};
 
 const MANAGERS: u8 = 3;
 const WORKERS: u8 = 2;
@@ -25,12 +25,12 @@ const REPLICAS: usize = 10;
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "failover",
-        Order::Sequence,
+        CheckOrder::Sequence,
         set_up,
         &[
             ("leaders are killed", kills::leaders_are_killed),
-            ("the majority is lost", quorum::is_lost),
-            ("the leader is cut off", partition::leader_is_cut_off),
+            ("the quorum is lost", quorum::is_lost),
+            ("the leader is partitioned", partition::leader_is_partitioned),
         ],
     )]
 }
@@ -40,44 +40,35 @@ fn set_up() -> Result<Cluster> {
     let mut spec = service_spec(STEADY, SLEEP, REPLICAS as u64);
     spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "any", "Delay": 1_000_000});
     create_service(&cluster, 1, &spec)?;
-    cluster.wait_running(STEADY, REPLICAS, SOON)?;
+    cluster.wait_running(STEADY, REPLICAS, TIMEOUT)?;
     Ok(cluster)
 }
 
 /// Returns the host numbers of the leader and of the other two managers.
 fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
-    let leads = cluster.until("a leader", SOON, || {
+    let leader_host = cluster.until("a leader", TIMEOUT, || {
         let nodes = cluster.nodes()?;
-        let leads = |node: &&Value| node.pointer("/ManagerStatus/Leader") == Some(&Value::Bool(true));
-        let node = nodes.iter().find(leads).context("nobody leads")?;
+        let is_leader = |node: &&Value| node.pointer("/ManagerStatus/Leader") == Some(&Value::Bool(true));
+        let node = nodes.iter().find(is_leader).context("there is no leader")?;
         let name = text_at(node, "/Description/Hostname").context("a node without a name")?;
         (1..=MANAGERS).find(|n| cluster.host(*n).hostname() == name).with_context(|| format!("no host {name}"))
     })?;
-    let mut others = (1..=MANAGERS).filter(|number| *number != leads);
-    Ok((leads, [others.next().context("no other")?, others.next().context("no other")?]))
+    let mut others = (1..=MANAGERS).filter(|number| *number != leader_host);
+    Ok((leader_host, [others.next().context("no other manager")?, others.next().context("no other manager")?]))
 }
 
 /// Kills the agent and then the manager of a host, so that the agent cannot restart the manager.
-fn kill_both(cluster: &Cluster, number: u8) -> Result<()> {
+fn kill_agent_and_manager(cluster: &Cluster, number: u8) -> Result<()> {
     let manager = cluster.agent(number).manager().with_context(|| format!("h{number} has no manager"))?;
     cluster.agent(number).kill()?;
     manager.kill()
 }
 
-/// The running containers of tasks on hosts, with their starts.
-fn lives(cluster: &Cluster, numbers: impl IntoIterator<Item = u8>) -> Result<BTreeMap<String, Life>> {
-    let mut all = BTreeMap::new();
-    for number in numbers {
-        all.extend(task_containers(cluster.host(number))?);
-    }
-    Ok(all)
-}
-
 /// Checks that all containers of `before` still run and were not restarted.
-fn untouched(cluster: &Cluster, before: &BTreeMap<String, Life>) -> Result<()> {
-    let after = lives(cluster, 1..=HOSTS)?;
-    let touched: Vec<_> = before.iter().filter(|(id, life)| after.get(*id) != Some(*life)).collect();
-    ensure!(touched.is_empty(), "containers were touched: {touched:?}");
+fn expect_no_restarts(cluster: &Cluster, before: &BTreeMap<String, ContainerRun>) -> Result<()> {
+    let after = task_containers_on(cluster, 1..=HOSTS)?;
+    let touched: Vec<_> = before.iter().filter(|(id, run)| after.get(*id) != Some(*run)).collect();
+    ensure!(touched.is_empty(), "containers were stopped or restarted: {touched:?}");
     Ok(())
 }
 
@@ -96,20 +87,20 @@ fn sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
 }
 
 /// Like [`sessions`], but waits until every agent has a session. After a fault, agents may need time to find a manager.
-fn open_sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
-    cluster.until("sessions of all agents", SOON, || {
+fn wait_for_sessions(cluster: &Cluster) -> Result<BTreeMap<u8, (String, usize)>> {
+    cluster.until("sessions of all agents", TIMEOUT, || {
         let all = sessions(cluster)?;
-        ensure!(all.values().all(|(manager, _)| !manager.is_empty()), "some have none: {all:?}");
+        ensure!(all.values().all(|(manager, _)| !manager.is_empty()), "some agents have no session: {all:?}");
         Ok(all)
     })
 }
 
 /// Checks that all sessions with managers other than the one on host `gone` are still open.
-fn sessions_unbroken(cluster: &Cluster, before: &BTreeMap<u8, (String, usize)>, gone: u8) -> Result<()> {
+fn expect_sessions_kept(cluster: &Cluster, before: &BTreeMap<u8, (String, usize)>, gone: u8) -> Result<()> {
     let ip = cluster.host(gone).ip().to_string();
     let after = sessions(cluster)?;
-    let apart = |number: &u8, manager: &str| *number != gone && !manager.starts_with(&format!("{ip}:"));
-    for (number, old) in before.iter().filter(|(number, (manager, _))| apart(number, manager)) {
+    let is_unaffected = |number: &u8, manager: &str| *number != gone && !manager.starts_with(&format!("{ip}:"));
+    for (number, old) in before.iter().filter(|(number, (manager, _))| is_unaffected(number, manager)) {
         let new = after.get(number);
         ensure!(new == Some(old), "the agent of h{number} had to find another manager: {old:?} {new:?}");
     }

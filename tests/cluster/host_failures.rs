@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use swarm_testkit::Cluster;
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::services::{all_containers, task_lines};
-use swarm_tests::{LATER, Life, SOON, task_containers};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::services::{all_containers, format_tasks};
+use swarm_tests::{ContainerRun, LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "failed workers",
-            Order::Independent,
+            CheckOrder::Independent,
             || Cluster::formed(1, 2),
             &[
-                ("a worker that is cut off", workers::cut_off),
+                ("a partitioned worker", workers::partitioned),
                 ("a killed host", workers::killed),
                 ("a host without power", workers::without_power),
                 ("a host that dies in an update", workers::killed_in_an_update),
@@ -29,11 +29,11 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::new(
             "failed daemons",
-            Order::Independent,
+            CheckOrder::Independent,
             || Cluster::formed(1, 2),
             &[
                 ("dockerd stops and starts", daemons::dockerd_stops_and_starts),
-                ("dockerd stays away", daemons::dockerd_stays_away),
+                ("dockerd stays down", daemons::dockerd_stays_down),
                 ("the agent is killed while its service grows", daemons::agent_killed_while_scaling_up),
                 ("the agent is restarted", daemons::agent_is_restarted),
                 ("the only manager is killed", daemons::only_manager_is_killed),
@@ -42,7 +42,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::new(
             "three managers",
-            Order::Independent,
+            CheckOrder::Independent,
             || Cluster::formed(3, 0),
             &[
                 ("the leader's manager is killed", managers::leader_is_killed),
@@ -54,45 +54,36 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// The running containers of tasks on hosts, with their starts.
-fn lives(cluster: &Cluster, numbers: &[u8]) -> Result<BTreeMap<String, Life>> {
-    let mut all = BTreeMap::new();
-    for number in numbers {
-        all.extend(task_containers(cluster.host(*number))?);
-    }
-    Ok(all)
-}
-
 /// Checks that all containers of `before` still run on these hosts and were not restarted.
-fn untouched(cluster: &Cluster, numbers: &[u8], before: &BTreeMap<String, Life>) -> Result<()> {
-    let after = lives(cluster, numbers)?;
-    let same = before.iter().all(|(id, life)| after.get(id) == Some(life));
-    ensure!(same, "containers were touched:\n{before:?}\n{after:?}");
+fn expect_no_restarts(cluster: &Cluster, numbers: &[u8], before: &BTreeMap<String, ContainerRun>) -> Result<()> {
+    let after = task_containers_on(cluster, numbers.iter().copied())?;
+    let same = before.iter().all(|(id, run)| after.get(id) == Some(run));
+    ensure!(same, "containers were stopped or restarted:\n{before:?}\n{after:?}");
     Ok(())
 }
 
 /// Waits until `count` tasks of a service run, none of them on `node`. Returns the time since `start`.
-fn moved_away(cluster: &Cluster, name: &str, count: usize, node: &str, start: Instant) -> Result<Duration> {
-    cluster.until(&format!("{count} tasks of {name} elsewhere"), LATER, || {
+fn wait_for_tasks_off_node(cluster: &Cluster, name: &str, count: usize, node: &str, start: Instant) -> Result<Duration> {
+    cluster.until(&format!("{count} tasks of {name} elsewhere"), LONG_TIMEOUT, || {
         let tasks = cluster.running_tasks(name)?;
         let elsewhere = tasks.iter().filter(|task| task["NodeID"] != node).count();
         let all = elsewhere == count && tasks.len() == count;
-        ensure!(all, "{}", task_lines(cluster, name)?);
+        ensure!(all, "{}", format_tasks(cluster, name)?);
         Ok(())
     })?;
     Ok(start.elapsed())
 }
 
 /// Checks that exactly `count` tasks of a service run, none of them on `node`. Tasks never move back by themselves.
-fn stays_away(cluster: &Cluster, name: &str, count: usize, node: &str) -> Result<()> {
-    let tasks = cluster.wait_running(name, count, SOON)?;
+fn expect_no_task_on_node(cluster: &Cluster, name: &str, count: usize, node: &str) -> Result<()> {
+    let tasks = cluster.wait_running(name, count, TIMEOUT)?;
     let away = tasks.iter().all(|task| task["NodeID"] != node);
-    ensure!(away, "{}", task_lines(cluster, name)?);
+    ensure!(away, "{}", format_tasks(cluster, name)?);
     Ok(())
 }
 
-fn wait_state(cluster: &Cluster, number: u8, state: &str) -> Result<()> {
-    cluster.until(&format!("h{number} {state}"), LATER, || {
+fn wait_for_node_state(cluster: &Cluster, number: u8, state: &str) -> Result<()> {
+    cluster.until(&format!("h{number} {state}"), LONG_TIMEOUT, || {
         let node = cluster.node(number)?;
         ensure!(node["Status"]["State"] == state, "{}", node["Status"]);
         Ok(())
@@ -100,8 +91,8 @@ fn wait_state(cluster: &Cluster, number: u8, state: &str) -> Result<()> {
 }
 
 /// Waits until a host has no container of the services, not even an exited one.
-fn nothing_left(cluster: &Cluster, number: u8, names: &[&str]) -> Result<()> {
-    cluster.until(&format!("nothing of {names:?} on h{number}"), SOON, || {
+fn wait_for_cleanup(cluster: &Cluster, number: u8, names: &[&str]) -> Result<()> {
+    cluster.until(&format!("nothing of {names:?} on h{number}"), TIMEOUT, || {
         for name in names {
             let left = all_containers(cluster, number, name)?;
             ensure!(left.is_empty(), "{name}: {left:?}");
@@ -117,11 +108,11 @@ fn boot(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 /// Waits until exactly `count` tasks of a service run and all satisfy `is_new`.
-fn wait_all_new(cluster: &Cluster, name: &str, count: usize, is_new: impl Fn(&Value) -> bool) -> Result<()> {
-    cluster.until(&format!("{count} new tasks of {name}"), LATER, || {
+fn wait_for_new_tasks(cluster: &Cluster, name: &str, count: usize, is_new: impl Fn(&Value) -> bool) -> Result<()> {
+    cluster.until(&format!("{count} new tasks of {name}"), LONG_TIMEOUT, || {
         let tasks = cluster.running_tasks(name)?;
         let all = tasks.len() == count && tasks.iter().all(&is_new);
-        ensure!(all, "{}", task_lines(cluster, name)?);
+        ensure!(all, "{}", format_tasks(cluster, name)?);
         let containers = cluster.containers(name)?;
         ensure!(containers.len() == count, "{containers:?}");
         Ok(())

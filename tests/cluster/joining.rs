@@ -10,24 +10,24 @@ mod tokens;
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{AgentProc, Cluster};
-use swarm_tests::scenario::{Order, Scenario, Subject};
+use swarm_testkit::{AgentProcess, Cluster};
+use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 use swarm_tests::state_files;
 
 /// Hosts that are not yet in a swarm.
-struct Scene {
+struct Setup {
     cluster: Cluster,
     /// The files of an agent that has never been in a swarm.
     fresh: BTreeSet<String>,
 }
 
-impl Subject for Scene {
+impl Fixture for Setup {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
 }
 
-impl Scene {
+impl Setup {
     fn up(hosts: u8) -> Result<Self> {
         let cluster = Cluster::up(hosts)?;
         let fresh = state_files(cluster.agent(1))?;
@@ -37,8 +37,8 @@ impl Scene {
         Ok(Self { cluster, fresh })
     }
 
-    fn is_outside(&self, agent: &AgentProc) -> Result<()> {
-        swarm_tests::is_outside(agent, &self.fresh)
+    fn expect_not_in_swarm(&self, agent: &AgentProcess) -> Result<()> {
+        swarm_tests::expect_not_in_swarm(agent, &self.fresh)
     }
 
     /// `IP:2377` of a host.
@@ -51,19 +51,19 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "joining",
-            Order::Sequence,
-            || Scene::up(3),
+            CheckOrder::Sequence,
+            || Setup::up(3),
             &[
-                ("nothing of a cluster works outside one", init::nothing_works_outside),
+                ("cluster requests fail outside a swarm", init::cluster_requests_fail_outside_a_swarm),
                 ("a bad init leaves nothing", init::a_bad_init_leaves_nothing),
                 ("init prints what Docker prints", init::init_prints_what_docker_prints),
                 ("join-token", tokens::join_token_prints_what_docker_prints),
-                ("a foreign swarm", tokens::a_foreign_swarm_is_made),
+                ("a second swarm", tokens::a_second_swarm_is_created),
                 ("refused joins", tokens::a_refused_join_leaves_nothing),
                 ("rotation", tokens::a_rotated_token_is_refused_and_the_new_one_works),
-                ("members are told so", tokens::a_member_cannot_get_in_twice),
-                ("only one of two joins", tokens::of_two_joins_at_once_one_wins),
-                ("certificates", certificates::openssl_reads_them),
+                ("a member cannot join again", tokens::a_member_cannot_join_again),
+                ("one of two concurrent joins wins", tokens::of_two_joins_at_once_one_wins),
+                ("certificates", certificates::openssl_accepts_the_certificates),
                 ("the cluster port", certificates::the_cluster_port_speaks_tls),
                 ("a worker leaves", leaving::a_worker_leaves_and_comes_back),
                 ("a worker is removed", leaving::a_worker_is_removed),
@@ -71,13 +71,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::new(
             "managers join and leave",
-            Order::Sequence,
-            || Scene::up(4),
+            CheckOrder::Sequence,
+            || Setup::up(4),
             &[
                 ("the cluster forms", managers::the_cluster_forms),
-                ("managers agree", managers::all_tell_the_same),
-                ("every manager answers", managers::every_manager_answers_every_call),
-                ("a worker does not", managers::a_worker_answers_none),
+                ("managers agree", managers::managers_agree),
+                ("every manager serves requests", managers::every_manager_serves_every_request),
+                ("a worker rejects cluster requests", managers::a_worker_rejects_cluster_requests),
                 ("agents learn new managers", managers::agents_learn_new_managers),
                 ("a killed manager is back", managers::a_killed_manager_is_back),
                 ("the first manager's host dies", managers::workers_get_tasks_without_the_first_manager),
@@ -90,7 +90,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::new(
             "one host",
-            Order::Independent,
+            CheckOrder::Independent,
             || Ok(()),
             &[("three agents are a cluster", |()| one_host::three_agents_are_a_cluster())],
         ),

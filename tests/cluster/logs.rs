@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, Process, docker_client};
-use swarm_tests::scenario::{Check, Order, Scenario};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, remove, swarm, update, words};
-use swarm_tests::{SOON, node_id, prints, says, text_at};
+use swarm_tests::{TIMEOUT, expect_stderr, expect_stdout, node_id, text_at};
 
 /// The size and number of the lines of the flooding service. Together they far exceed all buffers on the path.
 const LINE_BYTES: usize = 200;
 const LINES: usize = 120_000;
 /// The number of tasks that start on one node at once: several times the node's limit of concurrent starts.
-const TOGETHER: usize = 24;
+const CONCURRENT_TASKS: usize = 24;
 /// How much a daemon may grow for a stalled reader, including its other work and allocator overhead.
-const HELD_KIB_MAX: u64 = 24 << 10;
+const GROWTH_KIB_MAX: u64 = 24 << 10;
 
 /// Runs a command with our client on the first host and with docker on the second, whose node has its session elsewhere.
-fn by_both(cluster: &Cluster, line: &str) -> Result<[swarm_testkit::Output; 2]> {
+fn run_both_clients(cluster: &Cluster, line: &str) -> Result<[swarm_testkit::Output; 2]> {
     let words = words(line);
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     Ok([cluster.swarm(1, &words)?, cluster.docker(2, &words)?])
@@ -35,7 +35,7 @@ fn sorted(text: &str) -> Vec<&str> {
     lines
 }
 
-fn lines_tell_their_task_and_node(cluster: &Cluster) -> Result<()> {
+fn lines_name_their_task_and_node(cluster: &Cluster) -> Result<()> {
     // Only three of ten slots can run, and short slot numbers are padded. The sleep orders stdout and stderr, which the engine reads
     // concurrently.
     let script = "for n in 1 2 3; do echo line $n; done; sleep 1; echo oops >&2; exec sleep infinity";
@@ -46,7 +46,7 @@ fn lines_tell_their_task_and_node(cluster: &Cluster) -> Result<()> {
              {BUSYBOX} sh -c '{script}'"
         ),
     )?;
-    let tasks = cluster.wait_running("talk", 3, SOON)?;
+    let tasks = cluster.wait_running("talk", 3, TIMEOUT)?;
     let mut expected = Vec::new();
     for task in &tasks {
         let id = text_at(task, "/ID").context("a task without id")?;
@@ -59,19 +59,19 @@ fn lines_tell_their_task_and_node(cluster: &Cluster) -> Result<()> {
     }
     expected.sort();
     // A container that has just started may not have written all its lines.
-    cluster.until("all lines", SOON, || {
-        for output in by_both(cluster, "service logs talk")? {
+    cluster.until("all lines", TIMEOUT, || {
+        for output in run_both_clients(cluster, "service logs talk")? {
             ensure!(output.status.success() && sorted(&output.stdout) == expected, "not {expected:?}: {output}");
             ensure!(output.stderr.lines().count() == 3 && output.stderr.lines().all(|line| line.ends_with("    | oops")), "{output}");
         }
         Ok(())
     })?;
     for flags in ["--raw", "--tail 1", "-n 0", "--no-trunc", "--no-task-ids", "--no-resolve", "--details", "-t", "--since 1h", "-t --raw"] {
-        let [ours, dockers] = by_both(cluster, &format!("service logs {flags} talk"))?;
+        let [ours, dockers] = run_both_clients(cluster, &format!("service logs {flags} talk"))?;
         let same = sorted(&ours.stdout) == sorted(&dockers.stdout) && sorted(&ours.stderr) == sorted(&dockers.stderr);
         ensure!(ours.status.success() && same, "{flags}: {ours}\n{dockers}");
     }
-    let [details, _] = by_both(cluster, "service logs --details --raw --tail 1 talk")?;
+    let [details, _] = run_both_clients(cluster, "service logs --details --raw --tail 1 talk")?;
     ensure!(details.stdout.lines().all(|line| line.starts_with("COLOR=red,com.docker.swarm.node.id=")), "{details}");
     Ok(())
 }
@@ -79,32 +79,32 @@ fn lines_tell_their_task_and_node(cluster: &Cluster) -> Result<()> {
 fn one_task_is_read_alone(cluster: &Cluster) -> Result<()> {
     let task = cluster.running_tasks("talk")?.into_iter().next_back().context("no task")?;
     let id = text_at(&task, "/ID").context("a task without id")?;
-    for output in by_both(cluster, &format!("service logs --raw --tail 2 {id}"))? {
+    for output in run_both_clients(cluster, &format!("service logs --raw --tail 2 {id}"))? {
         // `--tail` counts the lines of stdout and stderr together.
         ensure!((output.stdout.as_str(), output.stderr.as_str()) == ("line 3\n", "oops\n"), "{output}");
     }
     let since = text_at(&task, "/Status/Timestamp").context("a task without time")?;
     let later = format!("service logs --raw --since {}9-12-31 {id}", &since[..3]);
-    prints(swarm(cluster, &later)?, "")?;
-    for output in by_both(cluster, "service logs nope")? {
-        says(&output, 1, "no such task or service: nope")?;
+    expect_stdout(swarm(cluster, &later)?, "")?;
+    for output in run_both_clients(cluster, "service logs nope")? {
+        expect_stderr(&output, 1, "no such task or service: nope")?;
     }
     Ok(())
 }
 
-fn what_cannot_be_shown_says_why(cluster: &Cluster) -> Result<()> {
+fn unreadable_logs_report_the_reason(cluster: &Cluster) -> Result<()> {
     let sleep = "exec sleep infinity";
     create(cluster, &format!("--name screen --tty --stop-grace-period 0s {BUSYBOX} sh -c 'echo seen; {sleep}'"))?;
     create(cluster, &format!("--name silent --log-driver none --stop-grace-period 0s {BUSYBOX} sh -c '{sleep}'"))?;
-    cluster.wait_running("screen", 1, SOON)?;
-    cluster.wait_running("silent", 1, SOON)?;
-    for output in by_both(cluster, "service logs screen")? {
-        says(&output, 1, "tty service logs only supported with --raw")?;
+    cluster.wait_running("screen", 1, TIMEOUT)?;
+    cluster.wait_running("silent", 1, TIMEOUT)?;
+    for output in run_both_clients(cluster, "service logs screen")? {
+        expect_stderr(&output, 1, "tty service logs only supported with --raw")?;
     }
-    cluster.until("the terminal's line", SOON, || {
-        by_both(cluster, "service logs --raw screen")?.into_iter().try_for_each(|output| prints(output, "seen"))
+    cluster.until("the terminal's line", TIMEOUT, || {
+        run_both_clients(cluster, "service logs --raw screen")?.into_iter().try_for_each(|output| expect_stdout(output, "seen"))
     })?;
-    for output in by_both(cluster, "service logs silent")? {
+    for output in run_both_clients(cluster, "service logs silent")? {
         ensure!(output.code() == Some(1), "{output}");
         output.fails_with("configured logging driver does not support reading")?;
     }
@@ -112,13 +112,13 @@ fn what_cannot_be_shown_says_why(cluster: &Cluster) -> Result<()> {
 }
 
 /// A running `service logs --follow` and the files that it writes to.
-struct Follower {
+struct LogFollower {
     child: Child,
     out: PathBuf,
     errors: PathBuf,
 }
 
-impl Follower {
+impl LogFollower {
     /// Starts our client on the first host and docker on the second.
     fn both(cluster: &Cluster, service: &str, flags: &[&str]) -> Result<[Self; 2]> {
         let follow = [&["service", "logs", "--follow"], flags, &[service]].concat();
@@ -136,27 +136,27 @@ impl Follower {
         Ok(Self { child: command.spawn()?, out, errors })
     }
 
-    fn shown(&self) -> Result<String> {
+    fn stdout(&self) -> Result<String> {
         Ok(fs::read_to_string(&self.out)?)
     }
 
-    fn shows(&self, cluster: &Cluster, text: &str) -> Result<()> {
-        cluster.until(&format!("{text:?} in {}", self.out.display()), SOON, || {
-            let shown = self.shown()?;
-            ensure!(shown.contains(text), "{shown:?}");
+    fn wait_for_text(&self, cluster: &Cluster, text: &str) -> Result<()> {
+        cluster.until(&format!("{text:?} in {}", self.out.display()), TIMEOUT, || {
+            let stdout = self.stdout()?;
+            ensure!(stdout.contains(text), "{stdout:?}");
             Ok(())
         })
     }
 
     /// Waits until the client exits. Returns its exit code and standard error.
-    fn ends(&mut self, cluster: &Cluster) -> Result<(Option<i32>, String)> {
+    fn wait_for_exit(&mut self, cluster: &Cluster) -> Result<(Option<i32>, String)> {
         let what = format!("the end of the client that writes to {}", self.out.display());
-        let status = cluster.until(&what, SOON, || self.child.try_wait()?.context("it still follows"))?;
+        let status = cluster.until(&what, TIMEOUT, || self.child.try_wait()?.context("it still follows"))?;
         Ok((status.code(), fs::read_to_string(&self.errors)?))
     }
 }
 
-impl Drop for Follower {
+impl Drop for LogFollower {
     fn drop(&mut self) {
         // The process may have exited already.
         drop(self.child.kill());
@@ -168,25 +168,25 @@ fn followers_see_tasks_that_move(cluster: &Cluster) -> Result<()> {
     let script = "echo here; exec sleep infinity";
     let flags = "--name wander --constraint node.hostname==h2 --stop-grace-period 0s";
     create(cluster, &format!("{flags} {BUSYBOX} sh -c '{script}'"))?;
-    cluster.wait_running("wander", 1, SOON)?;
-    let mut followers = Follower::both(cluster, "wander", &["--tail", "0"])?;
+    cluster.wait_running("wander", 1, TIMEOUT)?;
+    let mut followers = LogFollower::both(cluster, "wander", &["--tail", "0"])?;
     // `--tail 0` skips existing lines but shows all lines of new tasks.
     update(cluster, "wander", "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3")?;
     for follower in &followers {
-        follower.shows(cluster, "@h3    | here\n")?;
+        follower.wait_for_text(cluster, "@h3    | here\n")?;
     }
     // A restart of the node's agent neither loses nor repeats a line.
     cluster.agent(3).restart()?;
     update(cluster, "wander", "--constraint-rm node.hostname==h3 --constraint-add node.hostname==h1")?;
     for follower in &followers {
-        follower.shows(cluster, "@h1    | here\n")?;
-        let shown = follower.shown()?;
-        ensure!(shown.lines().count() == 2, "{shown}");
+        follower.wait_for_text(cluster, "@h1    | here\n")?;
+        let stdout = follower.stdout()?;
+        ensure!(stdout.lines().count() == 2, "{stdout}");
     }
     // The stream ends when the service is removed.
     remove(cluster, &["wander"])?;
     for follower in &mut followers {
-        let (code, errors) = follower.ends(cluster)?;
+        let (code, errors) = follower.wait_for_exit(cluster)?;
         ensure!(code == Some(0), "{code:?}: {errors}");
     }
     Ok(())
@@ -197,12 +197,12 @@ fn followers_see_tasks_that_start_together(cluster: &Cluster) -> Result<()> {
     let script = "echo here; exec sleep infinity";
     let flags = "--name crowd --replicas 0 --constraint node.hostname==h3 --stop-grace-period 0s";
     create(cluster, &format!("{flags} {BUSYBOX} sh -c '{script}'"))?;
-    let followers = Follower::both(cluster, "crowd", &[])?;
-    update(cluster, "crowd", &format!("--replicas {TOGETHER}"))?;
+    let followers = LogFollower::both(cluster, "crowd", &[])?;
+    update(cluster, "crowd", &format!("--replicas {CONCURRENT_TASKS}"))?;
     for follower in &followers {
-        cluster.until("a line of each task", SOON, || {
-            let shown = follower.shown()?;
-            ensure!(shown.lines().count() == TOGETHER, "{shown}");
+        cluster.until("a line of each task", TIMEOUT, || {
+            let stdout = follower.stdout()?;
+            ensure!(stdout.lines().count() == CONCURRENT_TASKS, "{stdout}");
             Ok(())
         })?;
     }
@@ -210,41 +210,41 @@ fn followers_see_tasks_that_start_together(cluster: &Cluster) -> Result<()> {
 }
 
 /// Counts the ticks that a follower printed, and checks that they are consecutive from 1.
-fn ticks(follower: &Follower) -> Result<usize> {
-    let shown = follower.shown()?;
-    let whole = shown.rsplit_once('\n').map_or("", |(lines, _)| lines);
+fn ticks(follower: &LogFollower) -> Result<usize> {
+    let stdout = follower.stdout()?;
+    let whole = stdout.rsplit_once('\n').map_or("", |(lines, _)| lines);
     for (line, number) in whole.lines().zip(1..) {
-        ensure!(line == format!("tick {number}"), "{line:?} in place {number}");
+        ensure!(line == format!("tick {number}"), "{line:?} at line {number}");
     }
     Ok(whole.lines().count())
 }
 
 /// A client of the killed manager gets an error and can retry. Other clients are unaffected, whichever manager was the leader.
-fn the_end_of_a_manager_ends_only_what_it_answered(cluster: &Cluster) -> Result<()> {
+fn a_killed_manager_breaks_only_its_own_streams(cluster: &Cluster) -> Result<()> {
     let script = "n=0; while sleep 0.1; do n=$((n+1)); echo tick $n; done";
     create(cluster, &format!("--name clock --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
-    cluster.wait_running("clock", 1, SOON)?;
-    let mut followers = Follower::both(cluster, "clock", &["--raw"])?;
-    let goes_on = |follower: &Follower, from: usize| {
-        cluster.until("more lines", SOON, || {
-            let told = ticks(follower)?;
-            ensure!(told > from + 10, "{told} after {from}");
-            Ok(told)
+    cluster.wait_running("clock", 1, TIMEOUT)?;
+    let mut followers = LogFollower::both(cluster, "clock", &["--raw"])?;
+    let wait_for_more = |follower: &LogFollower, from: usize| {
+        cluster.until("more lines", TIMEOUT, || {
+            let count = ticks(follower)?;
+            ensure!(count > from + 10, "{count} after {from}");
+            Ok(count)
         })
     };
     for follower in &followers {
-        goes_on(follower, 0)?;
+        wait_for_more(follower, 0)?;
     }
     for (dies, number) in [1, 2].into_iter().enumerate() {
         cluster.agent(number).manager().with_context(|| format!("h{number} has no manager"))?.kill()?;
-        let (code, errors) = followers[dies].ends(cluster)?;
+        let (code, errors) = followers[dies].wait_for_exit(cluster)?;
         ensure!(code == Some(1) && errors.trim_end() == "unexpected EOF", "{code:?}: {errors}");
         ticks(&followers[dies])?;
         if dies == 0 {
-            goes_on(&followers[1], ticks(&followers[1])?)?;
+            wait_for_more(&followers[1], ticks(&followers[1])?)?;
         }
-        cluster.until("an answer of the manager that is back", SOON, || {
-            let output = &by_both(cluster, "service logs --raw --tail 2 clock")?[dies];
+        cluster.until("a response from the manager that is back", TIMEOUT, || {
+            let output = &run_both_clients(cluster, "service logs --raw --tail 2 clock")?[dies];
             ensure!(output.status.success() && output.stdout.lines().count() == 2, "{output}");
             Ok(())
         })?;
@@ -259,50 +259,50 @@ fn resident_kib(process: &Process) -> Result<u64> {
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 
-fn a_slow_reader_slows_nobody_and_gets_everything(cluster: &Cluster) -> Result<()> {
+fn a_slow_reader_blocks_no_other_and_gets_everything(cluster: &Cluster) -> Result<()> {
     let script = format!("yes $(printf %0{}d 7) | head -n {LINES}; exec sleep infinity", LINE_BYTES - 1);
     create(cluster, &format!("--name flood --constraint node.hostname==h3 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
-    cluster.wait_running("flood", 1, SOON)?;
+    cluster.wait_running("flood", 1, TIMEOUT)?;
     let daemons = [cluster.agent(1).process(), cluster.agent(1).manager(), cluster.agent(3).process()];
     let daemons: Vec<Process> = daemons.into_iter().flatten().collect();
     let resident = || daemons.iter().map(resident_kib).collect::<Result<Vec<_>>>();
     let fast = || -> Result<Duration> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let text = swarm(cluster, "service logs --raw flood")?.ok()?;
         ensure!(text.len() + 1 == LINES * LINE_BYTES, "{} bytes", text.len());
-        Ok(begun.elapsed())
+        Ok(started_at.elapsed())
     };
     // The log is complete once the engine has stored all lines.
-    cluster.until("all that was written", SOON, fast)?;
+    cluster.until("all that was written", TIMEOUT, fast)?;
     let alone = fast()?;
     let before = resident()?;
     let mut slow = UnixStream::connect(cluster.agent(1).socket())?;
-    slow.set_read_timeout(Some(SOON))?;
+    slow.set_read_timeout(Some(TIMEOUT))?;
     slow.write_all(b"GET /v1.41/services/flood/logs?stdout=1 HTTP/1.0\r\nHost: x\r\n\r\n")?;
-    let mut piece = [0; 4096];
-    let mut read = slow.read(&mut piece)?;
-    let head = String::from_utf8_lossy(&piece[..read]);
+    let mut chunk = [0; 4096];
+    let mut read = slow.read(&mut chunk)?;
+    let head = String::from_utf8_lossy(&chunk[..read]);
     let body = head.find("\r\n\r\n").context("no head")? + 4;
     ensure!(head.contains(" 200 OK"), "{head}");
     let beside = fast()?;
-    println!("{beside:?} beside a reader that stands still, {alone:?} alone");
+    println!("{beside:?} with a stalled reader, {alone:?} alone");
     for (daemon, (before, now)) in daemons.iter().zip(before.iter().zip(resident()?)) {
-        ensure!(now < before + HELD_KIB_MAX, "{} grew from {before} to {now} KiB", daemon.program());
+        ensure!(now < before + GROWTH_KIB_MAX, "{} grew from {before} to {now} KiB", daemon.program());
     }
     // Reads slowly at first, then to the end.
     while read < 1 << 20 {
         std::thread::yield_now();
-        read += slow.read(&mut piece[..512])?;
+        read += slow.read(&mut chunk[..512])?;
     }
     read += slow.read_to_end(&mut Vec::new())?;
     ensure!(read - body == LINES * (LINE_BYTES + 8), "{} bytes came", read - body);
     remove(cluster, &["flood"])
 }
 
-fn a_host_that_is_gone_costs_a_warning(cluster: &Cluster) -> Result<()> {
+fn an_unavailable_node_is_reported(cluster: &Cluster) -> Result<()> {
     let node = node_id(cluster.agent(3))?;
     cluster.host(3).kill_all()?;
-    for output in by_both(cluster, "service logs --tail 3 talk")? {
+    for output in run_both_clients(cluster, "service logs --tail 3 talk")? {
         ensure!(output.code() == Some(1) && output.stdout.lines().count() >= 4, "{output}");
         ensure!(!output.stdout.contains("@h3"), "{output}");
         output.fails_with(&format!("some logs could not be retrieved for the following reasons: node {node} is not available"))?;
@@ -311,16 +311,16 @@ fn a_host_that_is_gone_costs_a_warning(cluster: &Cluster) -> Result<()> {
 }
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("lines tell their task and node", lines_tell_their_task_and_node),
+    ("lines name their task and node", lines_name_their_task_and_node),
     ("one task is read alone", one_task_is_read_alone),
-    ("what cannot be shown says why", what_cannot_be_shown_says_why),
+    ("unreadable logs report the reason", unreadable_logs_report_the_reason),
     ("followers see tasks that move", followers_see_tasks_that_move),
     ("followers see tasks that start together", followers_see_tasks_that_start_together),
-    ("the end of a manager ends only what it answered", the_end_of_a_manager_ends_only_what_it_answered),
-    ("a slow reader slows nobody and gets everything", a_slow_reader_slows_nobody_and_gets_everything),
-    ("a host that is gone costs a warning", a_host_that_is_gone_costs_a_warning),
+    ("a killed manager breaks only its own streams", a_killed_manager_breaks_only_its_own_streams),
+    ("a slow reader blocks no other and gets everything", a_slow_reader_blocks_no_other_and_gets_everything),
+    ("an unavailable node is reported", an_unavailable_node_is_reported),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("logs", Order::Sequence, || Cluster::formed(2, 1), CHECKS)]
+    vec![Scenario::new("logs", CheckOrder::Sequence, || Cluster::formed(2, 1), CHECKS)]
 }

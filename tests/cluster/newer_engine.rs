@@ -6,36 +6,36 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{Bed, Cluster, Output, Request, Role, WEB_1, run_within};
-use swarm_tests::scenario::{Check, Order, Scenario, Unavailable};
+use swarm_testkit::{Cluster, Output, Request, Role, Testbed, WEB_1, run_with_timeout};
+use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
 use swarm_tests::{
-    LATER, SOON, create_service, remove_service,
-    services::{Live, inspect},
+    LONG_TIMEOUT, TIMEOUT, create_service, remove_service,
+    services::{TaskContainer, inspect},
     text_at,
 };
 
 /// Port of the web image, and the one that the mesh publishes for it.
 const PORT: u16 = 8080;
-const PUBLISHED: u16 = 18_082;
+const PUBLISHED_PORT: u16 = 18_082;
 /// The download is about sixty megabytes.
-const FETCH_DEADLINE: Duration = Duration::from_secs(90);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(90);
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("tasks of both engines reach each other on two networks, by address and name", both_ways),
-    ("the mesh leads to tasks of either engine, which see the client", the_mesh),
+    ("tasks of both engines reach each other on two networks, by address and name", tasks_reach_each_other),
+    ("the mesh reaches tasks of either engine, which see the client", the_mesh_reaches_both_engines),
     ("nothing is left on either engine", nothing_is_left),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("newer engine", Order::Sequence, set_up, CHECKS)]
+    vec![Scenario::new("newer engine", CheckOrder::Sequence, set_up, CHECKS)]
 }
 
 fn set_up() -> Result<Cluster> {
-    let programs = engine().map_err(|error| Unavailable(format!("no newer engine can be had here: {error:#}")))?;
-    let bed = Bed::up(2)?;
-    bed.host(2).stop_dockerd()?;
-    bed.host(2).start_dockerd_from(Some(&programs), &[])?;
-    let cluster = Cluster::on(bed)?;
+    let binaries = fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
+    let testbed = Testbed::up(2)?;
+    testbed.host(2).stop_dockerd()?;
+    testbed.host(2).start_dockerd_from(Some(&binaries), &[])?;
+    let cluster = Cluster::on(testbed)?;
     cluster.init(1)?;
     cluster.join(2, Role::Worker)?;
     cluster.wait_ready(1, 1)?;
@@ -43,22 +43,22 @@ fn set_up() -> Result<Cluster> {
     let api = text_at(&version, "/ApiVersion").unwrap_or_default();
     println!("the newer engine is {} with API {api}", version["Version"]);
     let minor: u32 = api.split('.').nth(1).context("no API version")?.parse()?;
-    ensure!(minor >= 44, "API {api} is none of the newer ones");
+    ensure!(minor >= 44, "API {api} is older than 1.44");
     for name in ["front", "back"] {
         cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})))?.ok()?;
     }
     create_service(&cluster, 1, &spec())?;
-    cluster.wait_running("web", 2, LATER)?;
+    cluster.wait_running("web", 2, LONG_TIMEOUT)?;
     Ok(cluster)
 }
 
 /// Returns the directory with the engine's binaries, which the first call downloads.
-fn engine() -> Result<PathBuf> {
-    let folder = swarm_tests::cache_dir()?.join("newer-engine");
+fn fetch_engine() -> Result<PathBuf> {
+    let directory = swarm_tests::cache_dir()?.join("newer-engine");
     let mut command = Command::new("sh");
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&folder);
-    run_within(command, FETCH_DEADLINE, None).and_then(Output::ok)?;
-    Ok(folder)
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&directory);
+    run_with_timeout(command, FETCH_TIMEOUT, None).and_then(Output::ok)?;
+    Ok(directory)
 }
 
 /// One task on each host, on two networks and the mesh.
@@ -70,19 +70,19 @@ fn spec() -> Value {
             "Networks": [{"Target": "front"}, {"Target": "back"}],
         },
         "Mode": {"Global": {}},
-        "EndpointSpec": {"Ports": [{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED, "PublishMode": "ingress"}]},
+        "EndpointSpec": {"Ports": [{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED_PORT, "PublishMode": "ingress"}]},
     })
 }
 
-fn tasks(cluster: &Cluster) -> Result<Vec<Live>> {
+fn tasks(cluster: &Cluster) -> Result<Vec<TaskContainer>> {
     let tasks = cluster.running_tasks("web")?.iter().map(|task| inspect(cluster, task)).collect::<Result<Vec<_>>>()?;
     ensure!(tasks.len() == 2, "{} tasks", tasks.len());
     Ok(tasks)
 }
 
-fn both_ways(cluster: &Cluster) -> Result<()> {
+fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
     let tasks = tasks(cluster)?;
-    let addresses = |task: &Live| -> Vec<String> {
+    let addresses = |task: &TaskContainer| -> Vec<String> {
         let attached = task.task["NetworksAttachments"].as_array().cloned().unwrap_or_default();
         attached.iter().filter_map(|a| a["Addresses"][0].as_str()?.split('/').next().map(str::to_owned)).collect()
     };
@@ -91,8 +91,8 @@ fn both_ways(cluster: &Cluster) -> Result<()> {
         ensure!(addresses(from).iter().all(|address| own.contains(address.as_str())), "{:?} are not all in {own}", addresses(from));
         for address in addresses(to) {
             let script = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {address} {PORT}");
-            let answer = from.exec(cluster, &["sh", "-c", &script])?;
-            ensure!(answer.contains(" 200 "), "host {} got {answer:?} of {address}", from.host);
+            let response = from.exec(cluster, &["sh", "-c", &script])?;
+            ensure!(response.contains(" 200 "), "host {} got {response:?} of {address}", from.host);
         }
         let found = from.exec(cluster, &["nslookup", "tasks.web"])?;
         ensure!(addresses(to).iter().any(|address| found.contains(address.as_str())), "{found}");
@@ -100,13 +100,13 @@ fn both_ways(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn the_mesh(cluster: &Cluster) -> Result<()> {
-    let outside = cluster.bed().outside_address().to_string();
-    for host in cluster.bed().hosts() {
+fn the_mesh_reaches_both_engines(cluster: &Cluster) -> Result<()> {
+    let outside = cluster.testbed().outside_address().to_string();
+    for host in cluster.testbed().hosts() {
         for _ in 0..2 {
-            let answer = cluster.bed().http_get_from_outside((host.ip(), PUBLISHED), "/cgi-bin/client")?;
-            let seen = String::from_utf8_lossy(&answer.body).into_owned();
-            ensure!(answer.status == 200 && seen.contains(&outside), "by {} a task saw {seen}", host.name());
+            let response = cluster.testbed().http_get_from_outside((host.ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
+            let observed = String::from_utf8_lossy(&response.body).into_owned();
+            ensure!(response.status == 200 && observed.contains(&outside), "by {} a task saw {observed}", host.name());
         }
     }
     Ok(())
@@ -114,12 +114,12 @@ fn the_mesh(cluster: &Cluster) -> Result<()> {
 
 fn nothing_is_left(cluster: &Cluster) -> Result<()> {
     remove_service(cluster, 1, "web")?;
-    for host in cluster.bed().hosts() {
-        cluster.until(&format!("{} is clean", host.name()), SOON, || {
+    for host in cluster.testbed().hosts() {
+        cluster.until(&format!("{} is clean", host.name()), TIMEOUT, || {
             let namespaces = host.sh("ls /run/netns")?.lines()?;
             ensure!(namespaces.len() == 1, "namespaces besides the mesh's: {namespaces:?}");
-            let shadows = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
-            ensure!(shadows.is_empty(), "the engine's networks: {shadows:?}");
+            let engine_networks = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
+            ensure!(engine_networks.is_empty(), "the engine's networks: {engine_networks:?}");
             Ok(())
         })?;
     }

@@ -5,21 +5,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Request, SLEEP};
-use swarm_tests::scenario::{Order, Scenario};
+use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{
-    create, fails, fields, gone, lines, live, node_of, remove, said, service, shows, spread, swarm, task_lines, update, waits_because,
+    create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service, swarm, swarm_lines, swarm_stdout,
+    tasks_per_host, update, wait_for_container, wait_for_no_containers, wait_for_pending,
 };
-use swarm_tests::{SOON, prints, says, text_at, texts_at};
+use swarm_tests::{TIMEOUT, expect_stderr, expect_stdout, text_at, texts_at};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "nodes",
-        Order::Independent,
+        CheckOrder::Independent,
         || Cluster::formed(1, 2),
         &[
-            ("the list", the_list),
+            ("the list", node_list),
             ("filters and formats", filters_and_formats),
-            ("what nodes tell of themselves", description),
+            ("node descriptions", description),
             ("inspect", inspect),
             ("pretty", pretty),
             ("labels", labels),
@@ -46,26 +47,26 @@ fn engine_version(cluster: &Cluster, number: u8) -> Result<String> {
     text_at(&version, "/Version").context("no version of the engine")
 }
 
-fn the_list(cluster: &Cluster) -> Result<()> {
+fn node_list(cluster: &Cluster) -> Result<()> {
     let version = engine_version(cluster, 1)?;
-    let table = lines(cluster, "node ls")?;
-    let wanted = ["ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "ENGINE VERSION"];
-    ensure!(headings(&table) == wanted, "{table:?}");
+    let table = swarm_lines(cluster, "node ls")?;
+    let expected = ["ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "ENGINE VERSION"];
+    ensure!(headings(&table) == expected, "{table:?}");
     let words = |line: &String| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let rows: Vec<_> = table.iter().skip(1).map(words).collect();
-    let ids = [node_of(cluster, 1)?, node_of(cluster, 2)?, node_of(cluster, 3)?];
-    let wanted = [
+    let ids = [node_id_of(cluster, 1)?, node_id_of(cluster, 2)?, node_id_of(cluster, 3)?];
+    let expected = [
         vec![&ids[0], "*", "h1", "Ready", "Active", "Leader", &version],
         vec![&ids[1], "h2", "Ready", "Active", &version],
         vec![&ids[2], "h3", "Ready", "Active", &version],
     ];
-    ensure!(rows == wanted, "{table:?}");
-    shows(cluster, "node ls -q", &ids.each_ref().map(String::as_str))
+    ensure!(rows == expected, "{table:?}");
+    expect_lines(cluster, "node ls -q", &ids.each_ref().map(String::as_str))
 }
 
 fn filters_and_formats(cluster: &Cluster) -> Result<()> {
-    let id = node_of(cluster, 3)?;
-    for (filters, wanted) in [
+    let id = node_id_of(cluster, 3)?;
+    for (filters, expected) in [
         ("role=manager", &["h1"][..]),
         ("role=worker", &["h2", "h3"]),
         ("name=h2", &["h2"]),
@@ -75,17 +76,17 @@ fn filters_and_formats(cluster: &Cluster) -> Result<()> {
         (&format!("id={id}"), &["h3"]),
         (&format!("id={}", &id[..10]), &["h3"]),
     ] {
-        shows(cluster, &format!("node ls --format {{{{.Hostname}}}} --filter {filters}"), wanted)?;
+        expect_lines(cluster, &format!("node ls --format {{{{.Hostname}}}} --filter {filters}"), expected)?;
     }
     let line = "node ls --filter name=h1 --format '{{.Self}} {{.ManagerStatus}} {{.TLSStatus}}'";
-    shows(cluster, line, &["true Leader Ready"])?;
+    expect_lines(cluster, line, &["true Leader Ready"])?;
     let row = swarm(cluster, "node ls --format json --filter name=h3")?.json()?;
-    let wanted = json!({
+    let expected = json!({
         "Availability": "Active", "EngineVersion": engine_version(cluster, 3)?, "Hostname": "h3", "ID": id,
         "ManagerStatus": "", "Self": false, "Status": "Ready", "TLSStatus": "Ready",
     });
-    ensure!(row == wanted, "{row}");
-    fails(cluster, "node ls --filter nope=1", 1, "invalid filter 'nope'")
+    ensure!(row == expected, "{row}");
+    expect_failure(cluster, "node ls --filter nope=1", 1, "invalid filter 'nope'")
 }
 
 fn description(cluster: &Cluster) -> Result<()> {
@@ -105,7 +106,7 @@ fn description(cluster: &Cluster) -> Result<()> {
             "/Spec/Role": if number == 1 { "manager" } else { "worker" },
             "/Spec/Labels": {},
         });
-        fields(&node, &expected)?;
+        expect_fields(&node, &expected)?;
         let plugins = &node["Description"]["Engine"]["Plugins"];
         for (kind, name) in [("Volume", "local"), ("Network", "bridge"), ("Network", "overlay"), ("Log", "json-file")] {
             let plugin = json!({"Type": kind, "Name": name});
@@ -124,14 +125,14 @@ fn description(cluster: &Cluster) -> Result<()> {
 }
 
 fn inspect(cluster: &Cluster) -> Result<()> {
-    let id = node_of(cluster, 1)?;
+    let id = node_id_of(cluster, 1)?;
     for word in ["self", "h1", &id, &id[..12]] {
         let line = format!("node inspect --format '{{{{.ID}}}} {{{{.Description.Hostname}}}}' {word}");
-        shows(cluster, &line, &[&format!("{id} h1")])?;
+        expect_lines(cluster, &line, &[&format!("{id} h1")])?;
     }
     let all = swarm(cluster, "node inspect h2 h3")?.json()?;
-    let expected = json!({"/0/ID": node_of(cluster, 2)?, "/1/ID": node_of(cluster, 3)?});
-    fields(&all, &expected)?;
+    let expected = json!({"/0/ID": node_id_of(cluster, 2)?, "/1/ID": node_id_of(cluster, 3)?});
+    expect_fields(&all, &expected)?;
     let some = swarm(cluster, "node inspect --format {{.ID}} nothing h1")?;
     ensure!(some.code() == Some(1) && some.stdout.trim_end() == id, "{some}");
     ensure!(some.stderr.contains("node nothing not found"), "{some}");
@@ -139,13 +140,13 @@ fn inspect(cluster: &Cluster) -> Result<()> {
 }
 
 fn pretty(cluster: &Cluster) -> Result<()> {
-    let text = said(cluster, "node inspect --pretty self")?;
+    let text = swarm_stdout(cluster, "node inspect --pretty self")?;
     let ip = cluster.host(1).ip();
     // The padding between key and value is ignored.
     let shown: Vec<_> =
         text.lines().map(|line| line.split_once(':').map_or((line.trim(), ""), |(key, value)| (key.trim(), value.trim()))).collect();
     for line in [
-        ("ID", node_of(cluster, 1)?.as_str()),
+        ("ID", node_id_of(cluster, 1)?.as_str()),
         ("Hostname", "h1"),
         ("Status", ""),
         ("State", "Ready"),
@@ -165,49 +166,49 @@ fn pretty(cluster: &Cluster) -> Result<()> {
     ] {
         ensure!(shown.contains(&line), "{line:?} is missing:\n{text}");
     }
-    let worker = said(cluster, "node inspect --pretty h2")?;
+    let worker = swarm_stdout(cluster, "node inspect --pretty h2")?;
     ensure!(!worker.contains("Manager Status:"), "{worker}");
     Ok(())
 }
 
 fn labels(cluster: &Cluster) -> Result<()> {
-    let update = |flags: &str| shows(cluster, &format!("node update {flags} h2"), &["h2"]);
-    let are = |labels: Value| fields(&cluster.node(2)?, &json!({"/Spec/Labels": labels}));
+    let update = |flags: &str| expect_lines(cluster, &format!("node update {flags} h2"), &["h2"]);
+    let expect_labels = |labels: Value| expect_fields(&cluster.node(2)?, &json!({"/Spec/Labels": labels}));
     update("--label-add zone=east --label-add disk=ssd --label-add bare")?;
-    are(json!({"zone": "east", "disk": "ssd", "bare": ""}))?;
-    let pretty = said(cluster, "node inspect --pretty h2")?;
+    expect_labels(json!({"zone": "east", "disk": "ssd", "bare": ""}))?;
+    let pretty = swarm_stdout(cluster, "node inspect --pretty h2")?;
     ensure!(pretty.contains("Labels:\n - bare\n - disk=ssd\n - zone=east\n"), "{pretty}");
-    for (filter, wanted) in [("zone=east", &["h2"][..]), ("zone", &["h2"]), ("zone=west", &[])] {
-        shows(cluster, &format!("node ls --format {{{{.Hostname}}}} --filter node.label={filter}"), wanted)?;
+    for (filter, expected) in [("zone=east", &["h2"][..]), ("zone", &["h2"]), ("zone=west", &[])] {
+        expect_lines(cluster, &format!("node ls --format {{{{.Hostname}}}} --filter node.label={filter}"), expected)?;
     }
     update("--label-add zone=west --label-rm bare")?;
-    are(json!({"zone": "west", "disk": "ssd"}))?;
+    expect_labels(json!({"zone": "west", "disk": "ssd"}))?;
     let missing = swarm(cluster, "node update --label-rm bare h2")?;
-    says(&missing, 1, "key bare doesn't exist in node's labels")?;
+    expect_stderr(&missing, 1, "key bare doesn't exist in node's labels")?;
     update("--label-rm zone --label-rm disk")?;
-    are(json!({}))
+    expect_labels(json!({}))
 }
 
 fn refused_updates(cluster: &Cluster) -> Result<()> {
     let before = cluster.node(2)?;
-    fails(cluster, "node update --availability gone h2", 1, "invalid Availability: \"gone\"")?;
-    fails(cluster, "node update --role king h2", 1, "invalid Role: \"king\"")?;
-    fails(cluster, "node update --availability drain nothing", 1, "node nothing not found")?;
+    expect_failure(cluster, "node update --availability gone h2", 1, "invalid Availability: \"gone\"")?;
+    expect_failure(cluster, "node update --role king h2", 1, "invalid Role: \"king\"")?;
+    expect_failure(cluster, "node update --availability drain nothing", 1, "node nothing not found")?;
     ensure!(cluster.node(2)?["Spec"] == before["Spec"]);
-    let update = Request::post(&format!("/nodes/{}/update", node_of(cluster, 2)?), &before["Spec"]);
-    let answer = cluster.api(1, &update.clone().query("version", "1"))?;
-    answer.refused_with(500, "update out of sequence")?;
-    let answer = cluster.api(1, &update.query("version", "x"))?;
-    answer.refused_with(400, "invalid node version 'x'")
+    let update = Request::post(&format!("/nodes/{}/update", node_id_of(cluster, 2)?), &before["Spec"]);
+    let response = cluster.api(1, &update.clone().query("version", "1"))?;
+    response.expect_error(500, "update out of sequence")?;
+    let response = cluster.api(1, &update.query("version", "x"))?;
+    response.expect_error(400, "invalid node version 'x'")
 }
 
 fn set_availability(cluster: &Cluster, node: &str, word: &str) -> Result<()> {
-    shows(cluster, &format!("node update --availability {word} {node}"), &[node])
+    expect_lines(cluster, &format!("node update --availability {word} {node}"), &[node])
 }
 
 /// Checks that no task of a service runs on a node.
-fn avoids(cluster: &Cluster, name: &str, node: &str) -> Result<()> {
-    let found = spread(cluster, name)?;
+fn expect_no_task_on(cluster: &Cluster, name: &str, node: &str) -> Result<()> {
+    let found = tasks_per_host(cluster, name)?;
     ensure!(!found.contains_key(node), "{name} is on {found:?}");
     Ok(())
 }
@@ -215,13 +216,13 @@ fn avoids(cluster: &Cluster, name: &str, node: &str) -> Result<()> {
 fn drained_node_empties(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name moves --replicas 6 {SLEEP}"))?;
     create(cluster, &format!("--name every --mode global {SLEEP}"))?;
-    cluster.wait_running("moves", 6, SOON)?;
-    cluster.wait_running("every", 3, SOON)?;
+    cluster.wait_running("moves", 6, TIMEOUT)?;
+    cluster.wait_running("every", 3, TIMEOUT)?;
     let start = Instant::now();
     set_availability(cluster, "h3", "drain")?;
-    cluster.wait_running("every", 2, SOON)?;
-    cluster.until("all tasks elsewhere", SOON, || {
-        avoids(cluster, "moves", "h3")?;
+    cluster.wait_running("every", 2, TIMEOUT)?;
+    cluster.until("all tasks elsewhere", TIMEOUT, || {
+        expect_no_task_on(cluster, "moves", "h3")?;
         cluster.wait_running("moves", 6, Duration::ZERO)
     })?;
     let took = start.elapsed();
@@ -230,20 +231,20 @@ fn drained_node_empties(cluster: &Cluster) -> Result<()> {
         let containers = cluster.containers(name)?;
         ensure!(containers.iter().all(|(host, _)| *host != 3), "{name}: {containers:?}");
     }
-    shows(cluster, "service ls --format {{.Replicas}} --filter name=every", &["2/2"])?;
-    shows(cluster, "node ls --format '{{.Status}} {{.Availability}}' --filter name=h3", &["Ready Drain"])?;
+    expect_lines(cluster, "service ls --format {{.Replicas}} --filter name=every", &["2/2"])?;
+    expect_lines(cluster, "node ls --format '{{.Status}} {{.Availability}}' --filter name=h3", &["Ready Drain"])?;
     create(cluster, &format!("--name there --constraint node.hostname==h3 {SLEEP}"))?;
-    let why = "no suitable node (scheduling constraints not satisfied on 2 nodes; 1 node not available for new tasks)";
-    waits_because(cluster, "there", 1, why)?;
+    let reason = "no suitable node (scheduling constraints not satisfied on 2 nodes; 1 node not available for new tasks)";
+    wait_for_pending(cluster, "there", 1, reason)?;
 
     // The reactivated node gets pending, global and new tasks. Running tasks do not move back.
     set_availability(cluster, "h3", "active")?;
-    ensure!(live(cluster, "there")?.host == 3);
-    cluster.wait_running("every", 3, SOON)?;
-    avoids(cluster, "moves", "h3")?;
-    said(cluster, "service scale --detach moves=8")?;
-    cluster.wait_running("moves", 8, SOON)?;
-    let found = spread(cluster, "moves")?;
+    ensure!(wait_for_container(cluster, "there")?.host == 3);
+    cluster.wait_running("every", 3, TIMEOUT)?;
+    expect_no_task_on(cluster, "moves", "h3")?;
+    swarm_stdout(cluster, "service scale --detach moves=8")?;
+    cluster.wait_running("moves", 8, TIMEOUT)?;
+    let found = tasks_per_host(cluster, "moves")?;
     ensure!(found.get("h3") == Some(&2), "the empty node should get both: {found:?}");
     remove(cluster, &["moves", "every", "there"])
 }
@@ -251,28 +252,28 @@ fn drained_node_empties(cluster: &Cluster) -> Result<()> {
 fn paused_node_gets_nothing_new(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name stays --replicas 3 {SLEEP}"))?;
     create(cluster, &format!("--name every --mode global {SLEEP}"))?;
-    let before = texts_at(&cluster.wait_running("stays", 3, SOON)?, "/ID");
-    let every = texts_at(&cluster.wait_running("every", 3, SOON)?, "/ID");
+    let before = texts_at(&cluster.wait_running("stays", 3, TIMEOUT)?, "/ID");
+    let every = texts_at(&cluster.wait_running("every", 3, TIMEOUT)?, "/ID");
     set_availability(cluster, "h2", "pause")?;
-    said(cluster, "service scale --detach stays=6")?;
-    let after = texts_at(&cluster.wait_running("stays", 6, SOON)?, "/ID");
-    ensure!(after.is_superset(&before), "{}", task_lines(cluster, "stays")?);
-    ensure!(spread(cluster, "stays")?.get("h2") == Some(&1));
+    swarm_stdout(cluster, "service scale --detach stays=6")?;
+    let after = texts_at(&cluster.wait_running("stays", 6, TIMEOUT)?, "/ID");
+    ensure!(after.is_superset(&before), "{}", format_tasks(cluster, "stays")?);
+    ensure!(tasks_per_host(cluster, "stays")?.get("h2") == Some(&1));
     ensure!(texts_at(&cluster.running_tasks("every")?, "/ID") == every);
     create(cluster, &format!("--name all --mode global {SLEEP}"))?;
-    cluster.wait_running("all", 2, SOON)?;
-    avoids(cluster, "all", "h2")?;
+    cluster.wait_running("all", 2, TIMEOUT)?;
+    expect_no_task_on(cluster, "all", "h2")?;
     set_availability(cluster, "h2", "active")?;
-    cluster.wait_running("all", 3, SOON)?;
+    cluster.wait_running("all", 3, TIMEOUT)?;
     remove(cluster, &["stays", "every", "all"])
 }
 
 fn tasks_of_nodes(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name mine --constraint node.hostname==h2 --replicas 2 {SLEEP}"))?;
     create(cluster, &format!("--name yours --constraint node.hostname==h1 {SLEEP}"))?;
-    cluster.wait_running("mine", 2, SOON)?;
-    cluster.wait_running("yours", 1, SOON)?;
-    for (words, wanted) in [
+    cluster.wait_running("mine", 2, TIMEOUT)?;
+    cluster.wait_running("yours", 1, TIMEOUT)?;
+    for (words, expected) in [
         ("h2", &["mine.1 h2 Running", "mine.2 h2 Running"][..]),
         ("", &["yours.1 h1 Running"]),
         ("self h2", &["mine.1 h2 Running", "mine.2 h2 Running", "yours.1 h1 Running"]),
@@ -280,24 +281,24 @@ fn tasks_of_nodes(cluster: &Cluster) -> Result<()> {
         ("h3", &[]),
     ] {
         let format = "{{.Name}} {{.Node}} {{.DesiredState}}";
-        shows(cluster, &format!("node ps --format '{format}' {words}"), wanted)?;
+        expect_lines(cluster, &format!("node ps --format '{format}' {words}"), expected)?;
     }
-    let table = lines(cluster, "node ps h2")?;
-    let wanted = ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
-    ensure!(headings(&table) == wanted && table.len() == 3, "{table:?}");
-    fails(cluster, "node ps nothing", 1, "node nothing not found")?;
+    let table = swarm_lines(cluster, "node ps h2")?;
+    let expected = ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
+    ensure!(headings(&table) == expected && table.len() == 3, "{table:?}");
+    expect_failure(cluster, "node ps nothing", 1, "node nothing not found")?;
     remove(cluster, &["mine", "yours"])
 }
 
 fn refused_removals(cluster: &Cluster) -> Result<()> {
-    let refused = |why: &str| format!("Error response from daemon: rpc error: code = FailedPrecondition desc = {why}");
-    let id = node_of(cluster, 3)?;
-    let why = format!("node {id} is not down and can't be removed");
-    says(&swarm(cluster, "node rm h3")?, 1, &refused(&why))?;
-    let id = node_of(cluster, 1)?;
-    let why = format!("node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal");
-    says(&swarm(cluster, "node rm --force h1")?, 1, &refused(&why))?;
-    fails(cluster, "node rm nothing", 1, "node nothing not found")?;
+    let refused = |reason: &str| format!("Error response from daemon: rpc error: code = FailedPrecondition desc = {reason}");
+    let id = node_id_of(cluster, 3)?;
+    let reason = format!("node {id} is not down and can't be removed");
+    expect_stderr(&swarm(cluster, "node rm h3")?, 1, &refused(&reason))?;
+    let id = node_id_of(cluster, 1)?;
+    let reason = format!("node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal");
+    expect_stderr(&swarm(cluster, "node rm --force h1")?, 1, &refused(&reason))?;
+    expect_failure(cluster, "node rm nothing", 1, "node nothing not found")?;
     ensure!(cluster.nodes()?.len() == 3);
     Ok(())
 }
@@ -305,37 +306,37 @@ fn refused_removals(cluster: &Cluster) -> Result<()> {
 /// A node that leaves by itself is down at once, and can be removed then.
 fn node_that_left_is_removed(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name kept --replicas 3 {SLEEP}"))?;
-    cluster.wait_running("kept", 3, SOON)?;
+    cluster.wait_running("kept", 3, TIMEOUT)?;
     let start = Instant::now();
-    prints(cluster.swarm(3, &["leave"])?, "Node left the swarm.")?;
-    cluster.until("a node that is down", SOON, || fields(&cluster.node(3)?, &json!({"/Status/State": "down"})))?;
+    expect_stdout(cluster.swarm(3, &["leave"])?, "Node left the swarm.")?;
+    cluster.until("a node that is down", TIMEOUT, || expect_fields(&cluster.node(3)?, &json!({"/Status/State": "down"})))?;
     println!("a node that left is down after {:?}", start.elapsed());
-    cluster.wait_running("kept", 3, SOON)?;
-    shows(cluster, "node rm h3", &["h3"])?;
+    cluster.wait_running("kept", 3, TIMEOUT)?;
+    expect_lines(cluster, "node rm h3", &["h3"])?;
     ensure!(cluster.nodes()?.len() == 2);
-    fails(cluster, "node rm h3", 1, "node h3 not found")?;
+    expect_failure(cluster, "node rm h3", 1, "node h3 not found")?;
     remove(cluster, &["kept"])
 }
 
 fn ready_node_is_removed_by_force(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name flees --replicas 4 {SLEEP}"))?;
-    cluster.wait_running("flees", 4, SOON)?;
-    shows(cluster, "node rm --force h2", &["h2"])?;
-    cluster.until("all tasks on the node that is left", SOON, || {
-        let found = spread(cluster, "flees")?;
+    cluster.wait_running("flees", 4, TIMEOUT)?;
+    expect_lines(cluster, "node rm --force h2", &["h2"])?;
+    cluster.until("all tasks on the node that is left", TIMEOUT, || {
+        let found = tasks_per_host(cluster, "flees")?;
         ensure!(found.get("h1") == Some(&4) && found.len() == 1, "{found:?}");
         Ok(())
     })?;
     ensure!(cluster.nodes()?.len() == 1);
     update(cluster, "flees", "--label-add still=works")?;
-    fields(&service(cluster, "flees")?, &json!({"/Spec/Labels/still": "works"}))?;
+    expect_fields(&service(cluster, "flees")?, &json!({"/Spec/Labels/still": "works"}))?;
     // The removed node keeps its containers until it leaves, which needs no manager.
-    prints(cluster.swarm(2, &["leave"])?, "Node left the swarm.")?;
-    cluster.until("no container on the node that left", SOON, || {
+    expect_stdout(cluster.swarm(2, &["leave"])?, "Node left the swarm.")?;
+    cluster.until("no container on the node that left", TIMEOUT, || {
         let containers = cluster.containers("flees")?;
         ensure!(containers.iter().all(|(host, _)| *host != 2), "{containers:?}");
         Ok(())
     })?;
-    shows(cluster, "service rm flees", &["flees"])?;
-    gone(cluster, &["flees"], SOON)
+    expect_lines(cluster, "service rm flees", &["flees"])?;
+    wait_for_no_containers(cluster, &["flees"], TIMEOUT)
 }

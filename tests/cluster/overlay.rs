@@ -9,10 +9,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{BUSYBOX, Cluster, Request, WEB_1};
-use swarm_tests::scenario::{Check, Order, Scenario};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{
-    LATER, SOON, create_service, inspect_container,
-    networks::{Place, client_of, get_from, places},
+    LONG_TIMEOUT, TIMEOUT, create_service, inspect_container,
+    networks::{Endpoint, get_from, normalize_address, task_endpoints},
     remove_service,
     services::update,
     text_at,
@@ -21,45 +21,45 @@ use swarm_tests::{
 /// Port of the web image.
 const PORT: u16 = 8080;
 /// The port that the routing mesh publishes.
-const PUBLISHED: u16 = 18_080;
+const PUBLISHED_PORT: u16 = 18_080;
 
 const CHECKS: &[Check<Cluster>] = &[
     ("tasks of one network reach each other by address", tasks_reach_each_other),
-    ("tasks of another network do not", networks_are_isolated),
-    ("a virtual address spreads, and backends see the client", a_virtual_address_spreads),
-    ("names lead to virtual addresses and tasks", names_are_answered),
+    ("networks are isolated", networks_are_isolated),
+    ("a VIP balances load, and backends see the client", a_vip_balances_load),
+    ("names resolve to VIPs and tasks", names_resolve),
     ("a task is on two networks at once", two_networks),
-    ("a published port shows the client on every node", the_mesh_shows_the_client),
-    ("networks are one list of the engine's and the cluster's", networks_are_one_list),
-    ("what others change is put right", faults::what_others_change_is_put_right),
-    ("a port of somebody else is shown on the node", faults::a_port_of_somebody_else_is_shown_on_the_node),
-    ("containers that are no tasks attach", attachable::containers_attach),
-    ("networks for tasks only refuse them", attachable::the_others_are_refused),
-    ("no address of a container is lost", attachable::no_address_is_lost),
-    ("traffic goes on while agents are away", agents_go_and_come),
+    ("a published port preserves the client address on every node", the_mesh_preserves_client_addresses),
+    ("the list merges engine and cluster networks", networks_are_one_list),
+    ("external changes are repaired", faults::external_changes_are_repaired),
+    ("a port conflict shows in the node status", faults::a_port_conflict_shows_in_the_node_status),
+    ("standalone containers attach", attachable::containers_attach),
+    ("invalid attachments are rejected", attachable::invalid_attachments_are_rejected),
+    ("no container address leaks", attachable::no_address_leaks),
+    ("traffic flows while agents are down", traffic_survives_agent_restarts),
     ("a change survives the kill of an agent", a_change_survives_a_kill),
     ("a dockerd that is killed gets its tasks back", dockerd_dies),
     ("containers are still attached", attachable::containers_are_still_attached),
-    ("nothing is left", nothing_is_left),
-    ("a host that leaves takes its containers off", attachable::a_host_that_leaves_takes_its_containers_off),
+    ("removal leaves nothing on the hosts", nothing_is_left),
+    ("a host that leaves disconnects its containers", attachable::leaving_disconnects_containers),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("overlay networks", Order::Sequence, set_up, CHECKS)]
+    vec![Scenario::new("overlay networks", CheckOrder::Sequence, set_up, CHECKS)]
 }
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 2)?;
     for name in ["front", "back"] {
-        let answer = cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})))?;
-        ensure!(answer.status == 201, "{answer}");
+        let response = cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})))?;
+        ensure!(response.status == 201, "{response}");
     }
     create_service(&cluster, 1, &spec("web", 3, &["front"], &[]))?;
     create_service(&cluster, 1, &spec("lone", 1, &["back"], &[]))?;
     create_service(&cluster, 1, &spec("both", 1, &["front", "back"], &[]))?;
-    create_service(&cluster, 1, &spec("mesh", 2, &[], &[PUBLISHED]))?;
+    create_service(&cluster, 1, &spec("mesh", 2, &[], &[PUBLISHED_PORT]))?;
     for (service, count) in [("web", 3), ("lone", 1), ("both", 1), ("mesh", 2)] {
-        cluster.wait_running(service, count, LATER)?;
+        cluster.wait_running(service, count, LONG_TIMEOUT)?;
     }
     Ok(cluster)
 }
@@ -75,31 +75,31 @@ fn spec(name: &str, replicas: u64, networks: &[&str], published: &[u16]) -> Valu
     })
 }
 
-fn only(cluster: &Cluster, service: &str) -> Result<Place> {
-    places(cluster, service)?.pop().with_context(|| format!("no task of {service}"))
+fn one_endpoint(cluster: &Cluster, service: &str) -> Result<Endpoint> {
+    task_endpoints(cluster, service)?.pop().with_context(|| format!("no task of {service}"))
 }
 
 /// Sends a GET request from a container to the web server at `address`.
-fn ask(cluster: &Cluster, from: &Place, address: IpAddr, path: &str) -> Result<String> {
+fn http_get(cluster: &Cluster, from: &Endpoint, address: IpAddr, path: &str) -> Result<String> {
     get_from(cluster, from, address, PORT, path)
 }
 
-fn reach(cluster: &Cluster, from: &[Place], to: &[Place]) -> Result<()> {
+fn expect_reachable(cluster: &Cluster, from: &[Endpoint], to: &[Endpoint]) -> Result<()> {
     for (a, b) in from.iter().flat_map(|a| to.iter().map(move |b| (a, b))) {
         let address = *b.addresses.first().context("an address")?;
-        let seen = ask(cluster, a, address.into(), "/cgi-bin/client").with_context(|| format!("from {a:?} to {b:?}"))?;
+        let observed = http_get(cluster, a, address.into(), "/cgi-bin/client").with_context(|| format!("from {a:?} to {b:?}"))?;
         let own = a.addresses.iter().map(ToString::to_string);
         // A task's request to itself does not leave its namespace.
-        ensure!(own.into_iter().any(|own| seen == own), "{b:?} saw {seen}, not {a:?}");
+        ensure!(own.into_iter().any(|own| observed == own), "{b:?} saw {observed}, not {a:?}");
     }
     Ok(())
 }
 
 fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
-    let web = places(cluster, "web")?;
-    let hosts: BTreeSet<_> = web.iter().map(|place| place.host).collect();
+    let web = task_endpoints(cluster, "web")?;
+    let hosts: BTreeSet<_> = web.iter().map(|endpoint| endpoint.host).collect();
     ensure!(hosts.len() == 3, "one task on each host: {web:?}");
-    reach(cluster, &web, &web)?;
+    expect_reachable(cluster, &web, &web)?;
     let (_, inspected) = inspect_container(cluster, &cluster.running_tasks("web")?[0])?;
     let networks = inspected["NetworkSettings"]["Networks"].as_object().context("networks")?;
     ensure!(networks.contains_key("front"), "the network is shown by its name: {networks:?}");
@@ -107,82 +107,82 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
 }
 
 fn networks_are_isolated(cluster: &Cluster) -> Result<()> {
-    let lone = only(cluster, "lone")?;
-    for place in places(cluster, "web")? {
-        let answer = ask(cluster, &lone, place.addresses[0].into(), "/");
-        ensure!(answer.is_err(), "a task of another network got {answer:?} of {place:?}");
+    let lone = one_endpoint(cluster, "lone")?;
+    for endpoint in task_endpoints(cluster, "web")? {
+        let response = http_get(cluster, &lone, endpoint.addresses[0].into(), "/");
+        ensure!(response.is_err(), "a task of another network got {response:?} of {endpoint:?}");
     }
     Ok(())
 }
 
 /// Returns the VIP of a service on its first network.
-fn virtual_address(cluster: &Cluster, service: &str) -> Result<IpAddr> {
-    let shown = cluster.ask(&Request::get(&format!("/services/{service}")))?;
-    let address = text_at(&shown, "/Endpoint/VirtualIPs/0/Addr").with_context(|| format!("no virtual address: {shown}"))?;
+fn service_vip(cluster: &Cluster, service: &str) -> Result<IpAddr> {
+    let shown = cluster.query(&Request::get(&format!("/services/{service}")))?;
+    let address = text_at(&shown, "/Endpoint/VirtualIPs/0/Addr").with_context(|| format!("no VIP: {shown}"))?;
     Ok(address.split('/').next().unwrap_or_default().parse()?)
 }
 
-fn a_virtual_address_spreads(cluster: &Cluster) -> Result<()> {
-    let vip = virtual_address(cluster, "web")?;
-    let both = only(cluster, "both")?;
-    cluster.until("answers of all three tasks", SOON, || {
-        let names = (0..6).map(|_| ask(cluster, &both, vip, "/")).collect::<Result<BTreeSet<_>>>()?;
+fn a_vip_balances_load(cluster: &Cluster) -> Result<()> {
+    let vip = service_vip(cluster, "web")?;
+    let both = one_endpoint(cluster, "both")?;
+    cluster.until("responses from all three tasks", TIMEOUT, || {
+        let names = (0..6).map(|_| http_get(cluster, &both, vip, "/")).collect::<Result<BTreeSet<_>>>()?;
         ensure!(names.len() == 3, "{names:?}");
         Ok(())
     })?;
-    let seen = ask(cluster, &both, vip, "/cgi-bin/client")?;
-    ensure!(both.addresses.iter().any(|own| own.to_string() == seen), "the backend saw {seen}, not {both:?}");
+    let observed = http_get(cluster, &both, vip, "/cgi-bin/client")?;
+    ensure!(both.addresses.iter().any(|own| own.to_string() == observed), "the backend saw {observed}, not {both:?}");
     // A client that is its own backend works as well.
-    let web = places(cluster, "web")?;
+    let web = task_endpoints(cluster, "web")?;
     for _ in 0..3 {
-        ask(cluster, &web[0], vip, "/")?;
+        http_get(cluster, &web[0], vip, "/")?;
     }
     Ok(())
 }
 
-fn names_are_answered(cluster: &Cluster) -> Result<()> {
-    let vip = virtual_address(cluster, "web")?.to_string();
-    let both = only(cluster, "both")?;
+fn names_resolve(cluster: &Cluster) -> Result<()> {
+    let vip = service_vip(cluster, "web")?.to_string();
+    let both = one_endpoint(cluster, "both")?;
     let look_up = |name: &str| cluster.host(both.host).docker(&["exec", &both.container, "nslookup", name])?.ok();
     let service = look_up("web")?;
     ensure!(service.contains(&vip), "{service}");
     let tasks = look_up("tasks.web")?;
-    for place in places(cluster, "web")? {
-        ensure!(tasks.contains(&place.addresses[0].to_string()), "{tasks}");
+    for endpoint in task_endpoints(cluster, "web")? {
+        ensure!(tasks.contains(&endpoint.addresses[0].to_string()), "{tasks}");
     }
     Ok(())
 }
 
 fn two_networks(cluster: &Cluster) -> Result<()> {
-    let both = only(cluster, "both")?;
+    let both = one_endpoint(cluster, "both")?;
     ensure!(both.addresses.len() == 2, "{both:?}");
-    let (web, lone) = (places(cluster, "web")?, only(cluster, "lone")?);
-    reach(cluster, &[both], &web)?;
-    reach(cluster, &[only(cluster, "both")?], &[lone])
+    let (web, lone) = (task_endpoints(cluster, "web")?, one_endpoint(cluster, "lone")?);
+    expect_reachable(cluster, &[both], &web)?;
+    expect_reachable(cluster, &[one_endpoint(cluster, "both")?], &[lone])
 }
 
-fn the_mesh_shows_the_client(cluster: &Cluster) -> Result<()> {
-    let outside = cluster.bed().outside_address().to_string();
-    for host in cluster.bed().hosts() {
+fn the_mesh_preserves_client_addresses(cluster: &Cluster) -> Result<()> {
+    let outside = cluster.testbed().outside_address().to_string();
+    for host in cluster.testbed().hosts() {
         for _ in 0..2 {
-            let seen = get_from_outside(cluster, host.number())?;
-            ensure!(seen == outside, "by {} the task saw {seen}, not {outside}", host.name());
+            let observed = get_from_outside(cluster, host.number())?;
+            ensure!(observed == outside, "by {} the task saw {observed}, not {outside}", host.name());
         }
-        let own = host.http_get((host.ip(), PUBLISHED), "/")?;
-        let local = host.http_get((Ipv4Addr::LOCALHOST, PUBLISHED), "/")?;
+        let own = host.http_get((host.ip(), PUBLISHED_PORT), "/")?;
+        let local = host.http_get((Ipv4Addr::LOCALHOST, PUBLISHED_PORT), "/")?;
         ensure!(own.status == 200 && local.status == 200, "the host itself: {own} {local}");
     }
-    let web = only(cluster, "web")?;
-    get_from(cluster, &web, cluster.host(1).ip().into(), PUBLISHED, "/")?;
-    let taken = cluster.host(2).docker(&["run", "--rm", "--publish", &format!("{PUBLISHED}:80"), BUSYBOX, "true"])?;
+    let web = one_endpoint(cluster, "web")?;
+    get_from(cluster, &web, cluster.host(1).ip().into(), PUBLISHED_PORT, "/")?;
+    let taken = cluster.host(2).docker(&["run", "--rm", "--publish", &format!("{PUBLISHED_PORT}:80"), BUSYBOX, "true"])?;
     ensure!(taken.stderr.contains("address already in use"), "the published port is free for others: {taken}");
     Ok(())
 }
 
 fn get_from_outside(cluster: &Cluster, host: u8) -> Result<String> {
-    let answer = cluster.bed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED), "/cgi-bin/client")?;
-    ensure!(answer.status == 200, "{answer}");
-    Ok(client_of(&String::from_utf8_lossy(&answer.body)))
+    let response = cluster.testbed().http_get_from_outside((cluster.host(host).ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
+    ensure!(response.status == 200, "{response}");
+    Ok(normalize_address(&String::from_utf8_lossy(&response.body)))
 }
 
 fn networks_are_one_list(cluster: &Cluster) -> Result<()> {
@@ -208,22 +208,22 @@ fn networks_are_one_list(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn agents_go_and_come(cluster: &Cluster) -> Result<()> {
-    let web = places(cluster, "web")?;
+fn traffic_survives_agent_restarts(cluster: &Cluster) -> Result<()> {
+    let web = task_endpoints(cluster, "web")?;
     cluster.agent(2).kill()?;
     cluster.agent(3).stop()?;
-    reach(cluster, &web, &web)?;
+    expect_reachable(cluster, &web, &web)?;
     get_from_outside(cluster, 2)?;
     cluster.agent(2).start_again()?;
     cluster.agent(3).start_again()?;
     cluster.wait_ready(1, 2)?;
     // On a busy machine an agent may have been down long enough for its tasks to be replaced.
-    cluster.wait_running("web", web.len(), LATER)?;
-    cluster.until("the tasks reach each other", SOON, || {
-        let web = places(cluster, "web")?;
-        reach(cluster, &web, &web)
+    cluster.wait_running("web", web.len(), LONG_TIMEOUT)?;
+    cluster.until("the tasks reach each other", TIMEOUT, || {
+        let web = task_endpoints(cluster, "web")?;
+        expect_reachable(cluster, &web, &web)
     })?;
-    let outside = cluster.bed().outside_address().to_string();
+    let outside = cluster.testbed().outside_address().to_string();
     for number in 1..=3 {
         ensure!(get_from_outside(cluster, number)? == outside, "the client's address is lost on host {number}");
     }
@@ -237,10 +237,10 @@ fn a_change_survives_a_kill(cluster: &Cluster) -> Result<()> {
     second.start_again()?;
     cluster.agent(3).kill()?;
     cluster.agent(3).start_again()?;
-    cluster.wait_running("web", 6, LATER)?;
-    let web = places(cluster, "web")?;
-    cluster.until("all six reach each other", SOON, || reach(cluster, &web, &web))?;
-    let addresses: BTreeSet<_> = web.iter().map(|place| place.addresses[0]).collect();
+    cluster.wait_running("web", 6, LONG_TIMEOUT)?;
+    let web = task_endpoints(cluster, "web")?;
+    cluster.until("all six reach each other", TIMEOUT, || expect_reachable(cluster, &web, &web))?;
+    let addresses: BTreeSet<_> = web.iter().map(|endpoint| endpoint.addresses[0]).collect();
     ensure!(addresses.len() == 6, "{web:?}");
     Ok(())
 }
@@ -248,12 +248,12 @@ fn a_change_survives_a_kill(cluster: &Cluster) -> Result<()> {
 fn dockerd_dies(cluster: &Cluster) -> Result<()> {
     cluster.host(3).kill_dockerd()?;
     cluster.host(3).start_dockerd()?;
-    cluster.wait_running("web", 6, LATER)?;
-    let web = places(cluster, "web")?;
-    cluster.until("all six reach each other", SOON, || reach(cluster, &web, &web))?;
-    cluster.wait_running("mesh", 2, LATER)?;
-    let outside = cluster.bed().outside_address().to_string();
-    cluster.until("the mesh works on every host", SOON, || {
+    cluster.wait_running("web", 6, LONG_TIMEOUT)?;
+    let web = task_endpoints(cluster, "web")?;
+    cluster.until("all six reach each other", TIMEOUT, || expect_reachable(cluster, &web, &web))?;
+    cluster.wait_running("mesh", 2, LONG_TIMEOUT)?;
+    let outside = cluster.testbed().outside_address().to_string();
+    cluster.until("the mesh works on every host", TIMEOUT, || {
         for number in 1..=3 {
             ensure!(get_from_outside(cluster, number)? == outside, "host {number}");
         }
@@ -266,28 +266,28 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
         remove_service(cluster, 1, service)?;
     }
     for network in ["front", "back"] {
-        cluster.until("the network can go", SOON, || {
-            let answer = cluster.api(1, &Request::new("DELETE", &format!("/networks/{network}")))?;
-            ensure!(answer.status == 204, "{answer}");
+        cluster.until("the network can be removed", TIMEOUT, || {
+            let response = cluster.api(1, &Request::new("DELETE", &format!("/networks/{network}")))?;
+            ensure!(response.status == 204, "{response}");
             Ok(())
         })?;
     }
-    for host in cluster.bed().hosts() {
-        cluster.until(&format!("{} is clean", host.name()), LATER, || {
+    for host in cluster.testbed().hosts() {
+        cluster.until(&format!("{} is clean", host.name()), LONG_TIMEOUT, || {
             let namespaces = host.sh("ls /run/netns")?.lines()?;
             // The ingress network stays on every node.
             ensure!(namespaces.len() == 1, "namespaces: {namespaces:?}");
             let links = host.sh("ip -o link | cut -d: -f2 | grep '^ *sw' || true")?.lines()?;
             let is_of_mesh = |link: &String| link.contains("up@") || link.ends_with("in");
             ensure!(links.len() <= 2 && links.iter().all(is_of_mesh), "links: {links:?}");
-            let shadows = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
-            ensure!(shadows.is_empty(), "the engine's networks: {shadows:?}");
+            let engine_networks = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
+            ensure!(engine_networks.is_empty(), "the engine's networks: {engine_networks:?}");
             Ok(())
         })?;
     }
     for number in 1..=3 {
-        if cluster.bed().http_get_from_outside((cluster.host(number).ip(), PUBLISHED), "/").is_ok() {
-            bail!("the port of a removed service answers on host {number}");
+        if cluster.testbed().http_get_from_outside((cluster.host(number).ip(), PUBLISHED_PORT), "/").is_ok() {
+            bail!("the port of a removed service responds on host {number}");
         }
     }
     Ok(())

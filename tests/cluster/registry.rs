@@ -7,9 +7,9 @@ use std::process::{Child, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Output, Request, SLEEP, run};
-use swarm_tests::scenario::{Order, Scenario, Subject};
-use swarm_tests::services::{fails, fields, remove, service, swarm, words};
-use swarm_tests::{SOON, text_at};
+use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
+use swarm_tests::services::{expect_failure, expect_fields, remove, service, swarm, words};
+use swarm_tests::{TIMEOUT, text_at};
 
 /// The bcrypt hash of the password below, at a low cost.
 const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0Q7I9qxG\n";
@@ -22,36 +22,36 @@ const WORKER: u8 = 2;
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "private registry",
-        Order::Sequence,
-        Scene::up,
+        CheckOrder::Sequence,
+        Setup::up,
         &[
-            ("without credentials", |scene| without(&scene.cluster)),
-            ("our client", |scene| ours(&scene.cluster)),
-            ("the docker client", |scene| dockers(&scene.cluster)),
-            ("a helper", |scene| helper(&scene.cluster)),
-            ("a stack", |scene| stack(&scene.cluster)),
-            ("distribution", |scene| distribution(&scene.cluster)),
-            ("nothing in clear", |scene| nothing_in_clear(&scene.cluster)),
+            ("without credentials", |setup| without_credentials(&setup.cluster)),
+            ("our client", |setup| with_our_client(&setup.cluster)),
+            ("the docker client", |setup| with_the_docker_client(&setup.cluster)),
+            ("a credential helper", |setup| with_a_credential_helper(&setup.cluster)),
+            ("a stack", |setup| stack(&setup.cluster)),
+            ("distribution", |setup| distribution(&setup.cluster)),
+            ("no plaintext credentials", |setup| no_plaintext_credentials(&setup.cluster)),
         ],
     )]
 }
 
 /// A cluster and a registry on its first host.
-struct Scene {
+struct Setup {
     cluster: Cluster,
     _registry: Registry,
 }
 
-impl Scene {
+impl Setup {
     fn up() -> Result<Self> {
         let cluster = Cluster::formed(1, 1)?;
         let registry = Registry::start(&cluster)?;
-        registry.fill(&cluster)?;
+        registry.push_images(&cluster)?;
         Ok(Self { cluster, _registry: registry })
     }
 }
 
-impl Subject for Scene {
+impl Fixture for Setup {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
@@ -86,12 +86,12 @@ impl Registry {
         command.arg("serve").arg(dir.join("config.yml")).stdin(Stdio::null());
         command.stdout(fs::File::create(dir.join("log"))?).stderr(Stdio::null());
         let registry = Self(command.spawn().context("docker-registry")?);
-        cluster.until("an answer of the registry", SOON, || host.connect((host.ip(), 5000), SOON).map(drop))?;
+        cluster.until("a response from the registry", TIMEOUT, || host.connect((host.ip(), 5000), TIMEOUT).map(drop))?;
         Ok(registry)
     }
 
     /// Pushes two images, and writes a client configuration with the login on the first host.
-    fn fill(&self, cluster: &Cluster) -> Result<()> {
+    fn push_images(&self, cluster: &Cluster) -> Result<()> {
         let host = cluster.host(1);
         write_config(cluster, "login", &json!({"auths": {address(cluster): {"auth": LOGIN}}}))?;
         let config = config_dir(cluster, "login").display().to_string();
@@ -123,9 +123,9 @@ fn write_config(cluster: &Cluster, name: &str, config: &serde_json::Value) -> Re
 }
 
 /// Removes the image from the worker, so that it has to be pulled.
-fn forget(cluster: &Cluster) -> Result<()> {
+fn remove_image_from_worker(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(WORKER);
-    cluster.until("no image on the worker", SOON, || {
+    cluster.until("no image on the worker", TIMEOUT, || {
         let images = host.docker(&["images", "--quiet", "--no-trunc", &format!("{}/private", address(cluster))])?.ok()?;
         let listed = host.docker(&["images", "--digests", "--format", "{{.Repository}}:{{.Tag}}@{{.Digest}}"])?.ok()?;
         for line in listed.lines().filter(|line| line.starts_with(&address(cluster))) {
@@ -144,14 +144,14 @@ fn with_login(cluster: &Cluster, line: &str) -> Result<Output> {
     swarm(cluster, &format!("--config {} {line}", config_dir(cluster, "login").display()))
 }
 
-const THERE: &str = "--detach --constraint node.hostname==h2 --restart-delay 100ms";
+const ON_WORKER: &str = "--detach --constraint node.hostname==h2 --restart-delay 100ms";
 
-fn without(cluster: &Cluster) -> Result<()> {
+fn without_credentials(cluster: &Cluster) -> Result<()> {
     let image = image(cluster, "1");
-    let created = with_login(cluster, &format!("service create --name denied {THERE} --restart-condition none {image}"))?;
+    let created = with_login(cluster, &format!("service create --name denied {ON_WORKER} --restart-condition none {image}"))?;
     ensure!(created.stderr.contains(&format!("image {image} could not be accessed on a registry to record")), "{created}");
     created.ok()?;
-    cluster.until("a task that says why", SOON, || {
+    cluster.until("a task that reports the reason", TIMEOUT, || {
         let tasks = cluster.tasks("denied")?;
         let err = tasks.first().and_then(|task| text_at(task, "/Status/Err")).unwrap_or_default();
         ensure!(err == format!("No such image: {image}"), "{err:?}");
@@ -160,23 +160,23 @@ fn without(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["denied"])
 }
 
-fn ours(cluster: &Cluster) -> Result<()> {
+fn with_our_client(cluster: &Cluster) -> Result<()> {
     let (first, second) = (image(cluster, "1"), image(cluster, "2"));
-    with_login(cluster, &format!("service create --name ours --with-registry-auth {THERE} {first}"))?.ok()?;
-    cluster.wait_running("ours", 1, SOON)?;
+    with_login(cluster, &format!("service create --name ours --with-registry-auth {ON_WORKER} {first}"))?.ok()?;
+    cluster.wait_running("ours", 1, TIMEOUT)?;
     let is_pinned = || -> Result<()> {
         let stored = service(cluster, "ours")?;
         let pinned = text_at(&stored, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
         ensure!(pinned.starts_with(&format!("{first}@sha256:")), "{pinned}");
         let platform = json!([{"Architecture": "amd64", "OS": "linux"}]);
-        fields(&stored, &json!({"/Spec/TaskTemplate/Placement/Platforms": platform}))
+        expect_fields(&stored, &json!({"/Spec/TaskTemplate/Placement/Platforms": platform}))
     };
     is_pinned()?;
     // An update without `--with-registry-auth` keeps the stored credentials, which also work for another image.
-    forget(cluster)?;
+    remove_image_from_worker(cluster)?;
     with_login(cluster, &format!("service update --detach --no-resolve-image --image {second} ours"))?.ok()?;
-    cluster.until("the other image", SOON, || {
-        let tasks = cluster.wait_running("ours", 1, SOON)?;
+    cluster.until("the other image", TIMEOUT, || {
+        let tasks = cluster.wait_running("ours", 1, TIMEOUT)?;
         let image = text_at(&tasks[0], "/Spec/ContainerSpec/Image");
         ensure!(image.as_deref() == Some(&*second), "{image:?}");
         Ok(())
@@ -187,21 +187,21 @@ fn ours(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["ours"])
 }
 
-fn dockers(cluster: &Cluster) -> Result<()> {
-    forget(cluster)?;
+fn with_the_docker_client(cluster: &Cluster) -> Result<()> {
+    remove_image_from_worker(cluster)?;
     let config = config_dir(cluster, "login").display().to_string();
     let image = image(cluster, "1");
-    let line = format!("--config {config} service create --name dockers --with-registry-auth {THERE} {image}");
+    let line = format!("--config {config} service create --name dockers --with-registry-auth {ON_WORKER} {image}");
     let args = words(&line);
     cluster.docker(1, &args.iter().map(String::as_str).collect::<Vec<_>>())?.ok()?;
-    cluster.wait_running("dockers", 1, SOON)?;
+    cluster.wait_running("dockers", 1, TIMEOUT)?;
     let pinned = text_at(&service(cluster, "dockers")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
     remove(cluster, &["dockers"])
 }
 
-fn helper(cluster: &Cluster) -> Result<()> {
-    forget(cluster)?;
+fn with_a_credential_helper(cluster: &Cluster) -> Result<()> {
+    remove_image_from_worker(cluster)?;
     write_config(cluster, "helped", &json!({"credHelpers": {address(cluster): "bed"}}))?;
     let dir = config_dir(cluster, "helped");
     let program = dir.join("docker-credential-bed");
@@ -209,10 +209,10 @@ fn helper(cluster: &Cluster) -> Result<()> {
     run(command("chmod", &["+x", &program.display().to_string()]))?.ok()?;
     let mut client = cluster.agent(1).swarm_command()?;
     client.env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", dir.display()));
-    let line = format!("--config {} service create --name helped --with-registry-auth {THERE} {}", dir.display(), image(cluster, "1"));
+    let line = format!("--config {} service create --name helped --with-registry-auth {ON_WORKER} {}", dir.display(), image(cluster, "1"));
     client.args(words(&line));
     run(client)?.ok()?;
-    cluster.wait_running("helped", 1, SOON)?;
+    cluster.wait_running("helped", 1, TIMEOUT)?;
     remove(cluster, &["helped"])
 }
 
@@ -223,21 +223,21 @@ fn command(program: &str, args: &[&str]) -> std::process::Command {
 }
 
 fn stack(cluster: &Cluster) -> Result<()> {
-    forget(cluster)?;
+    remove_image_from_worker(cluster)?;
     let file = cluster.host(1).dir().join("stack.yml");
     let placement = json!({"constraints": ["node.hostname==h2"]});
     let compose = json!({"services": {"web": {"image": image(cluster, "2"), "deploy": {"placement": placement}}}});
     fs::write(&file, compose.to_string())?;
     let file = file.display();
     with_login(cluster, &format!("stack deploy --detach --with-registry-auth --compose-file {file} private"))?.ok()?;
-    cluster.wait_running("private_web", 1, SOON)?;
+    cluster.wait_running("private_web", 1, TIMEOUT)?;
     let pinned = text_at(&service(cluster, "private_web")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(pinned.contains("@sha256:"), "{pinned}");
     // The image is unchanged, so the client does not contact the registry.
     with_login(cluster, &format!("stack deploy --detach --resolve-image changed --compose-file {file} private"))?.ok()?;
     let kept = text_at(&service(cluster, "private_web")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(kept == pinned, "{kept}");
-    fails(cluster, &format!("stack deploy --resolve-image sometimes --compose-file {file} private"), 125, "sometimes")?;
+    expect_failure(cluster, &format!("stack deploy --resolve-image sometimes --compose-file {file} private"), 125, "sometimes")?;
     swarm(cluster, "stack rm private")?.ok()?;
     Ok(())
 }
@@ -250,18 +250,18 @@ fn distribution(cluster: &Cluster) -> Result<()> {
     ensure!(denied.status == engine.status && denied.status >= 400, "{denied} and {engine}");
     // {"username":"me","password":"secret?~"}
     let auth = "eyJ1c2VybmFtZSI6Im1lIiwicGFzc3dvcmQiOiJzZWNyZXQ_fiJ9";
-    let answer = cluster.api(1, &Request::get(&path).header("X-Registry-Auth", auth))?.json()?;
-    let digest = text_at(&answer, "/Descriptor/digest").unwrap_or_default();
-    ensure!(digest.starts_with("sha256:"), "{answer}");
+    let response = cluster.api(1, &Request::get(&path).header("X-Registry-Auth", auth))?.json()?;
+    let digest = text_at(&response, "/Descriptor/digest").unwrap_or_default();
+    ensure!(digest.starts_with("sha256:"), "{response}");
     Ok(())
 }
 
 /// No agent file, manager file or API response contains the password or its encoded header.
-fn nothing_in_clear(cluster: &Cluster) -> Result<()> {
+fn no_plaintext_credentials(cluster: &Cluster) -> Result<()> {
     let image = image(cluster, "1");
-    with_login(cluster, &format!("service create --name sealed --with-registry-auth {THERE} {image}"))?.ok()?;
-    cluster.wait_running("sealed", 1, SOON)?;
-    let shown = format!("{}{}", service(cluster, "sealed")?, cluster.ask(&Request::get("/tasks"))?);
+    with_login(cluster, &format!("service create --name sealed --with-registry-auth {ON_WORKER} {image}"))?.ok()?;
+    cluster.wait_running("sealed", 1, TIMEOUT)?;
+    let shown = format!("{}{}", service(cluster, "sealed")?, cluster.query(&Request::get("/tasks"))?);
     for secret in [PASSWORD, "c2VjcmV0P34", "c2VjcmV0P_", "ZWNyZXQ", "eyJwYXNzd29yZCI6"] {
         ensure!(!shown.contains(secret), "the API shows {secret}");
         for number in [1, WORKER] {

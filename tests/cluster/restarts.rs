@@ -7,18 +7,18 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Host, Request, WEB_1};
-use swarm_tests::scenario::{Order, Scenario};
+use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::{
-    LATER,
-    chaos::Dice,
+    LONG_TIMEOUT,
+    chaos::SeededRng,
     create_service,
-    services::{Live, inspect, node_of},
+    services::{TaskContainer, inspect, node_id_of},
     text_at,
 };
 
 /// Port of the web image, and the one by which it is published.
 const PORT: u16 = 8080;
-const PUBLISHED: u16 = 18_081;
+const PUBLISHED_PORT: u16 = 18_081;
 const HOSTS: [u8; 2] = [1, 2];
 const ROUNDS: usize = 2;
 /// The default seed. Its order once left the links of a killed dockerd behind.
@@ -37,9 +37,9 @@ const DAEMONS: [Daemon; 5] = [Daemon::Agent(1), Daemon::Dockerd(1), Daemon::Mana
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "restarts",
-        Order::Independent,
+        CheckOrder::Independent,
         set_up,
-        &[("daemons end and start in any order", any_order), ("a host loses its power", power_is_lost)],
+        &[("daemons stop and start in any order", any_order), ("a host loses its power", power_is_lost)],
     )]
 }
 
@@ -49,16 +49,16 @@ fn set_up() -> Result<Cluster> {
     let small = json!({"Name": "small", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.77.0.0/28"}]}});
     let sealed = json!({"Name": "sealed", "Driver": "overlay", "Options": {"encrypted": ""}});
     for network in [small, sealed] {
-        let answer = cluster.api(1, &Request::post("/networks/create", &network))?;
-        ensure!(answer.status == 201, "{answer}");
+        let response = cluster.api(1, &Request::post("/networks/create", &network))?;
+        ensure!(response.status == 201, "{response}");
     }
-    create_service(&cluster, 1, &everywhere("web", &["small"], &[PUBLISHED]))?;
-    create_service(&cluster, 1, &everywhere("safe", &["small", "sealed"], &[]))?;
-    settled(&cluster)?;
+    create_service(&cluster, 1, &global_spec("web", &["small"], &[PUBLISHED_PORT]))?;
+    create_service(&cluster, 1, &global_spec("safe", &["small", "sealed"], &[]))?;
+    wait_until_converged(&cluster)?;
     Ok(cluster)
 }
 
-fn everywhere(name: &str, networks: &[&str], published: &[u16]) -> Value {
+fn global_spec(name: &str, networks: &[&str], published: &[u16]) -> Value {
     let networks: Vec<_> = networks.iter().map(|name| json!({"Target": name})).collect();
     let port = |published: &u16| json!({"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": published, "PublishMode": "ingress"});
     json!({
@@ -76,22 +76,23 @@ fn everywhere(name: &str, networks: &[&str], published: &[u16]) -> Value {
 fn any_order(cluster: &Cluster) -> Result<()> {
     let seed = std::env::var("SEED").map_or(Ok(SEED), |seed| seed.parse()).context("SEED")?;
     println!("SEED={seed}");
-    let mut dice = Dice::new(seed);
+    let mut rng = SeededRng::new(seed);
     for round in 1..=ROUNDS {
-        let mut ending = shuffled(&mut dice, &DAEMONS);
-        ending.truncate(2 + usize::try_from(dice.below(4))?);
-        let starting = shuffled(&mut dice, &ending);
-        println!("round {round}: end {ending:?}, start {starting:?}");
-        let kept = if ending.iter().any(|daemon| matches!(daemon, Daemon::Dockerd(_))) { Vec::new() } else { lives(cluster)? };
-        for daemon in &ending {
-            end(cluster, *daemon, dice.below(2) == 0).with_context(|| format!("the end of {daemon:?}"))?;
+        let mut stopping = shuffled(&mut rng, &DAEMONS);
+        stopping.truncate(2 + usize::try_from(rng.below(4))?);
+        let starting = shuffled(&mut rng, &stopping);
+        println!("round {round}: end {stopping:?}, start {starting:?}");
+        let kept =
+            if stopping.iter().any(|daemon| matches!(daemon, Daemon::Dockerd(_))) { Vec::new() } else { running_containers(cluster)? };
+        for daemon in &stopping {
+            stop(cluster, *daemon, rng.below(2) == 0).with_context(|| format!("the end of {daemon:?}"))?;
         }
         // Traffic must flow without the daemons.
-        reach_each_other(cluster, &kept).context("while daemons are away")?;
+        reach_each_other(cluster, &kept).context("while daemons are down")?;
         for daemon in &starting {
             start(cluster, *daemon).with_context(|| format!("the start of {daemon:?}"))?;
         }
-        settled(cluster).with_context(|| format!("SEED={seed}, round {round}: ended {ending:?}, started {starting:?}"))?;
+        wait_until_converged(cluster).with_context(|| format!("SEED={seed}, round {round}: ended {stopping:?}, started {starting:?}"))?;
     }
     Ok(())
 }
@@ -103,21 +104,21 @@ fn power_is_lost(cluster: &Cluster) -> Result<()> {
     // The agent starts first, as under systemd, because dockerd may call its network driver.
     cluster.agent(2).start_again()?;
     start(cluster, Daemon::Dockerd(2))?;
-    settled(cluster)
+    wait_until_converged(cluster)
 }
 
-fn shuffled(dice: &mut Dice, daemons: &[Daemon]) -> Vec<Daemon> {
+fn shuffled(rng: &mut SeededRng, daemons: &[Daemon]) -> Vec<Daemon> {
     let mut left = daemons.to_vec();
     let mut shuffled = Vec::new();
     while !left.is_empty() {
-        let place = usize::try_from(dice.below(left.len() as u64)).expect("a small number");
-        shuffled.push(left.swap_remove(place));
+        let index = usize::try_from(rng.below(left.len() as u64)).expect("a small number");
+        shuffled.push(left.swap_remove(index));
     }
     shuffled
 }
 
-fn end(cluster: &Cluster, daemon: Daemon, in_order: bool) -> Result<()> {
-    match (daemon, in_order) {
+fn stop(cluster: &Cluster, daemon: Daemon, graceful: bool) -> Result<()> {
+    match (daemon, graceful) {
         (Daemon::Agent(number), true) => cluster.agent(number).stop(),
         (Daemon::Agent(number), false) => cluster.agent(number).kill(),
         (Daemon::Dockerd(number), true) => cluster.host(number).stop_dockerd(),
@@ -144,14 +145,14 @@ fn start(cluster: &Cluster, daemon: Daemon) -> Result<()> {
 }
 
 /// The containers of all tasks.
-fn lives(cluster: &Cluster) -> Result<Vec<Live>> {
-    let mut lives = Vec::new();
+fn running_containers(cluster: &Cluster) -> Result<Vec<TaskContainer>> {
+    let mut containers = Vec::new();
     for service in ["web", "safe"] {
         for task in cluster.running_tasks(service)? {
-            lives.push(inspect(cluster, &task)?);
+            containers.push(inspect(cluster, &task)?);
         }
     }
-    Ok(lives)
+    Ok(containers)
 }
 
 /// The networks of a task, by id, and its address on each.
@@ -162,73 +163,78 @@ fn addresses(task: &Value) -> BTreeMap<String, String> {
 }
 
 /// Checks that each task reaches every other task on each network that they share.
-fn reach_each_other(cluster: &Cluster, lives: &[Live]) -> Result<()> {
-    for (from, to) in lives.iter().flat_map(|from| lives.iter().map(move |to| (from, to))) {
+fn reach_each_other(cluster: &Cluster, containers: &[TaskContainer]) -> Result<()> {
+    for (from, to) in containers.iter().flat_map(|from| containers.iter().map(move |to| (from, to))) {
         let own = addresses(&from.task);
         for (network, address) in addresses(&to.task).iter().filter(|(network, _)| own.contains_key(*network)) {
             let script = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {address} {PORT}");
-            let answer = from.exec(cluster, &["sh", "-c", &script])?;
-            ensure!(answer.contains(" 200 "), "from {own:?} to {address} on {network}: {answer:?}");
+            let response = from.exec(cluster, &["sh", "-c", &script])?;
+            ensure!(response.contains(" 200 "), "from {own:?} to {address} on {network}: {response:?}");
         }
     }
     Ok(())
 }
 
 /// Waits until all tasks run and reach each other, and every host has exactly the desired network state.
-fn settled(cluster: &Cluster) -> Result<()> {
+fn wait_until_converged(cluster: &Cluster) -> Result<()> {
     cluster.wait_ready(1, 1)?;
     for service in ["web", "safe"] {
-        cluster.wait_running(service, 2, LATER)?;
+        cluster.wait_running(service, 2, LONG_TIMEOUT)?;
     }
-    cluster.until("every network as it should be", LATER, || {
-        let lives = lives(cluster)?;
-        ensure!(lives.len() == 4, "{} tasks run", lives.len());
-        reach_each_other(cluster, &lives)?;
+    cluster.until("the desired state of every network", LONG_TIMEOUT, || {
+        let containers = running_containers(cluster)?;
+        ensure!(containers.len() == 4, "{} tasks run", containers.len());
+        reach_each_other(cluster, &containers)?;
         for number in HOSTS {
-            is_exact(cluster, number, &lives).with_context(|| format!("host {number}"))?;
-            let answer = cluster.bed().http_get_from_outside((cluster.host(number).ip(), PUBLISHED), "/")?;
-            ensure!(answer.status == 200, "the published port on host {number}: {answer}");
+            expect_exact_network_state(cluster, number, &containers).with_context(|| format!("host {number}"))?;
+            let response = cluster.testbed().http_get_from_outside((cluster.host(number).ip(), PUBLISHED_PORT), "/")?;
+            ensure!(response.status == 200, "the published port on host {number}: {response}");
         }
         Ok(())
     })
 }
 
 /// Compares what a host has with what its tasks need: namespaces, links, routes, the engine's networks and their containers.
-fn is_exact(cluster: &Cluster, number: u8, lives: &[Live]) -> Result<()> {
+fn expect_exact_network_state(cluster: &Cluster, number: u8, containers: &[TaskContainer]) -> Result<()> {
     let host = cluster.host(number);
-    let ingress = text_at(&cluster.ask(&Request::get("/networks/ingress"))?, "/Id").context("the mesh's network")?;
+    let ingress = text_at(&cluster.query(&Request::get("/networks/ingress"))?, "/Id").context("the mesh's network")?;
     // The local and the remote task addresses of each network.
-    let mut wanted: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::from([(ingress, Default::default())]);
-    for live in lives {
-        for (network, address) in addresses(&live.task) {
-            wanted.entry(network).or_default()[usize::from(live.host != number)].insert(address);
+    let mut desired: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::from([(ingress, Default::default())]);
+    for container in containers {
+        for (network, address) in addresses(&container.task) {
+            desired.entry(network).or_default()[usize::from(container.host != number)].insert(address);
         }
     }
     let namespaces: BTreeSet<String> = host.sh("ls /run/netns")?.lines()?.into_iter().collect();
     let prefix = namespaces.first().and_then(|name| name.split('-').next()).context("no namespace")?.to_owned();
-    let mut expected: BTreeSet<String> = wanted.keys().map(|id| format!("{prefix}-{}", &id[..12])).collect();
+    let mut expected: BTreeSet<String> = desired.keys().map(|id| format!("{prefix}-{}", &id[..12])).collect();
     expected.insert(format!("{prefix}-tunnel"));
     ensure!(namespaces == expected, "namespaces {namespaces:?}, not {expected:?}");
-    for (network, [here, elsewhere]) in &wanted {
+    for (network, [here, elsewhere]) in &desired {
         let routes = host.sh(&format!("ip -n {prefix}-{} -4 route", &network[..12]))?.lines()?;
         let to = |kind: &str| -> BTreeSet<String> {
             // Routes to 169.254.0.0/16 belong to the routing mesh.
             let lines = routes.iter().filter(|line| line.contains(kind) && !line.starts_with("default") && !line.starts_with("169.254."));
             lines.filter_map(|line| line.split(' ').next().map(str::to_owned)).collect()
         };
-        let (links, ways) = (to(" dev t"), to(" dev vx0"));
+        let (links, remote_routes) = (to(" dev t"), to(" dev vx0"));
         ensure!(
-            links == *here && ways == *elsewhere,
-            "network {network} leads to {links:?} here, not {here:?}, and {ways:?}, not {elsewhere:?}"
+            links == *here && remote_routes == *elsewhere,
+            "network {network} leads to {links:?} here, not {here:?}, and {remote_routes:?}, not {elsewhere:?}"
         );
     }
     let links = host.sh("ip -o link | cut -d: -f2 | grep '^ *sw' || true")?.lines()?;
     ensure!(links.len() == 2 && links.iter().all(|link| link.contains("up@") || link.ends_with("in")), "links of the host: {links:?}");
-    engines_networks(cluster, host, &wanted, lives)
+    expect_engine_networks(cluster, host, &desired, containers)
 }
 
 /// Checks that the engine has one network for each cluster network with a local task, and that it contains only those tasks.
-fn engines_networks(cluster: &Cluster, host: &Host, wanted: &BTreeMap<String, [BTreeSet<String>; 2]>, lives: &[Live]) -> Result<()> {
+fn expect_engine_networks(
+    cluster: &Cluster,
+    host: &Host,
+    desired: &BTreeMap<String, [BTreeSet<String>; 2]>,
+    containers: &[TaskContainer],
+) -> Result<()> {
     let mut found = BTreeMap::new();
     for id in host.docker(&["network", "ls", "--quiet", "--no-trunc", "--filter", "label=com.docker.swarm.network"])?.lines()? {
         let shown = host.docker_api(&Request::get(&format!("/networks/{id}")))?.json()?;
@@ -237,17 +243,18 @@ fn engines_networks(cluster: &Cluster, host: &Host, wanted: &BTreeMap<String, [B
         ensure!(found.insert(network.clone(), inside).is_none(), "the engine has network {network} twice");
     }
     let here = |network: &String| {
-        let on_it = lives.iter().filter(|live| live.host == host.number() && addresses(&live.task).contains_key(network));
-        on_it.map(Live::id).collect::<Result<BTreeSet<_>>>()
+        let on_it =
+            containers.iter().filter(|container| container.host == host.number() && addresses(&container.task).contains_key(network));
+        on_it.map(TaskContainer::id).collect::<Result<BTreeSet<_>>>()
     };
     for (network, inside) in &found {
         ensure!(*inside == here(network)?, "containers of the engine's network {network}: {inside:?}, not {:?}", here(network)?);
     }
-    let needed: Vec<_> = wanted.iter().filter(|(_, [here, _])| !here.is_empty()).map(|(network, _)| network).collect();
+    let needed: Vec<_> = desired.iter().filter(|(_, [here, _])| !here.is_empty()).map(|(network, _)| network).collect();
     ensure!(found.keys().eq(needed.iter().copied()), "the engine's networks {found:?}, not {needed:?}");
-    let node = node_of(cluster, host.number())?;
+    let node = node_id_of(cluster, host.number())?;
     let running = host.docker(&["ps", "--quiet", "--filter", &format!("label=com.docker.swarm.node.id={node}")])?.lines()?;
-    let tasks = lives.iter().filter(|live| live.host == host.number()).count();
+    let tasks = containers.iter().filter(|container| container.host == host.number()).count();
     ensure!(running.len() == tasks, "{} containers run, not {tasks}", running.len());
     Ok(())
 }

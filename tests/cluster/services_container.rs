@@ -8,7 +8,7 @@ mod templates;
 mod update;
 
 use swarm_testkit::Cluster;
-use swarm_tests::scenario::{Order, Scenario};
+use swarm_tests::scenario::{CheckOrder, Scenario};
 
 /// Checks of a single container place it on this host, `h2`.
 const HOST: u8 = 2;
@@ -19,7 +19,7 @@ const MIB: u64 = 1024 * 1024;
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "container flags",
-        Order::Independent,
+        CheckOrder::Independent,
         || Cluster::formed(1, 2),
         &[
             ("flags of create", create::flags),
@@ -27,18 +27,18 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("the stop signal", create::stop_signal),
             ("mounts", mounts::mounts),
             ("missing sources of mounts", mounts::missing_sources),
-            ("what volumes keep", mounts::kept_data),
-            ("mounts that no engine can make", mounts::impossible),
+            ("volumes keep data", mounts::volumes_keep_data),
+            ("unsupported mounts", mounts::unsupported_mounts),
             ("update adds and removes", update::adds_and_removes),
             ("swap", update::swap),
             ("labels of the service", update::labels_of_the_service),
             ("templates", templates::replicated),
             ("templates of global services", templates::global),
-            ("templates that cannot be used", templates::refused),
-            ("ports of the host", ports::published),
-            ("ports of the host in updates", ports::updated),
+            ("invalid templates", templates::invalid_templates),
+            ("host-mode ports", ports::published),
+            ("host-mode ports in updates", ports::updated),
             ("ports of both modes", ports::both_modes),
-            ("the engine's own networks", networks::engines_own),
+            ("the engine's own networks", networks::predefined_networks),
         ],
     )]
 }

@@ -10,20 +10,20 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use swarm_testkit::Cluster;
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::services::spread;
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::services::tasks_per_host;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "services",
-            Order::Independent,
+            CheckOrder::Independent,
             || Cluster::formed(1, 2),
             &[
-                ("images of the host", creating::images_of_the_host),
+                ("local images", creating::local_images),
                 ("progress", creating::progress),
                 ("quiet", creating::quiet),
-                ("progress of what cannot run", creating::progress_of_what_cannot_run),
+                ("progress of a pending task", creating::progress_of_a_pending_task),
                 ("global services", creating::global),
                 ("table of services", listing::table_of_services),
                 ("table of tasks", listing::table_of_tasks),
@@ -44,13 +44,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::new(
             "placement",
-            Order::Independent,
+            CheckOrder::Independent,
             || Cluster::formed(1, 2),
             &[
                 ("tasks are spread", placement::tasks_are_spread),
                 ("constraints", placement::constraints),
                 ("labels that change", placement::labels_that_change),
-                ("constraints that cannot be read", placement::refused_constraints),
+                ("invalid constraints", placement::refused_constraints),
                 ("maximum for each node", placement::maximum_for_each_node),
                 ("preferences", placement::preferences),
                 ("reservations", placement::reservations),
@@ -59,18 +59,18 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::new(
             "offline images",
-            Order::Independent,
+            CheckOrder::Independent,
             || Ok(()),
-            &[("a registry is not asked for them", |()| offline::offline_images_are_preferred_when_told_so())],
+            &[("local images are not pulled", |()| offline::offline_images_can_be_preferred())],
         ),
     ]
 }
 
 /// Checks how many running tasks a service has on each host.
-fn is_spread(cluster: &Cluster, name: &str, expected: &[(&str, usize)]) -> Result<()> {
+fn expect_tasks_per_host(cluster: &Cluster, name: &str, expected: &[(&str, usize)]) -> Result<()> {
     let pair = |(host, number): &(&str, usize)| ((*host).to_owned(), *number);
     let expected: BTreeMap<_, _> = expected.iter().map(pair).collect();
-    let found = spread(cluster, name)?;
+    let found = tasks_per_host(cluster, name)?;
     ensure!(found == expected, "{name} is on {found:?}, not {expected:?}");
     Ok(())
 }

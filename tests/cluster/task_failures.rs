@@ -5,23 +5,25 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, EXIT, HEALTH, Request, SLEEP};
-use swarm_tests::scenario::{Order, Scenario};
-use swarm_tests::services::{create, inspect, live, remove, replaced, said, shows, task_lines, update};
-use swarm_tests::{LATER, SOON, text_at};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::services::{
+    create, expect_lines, format_tasks, inspect, remove, swarm_stdout, update, wait_for_container, wait_for_replacement,
+};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "failed tasks",
-        Order::Independent,
+        CheckOrder::Independent,
         || Cluster::formed(1, 2),
         &[
             ("a killed container is replaced", killed_container_is_replaced),
-            ("a container that somebody removed is replaced", removed_container_is_replaced),
-            ("a container that somebody stopped is replaced", stopped_container_is_replaced),
+            ("a removed container is replaced", removed_container_is_replaced),
+            ("a stopped container is replaced", stopped_container_is_replaced),
             ("an unhealthy container is replaced", unhealthy_container_is_replaced),
-            ("the delay is kept", the_delay_is_kept),
+            ("the restart delay applies", the_restart_delay_applies),
             ("attempts are limited", attempts_are_limited),
-            ("conditions", conditions),
+            ("restart conditions", restart_conditions),
             ("a global task is replaced on its node", global_task_is_replaced_on_its_node),
             ("an image that cannot start", image_that_cannot_start),
         ],
@@ -31,20 +33,20 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 /// Returns the current state of the replaced task `before`.
 fn predecessor(cluster: &Cluster, name: &str, before: &Value) -> Result<Value> {
     let old = cluster.tasks(name)?.into_iter().find(|task| task["ID"] == before["ID"]);
-    old.with_context(|| format!("the old task is gone: {}", task_lines(cluster, name).unwrap_or_default()))
+    old.with_context(|| format!("the old task is gone: {}", format_tasks(cluster, name).unwrap_or_default()))
 }
 
 fn killed_container_is_replaced(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name killed --replicas 3 --restart-delay 500ms {SLEEP}"))?;
-    let tasks = cluster.wait_running("killed", 3, SOON)?;
+    let tasks = cluster.wait_running("killed", 3, TIMEOUT)?;
     let victim = inspect(cluster, &tasks[0])?;
     let start = Instant::now();
     cluster.host(victim.host).docker(&["kill", &victim.id()?])?.ok()?;
-    let after = cluster.until("a successor", SOON, || {
+    let after = cluster.until("a successor", TIMEOUT, || {
         let running = cluster.running_tasks("killed")?;
         ensure!(running.len() == 3, "{} run", running.len());
         let new: Vec<_> = running.into_iter().filter(|task| !tasks.iter().any(|old| old["ID"] == task["ID"])).collect();
-        ensure!(new.len() == 1, "{} are new: {}", new.len(), task_lines(cluster, "killed")?);
+        ensure!(new.len() == 1, "{} are new: {}", new.len(), format_tasks(cluster, "killed")?);
         Ok(new[0].clone())
     })?;
     println!("a killed container is replaced after {:?} (delay 500 ms)", start.elapsed());
@@ -62,9 +64,9 @@ fn killed_container_is_replaced(cluster: &Cluster) -> Result<()> {
 
 fn removed_container_is_replaced(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name lost --restart-delay 0s {SLEEP}"))?;
-    let before = live(cluster, "lost")?;
+    let before = wait_for_container(cluster, "lost")?;
     cluster.host(before.host).docker(&["rm", "-f", &before.id()?])?.ok()?;
-    let after = replaced(cluster, "lost", &before)?;
+    let after = wait_for_replacement(cluster, "lost", &before)?;
     ensure!(after.task["Slot"] == before.task["Slot"], "another slot: {}", after.task);
     let old = predecessor(cluster, "lost", &before.task)?;
     ensure!(old["Status"]["State"] == "failed", "{old}");
@@ -73,9 +75,9 @@ fn removed_container_is_replaced(cluster: &Cluster) -> Result<()> {
 
 fn stopped_container_is_replaced(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name stopped --restart-delay 0s {SLEEP}"))?;
-    let before = live(cluster, "stopped")?;
+    let before = wait_for_container(cluster, "stopped")?;
     cluster.host(before.host).docker(&["stop", &before.id()?])?.ok()?;
-    replaced(cluster, "stopped", &before)?;
+    wait_for_replacement(cluster, "stopped", &before)?;
     let old = predecessor(cluster, "stopped", &before.task)?;
     // The container exited with code 0, but the cluster had not requested a shutdown.
     ensure!(old["Status"]["State"] == "complete" && old["Status"]["Message"] == "finished", "{old}");
@@ -86,7 +88,7 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name ill --restart-delay 500ms {HEALTH}"))?;
     // The task counts as running only once it is healthy.
     let mut early = false;
-    cluster.until("a healthy task", SOON, || {
+    cluster.until("a healthy task", TIMEOUT, || {
         let tasks = cluster.tasks("ill")?;
         let task = tasks.first().context("no task")?;
         let healthy = match task["Status"]["ContainerStatus"]["ContainerID"].as_str() {
@@ -99,10 +101,10 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
         Ok(())
     })?;
     ensure!(!early, "the task was running before it was healthy");
-    let before = live(cluster, "ill")?;
+    let before = wait_for_container(cluster, "ill")?;
     before.exec(cluster, &["touch", "/tmp/sick"])?;
     let start = Instant::now();
-    let after = replaced(cluster, "ill", &before)?;
+    let after = wait_for_replacement(cluster, "ill", &before)?;
     println!("an unhealthy container is replaced after {:?} (2 checks of 1 s, delay 500 ms)", start.elapsed());
     ensure!(after.container["State"]["Health"]["Status"] == "healthy", "{}", after.container["State"]);
     let old = predecessor(cluster, "ill", &before.task)?;
@@ -117,12 +119,12 @@ fn unhealthy_container_is_replaced(cluster: &Cluster) -> Result<()> {
          --entrypoint 'sleep 1000' {SLEEP}"
     );
     create(cluster, &line)?;
-    cluster.until("two failures", SOON, || {
+    cluster.until("two failures", TIMEOUT, || {
         let tasks = cluster.tasks("never")?;
-        ensure!(tasks.iter().all(|task| task["Status"]["State"] != "running"), "{}", task_lines(cluster, "never")?);
-        let why = "task: non-zero exit (137): dockerexec: unhealthy container";
-        let failed = tasks.iter().filter(|task| task["Status"]["State"] == "failed" && task["Status"]["Err"] == why);
-        ensure!(failed.count() == 2, "{}", task_lines(cluster, "never")?);
+        ensure!(tasks.iter().all(|task| task["Status"]["State"] != "running"), "{}", format_tasks(cluster, "never")?);
+        let reason = "task: non-zero exit (137): dockerexec: unhealthy container";
+        let failed = tasks.iter().filter(|task| task["Status"]["State"] == "failed" && task["Status"]["Err"] == reason);
+        ensure!(failed.count() == 2, "{}", format_tasks(cluster, "never")?);
         Ok(())
     })?;
     remove(cluster, &["never"])
@@ -137,20 +139,20 @@ fn nanos(container: &Value, pointer: &str) -> Result<i64> {
     Ok(seconds * 1_000_000_000 + format!("{fraction:0<9}").parse::<i64>()?)
 }
 
-fn the_delay_is_kept(cluster: &Cluster) -> Result<()> {
+fn the_restart_delay_applies(cluster: &Cluster) -> Result<()> {
     const DAY: i64 = 24 * 3600 * 1_000_000_000;
     create(cluster, &format!("--name slow --restart-delay 3s {SLEEP}"))?;
-    let before = live(cluster, "slow")?;
+    let before = wait_for_container(cluster, "slow")?;
     let host = cluster.host(before.host);
     host.docker(&["kill", &before.id()?])?.ok()?;
     // The replacement is prepared during the delay.
-    cluster.until("a task that is ready", SOON, || {
+    cluster.until("a task that is ready", TIMEOUT, || {
         let tasks = cluster.tasks("slow")?;
         let is_ready = |task: &Value| task["Status"]["State"] == "ready" && task["DesiredState"] == "ready";
-        ensure!(tasks.iter().any(is_ready), "{}", task_lines(cluster, "slow")?);
+        ensure!(tasks.iter().any(is_ready), "{}", format_tasks(cluster, "slow")?);
         Ok(())
     })?;
-    let after = replaced(cluster, "slow", &before)?;
+    let after = wait_for_replacement(cluster, "slow", &before)?;
     let ended = host.docker_api(&Request::get(&format!("/containers/{}/json", before.id()?)))?.json()?;
     let waited = (nanos(&after.container, "/State/StartedAt")? - nanos(&ended, "/State/FinishedAt")?).rem_euclid(DAY);
     println!("restarted {} ms after the end (delay 3 s)", waited / 1_000_000);
@@ -162,27 +164,27 @@ fn attempts_are_limited(cluster: &Cluster) -> Result<()> {
     let line = format!("--name thrice --restart-delay 100ms --restart-max-attempts 2 {EXIT} 0 3");
     create(cluster, &line)?;
     let settled = || {
-        cluster.until("three failed tasks", SOON, || {
+        cluster.until("three failed tasks", TIMEOUT, || {
             let tasks = cluster.tasks("thrice")?;
             let failed = |task: &&Value| task["Status"]["Err"] == "task: non-zero exit (3)";
             let failed = tasks.iter().filter(failed).count();
-            ensure!(failed == 3 && tasks.len() == 3, "{}", task_lines(cluster, "thrice")?);
+            ensure!(failed == 3 && tasks.len() == 3, "{}", format_tasks(cluster, "thrice")?);
             Ok(())
         })
     };
     settled()?;
-    shows(cluster, "service ls --format {{.Replicas}} --filter name=thrice", &["0/1"])?;
+    expect_lines(cluster, "service ls --format {{.Replicas}} --filter name=thrice", &["0/1"])?;
     // Unrelated changes cause no further attempt. A new spec resets the count.
     create(cluster, &format!("--name other {SLEEP}"))?;
-    live(cluster, "other")?;
+    wait_for_container(cluster, "other")?;
     remove(cluster, &["other"])?;
     settled()?;
     update(cluster, "thrice", "--args 1000")?;
-    live(cluster, "thrice")?;
+    wait_for_container(cluster, "thrice")?;
     remove(cluster, &["thrice"])
 }
 
-fn conditions(cluster: &Cluster) -> Result<()> {
+fn restart_conditions(cluster: &Cluster) -> Result<()> {
     let services = [
         ("on-failure-good", "on-failure", 0),
         ("none-good", "none", 0),
@@ -196,10 +198,10 @@ fn conditions(cluster: &Cluster) -> Result<()> {
     }
     // These services are restarted.
     for (name, state) in [("any-good", "complete"), ("on-failure-bad", "failed")] {
-        cluster.until(&format!("{name} three times"), LATER, || {
+        cluster.until(&format!("{name} three times"), LONG_TIMEOUT, || {
             let tasks = cluster.tasks(name)?;
             let ended = tasks.iter().filter(|task| task["Status"]["State"] == state).count();
-            ensure!(ended >= 3, "{}", task_lines(cluster, name)?);
+            ensure!(ended >= 3, "{}", format_tasks(cluster, name)?);
             Ok(())
         })?;
     }
@@ -207,24 +209,24 @@ fn conditions(cluster: &Cluster) -> Result<()> {
     for (name, state) in [("on-failure-good", "complete"), ("none-good", "complete"), ("none-bad", "failed")] {
         let tasks = cluster.tasks(name)?;
         let ended = tasks.len() == 1 && tasks[0]["Status"]["State"] == state;
-        ensure!(ended, "{name}: {}", task_lines(cluster, name)?);
+        ensure!(ended, "{name}: {}", format_tasks(cluster, name)?);
         ensure!(cluster.containers(name)?.is_empty());
     }
     let line = "service ps --format '{{.DesiredState}} {{.CurrentState}}' on-failure-good";
-    let shown = said(cluster, line)?;
+    let shown = swarm_stdout(cluster, line)?;
     ensure!(shown.starts_with("Shutdown Complete "), "{shown}");
     remove(cluster, &services.map(|(name, ..)| name))
 }
 
 fn global_task_is_replaced_on_its_node(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name all --mode global --restart-delay 500ms {SLEEP}"))?;
-    let tasks = cluster.wait_running("all", 3, SOON)?;
+    let tasks = cluster.wait_running("all", 3, TIMEOUT)?;
     let victim = inspect(cluster, &tasks[1])?;
     cluster.host(victim.host).docker(&["kill", &victim.id()?])?.ok()?;
-    cluster.until("a successor on the same node", SOON, || {
+    cluster.until("a successor on the same node", TIMEOUT, || {
         let running = cluster.running_tasks("all")?;
         let new = running.iter().find(|task| !tasks.iter().any(|old| old["ID"] == task["ID"]));
-        let new = new.with_context(|| task_lines(cluster, "all").unwrap_or_default())?;
+        let new = new.with_context(|| format_tasks(cluster, "all").unwrap_or_default())?;
         ensure!(new["NodeID"] == victim.task["NodeID"] && running.len() == 3, "{new}");
         Ok(())
     })?;
@@ -234,11 +236,11 @@ fn global_task_is_replaced_on_its_node(cluster: &Cluster) -> Result<()> {
 fn image_that_cannot_start(cluster: &Cluster) -> Result<()> {
     let line = format!("--name broken --restart-delay 100ms --restart-max-attempts 1 --entrypoint /not/there {SLEEP}");
     create(cluster, &line)?;
-    cluster.until("two tasks that say why", Duration::from_secs(30), || {
+    cluster.until("two tasks that report the reason", Duration::from_secs(30), || {
         let tasks = cluster.tasks("broken")?;
-        let says = |task: &Value| text_at(task, "/Status/Err").is_some_and(|text| text.contains("/not/there"));
-        let failed = tasks.iter().filter(|task| task["Status"]["State"] == "failed" && says(task)).count();
-        ensure!(failed == 2 && tasks.len() == 2, "{}", task_lines(cluster, "broken")?);
+        let names_path = |task: &Value| text_at(task, "/Status/Err").is_some_and(|text| text.contains("/not/there"));
+        let failed = tasks.iter().filter(|task| task["Status"]["State"] == "failed" && names_path(task)).count();
+        ensure!(failed == 2 && tasks.len() == 2, "{}", format_tasks(cluster, "broken")?);
         Ok(())
     })?;
     ensure!(json!(cluster.containers("broken")?) == json!([]), "something runs");

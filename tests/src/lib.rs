@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{AgentProc, Cluster, Host, Output, Request, Response, bin_dir};
+use swarm_testkit::{AgentProcess, Cluster, Host, Output, Request, Response, bin_dir};
 
 /// The timeout for conditions that depend on no timer of the product. It is generous, because the machine may be busy.
-pub const SOON: Duration = Duration::from_secs(90);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout for conditions that depend on heartbeat timeouts, elections or restart delays.
-pub const LATER: Duration = Duration::from_secs(240);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Docker's error messages.
 pub mod text {
@@ -30,15 +30,15 @@ pub mod text {
     pub const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to \
          connect this node to swarm and try again.";
     /// Cluster calls on a worker.
-    pub const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. \
+    pub const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. \
          Please run this command on a manager node or promote the current node to a manager.";
     /// `init` and `join` of a member.
-    pub const ALREADY: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and \
+    pub const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and \
          join another one.";
     /// `leave` outside a swarm.
-    pub const NOT_PART: &str = "This node is not part of a swarm";
+    pub const NOT_IN_SWARM: &str = "This node is not part of a swarm";
     /// `join` with a well-formed token that the cluster does not know.
-    pub const TOKEN: &str = "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
+    pub const INVALID_TOKEN: &str = "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
     /// `join` that no manager accepted within twenty seconds.
     pub const JOIN_TIMEOUT: &str = "Timeout was reached before node joined. The attempt to join the swarm will \
          continue in the background. Use the \"docker info\" command to see the current swarm status of your node.";
@@ -50,7 +50,7 @@ pub mod text {
 }
 
 /// Checks that a command succeeded with exactly this standard output, ignoring trailing white space, and no standard error.
-pub fn prints(output: Output, expected: &str) -> Result<()> {
+pub fn expect_stdout(output: Output, expected: &str) -> Result<()> {
     ensure!(output.stderr.is_empty(), "should be quiet on stderr: {output}");
     let shown = output.to_string();
     let stdout = output.ok()?;
@@ -59,41 +59,42 @@ pub fn prints(output: Output, expected: &str) -> Result<()> {
 }
 
 /// Checks that a command exited with this code, exactly this standard error and no standard output.
-pub fn says(output: &Output, code: i32, expected: &str) -> Result<()> {
-    let is_so = output.code() == Some(code) && output.stderr.trim_end() == expected && output.stdout.is_empty();
-    ensure!(is_so, "should have ended with {code} and said:\n{expected}\nnot: {output}");
+pub fn expect_stderr(output: &Output, code: i32, expected: &str) -> Result<()> {
+    let matches = output.code() == Some(code) && output.stderr.trim_end() == expected && output.stdout.is_empty();
+    ensure!(matches, "should have exited with {code} and printed:\n{expected}\nnot: {output}");
     Ok(())
 }
 
 /// Checks that a command failed with exactly this error from the daemon.
-pub fn daemon_says(output: &Output, expected: &str) -> Result<()> {
-    says(output, 1, &format!("Error response from daemon: {expected}"))
+pub fn expect_daemon_error(output: &Output, expected: &str) -> Result<()> {
+    expect_stderr(output, 1, &format!("Error response from daemon: {expected}"))
 }
 
 /// Checks that a response has this status and exactly this error message.
-pub fn refused(answer: &Response, status: u16, message: &str) -> Result<()> {
-    let found = message_of(answer)?;
-    ensure!(answer.status == status && found == message, "should have answered {status} {message:?}, not {} {found:?}", answer.status);
+pub fn expect_api_error(response: &Response, status: u16, message: &str) -> Result<()> {
+    let found = error_message(response)?;
+    ensure!(response.status == status && found == message, "should have responded {status} {message:?}, not {} {found:?}", response.status);
     Ok(())
 }
 
 /// Returns the message of an error response. The body must be JSON with only a `message` field, as Docker's clients expect.
-pub fn message_of(answer: &Response) -> Result<String> {
-    let body: BTreeMap<String, String> = serde_json::from_slice(&answer.body).with_context(|| format!("not an error's form: {answer}"))?;
-    ensure!(answer.header("content-type") == Some("application/json"), "content type of {answer}");
+pub fn error_message(response: &Response) -> Result<String> {
+    let body: BTreeMap<String, String> =
+        serde_json::from_slice(&response.body).with_context(|| format!("not an error body: {response}"))?;
+    ensure!(response.header("content-type") == Some("application/json"), "content type of {response}");
     match body.into_iter().collect::<Vec<_>>().as_slice() {
         [(name, message)] if name == "message" && !message.is_empty() => Ok(message.clone()),
-        other => bail!("not an error's form: {other:?}"),
+        other => bail!("not an error body: {other:?}"),
     }
 }
 
 /// Returns the `Swarm` section of `GET /info`.
-pub fn swarm_info(agent: &AgentProc) -> Result<Value> {
+pub fn swarm_info(agent: &AgentProcess) -> Result<Value> {
     Ok(agent.api(&Request::get("/info"))?.json()?["Swarm"].clone())
 }
 
 /// Returns the agent's node id. Fails outside a swarm.
-pub fn node_id(agent: &AgentProc) -> Result<String> {
+pub fn node_id(agent: &AgentProcess) -> Result<String> {
     let info = swarm_info(agent)?;
     text_at(&info, "/NodeID").filter(|id| !id.is_empty()).with_context(|| format!("not in a swarm: {info}"))
 }
@@ -111,15 +112,15 @@ pub fn texts_at(values: &[Value], pointer: &str) -> BTreeSet<String> {
 }
 
 /// Lists the regular files in an agent's state directory as relative paths, except logs.
-pub fn state_files(agent: &AgentProc) -> Result<BTreeSet<String>> {
+pub fn state_files(agent: &AgentProcess) -> Result<BTreeSet<String>> {
     let base = agent.state_dir();
     let mut files = BTreeSet::new();
     collect_files(&base, &base, &mut files)?;
     Ok(files)
 }
 
-fn collect_files(base: &Path, folder: &Path, files: &mut BTreeSet<String>) -> Result<()> {
-    for entry in fs::read_dir(folder).with_context(|| format!("could not read {}", folder.display()))? {
+fn collect_files(base: &Path, directory: &Path, files: &mut BTreeSet<String>) -> Result<()> {
+    for entry in fs::read_dir(directory).with_context(|| format!("could not read {}", directory.display()))? {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
@@ -134,7 +135,7 @@ fn collect_files(base: &Path, folder: &Path, files: &mut BTreeSet<String>) -> Re
 /// Checks that an agent is in no swarm, has no manager process, and has only the `fresh` files.
 ///
 /// The caller checks the containers, because other agents may run some on the same host.
-pub fn is_outside(agent: &AgentProc, fresh: &BTreeSet<String>) -> Result<()> {
+pub fn expect_not_in_swarm(agent: &AgentProcess, fresh: &BTreeSet<String>) -> Result<()> {
     let info = swarm_info(agent)?;
     ensure!(
         info["LocalNodeState"] == "inactive" && info["NodeID"] == "" && info["ControlAvailable"] == false,
@@ -159,15 +160,15 @@ pub fn service_spec(name: &str, image: &str, replicas: u64) -> Value {
 
 /// Creates a service through the API of a host's agent and returns its id.
 pub fn create_service(cluster: &Cluster, number: u8, spec: &Value) -> Result<String> {
-    let answer = cluster.api(number, &Request::post("/services/create", spec))?;
-    ensure!(answer.status == 201, "{answer}");
-    text_at(&answer.json()?, "/ID").context("an answer without an id")
+    let response = cluster.api(number, &Request::post("/services/create", spec))?;
+    ensure!(response.status == 201, "{response}");
+    text_at(&response.json()?, "/ID").context("a response without an id")
 }
 
 /// Removes a service and waits until its containers are gone.
 pub fn remove_service(cluster: &Cluster, number: u8, name: &str) -> Result<()> {
-    prints(cluster.swarm(number, &["service", "rm", name])?, name)?;
-    cluster.until(&format!("no container of {name}"), SOON, || {
+    expect_stdout(cluster.swarm(number, &["service", "rm", name])?, name)?;
+    cluster.until(&format!("no container of {name}"), TIMEOUT, || {
         let left = cluster.containers(name)?;
         ensure!(left.is_empty(), "{left:?}");
         Ok(())
@@ -176,13 +177,13 @@ pub fn remove_service(cluster: &Cluster, number: u8, name: &str) -> Result<()> {
 
 /// Identifies one run of a container. A restart changes both fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Life {
+pub struct ContainerRun {
     pub started_at: String,
     pub pid: i64,
 }
 
 /// Returns the running task containers of a host by id, as its dockerd reports them.
-pub fn task_containers(host: &Host) -> Result<BTreeMap<String, Life>> {
+pub fn task_containers(host: &Host) -> Result<BTreeMap<String, ContainerRun>> {
     let filters = json!({"label": ["com.docker.swarm.task"]}).to_string();
     let list = host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
     let mut found = BTreeMap::new();
@@ -190,18 +191,27 @@ pub fn task_containers(host: &Host) -> Result<BTreeMap<String, Life>> {
         let id = text_at(container, "/Id").context("a container without id")?;
         let state = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?["State"].clone();
         let started_at = text_at(&state, "/StartedAt").context("a container without start")?;
-        found.insert(id, Life { started_at, pid: state["Pid"].as_i64().unwrap_or_default() });
+        found.insert(id, ContainerRun { started_at, pid: state["Pid"].as_i64().unwrap_or_default() });
     }
     Ok(found)
+}
+
+/// Like [`task_containers`], for several hosts.
+pub fn task_containers_on(cluster: &Cluster, hosts: impl IntoIterator<Item = u8>) -> Result<BTreeMap<String, ContainerRun>> {
+    let mut containers = BTreeMap::new();
+    for number in hosts {
+        containers.extend(task_containers(cluster.host(number))?);
+    }
+    Ok(containers)
 }
 
 /// Returns the host number and the `docker inspect` result of a task's container.
 pub fn inspect_container(cluster: &Cluster, task: &Value) -> Result<(u8, Value)> {
     let id = text_at(task, "/Status/ContainerStatus/ContainerID").with_context(|| format!("no container: {task}"))?;
-    for host in cluster.bed().hosts() {
-        let answer = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?;
-        if answer.status == 200 {
-            return Ok((host.number(), answer.json()?));
+    for host in cluster.testbed().hosts() {
+        let response = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?;
+        if response.status == 200 {
+            return Ok((host.number(), response.json()?));
         }
     }
     bail!("no host has container {id}")

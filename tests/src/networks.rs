@@ -10,7 +10,7 @@ use crate::{inspect_container, text_at};
 
 /// A running container and its addresses.
 #[derive(Debug)]
-pub struct Place {
+pub struct Endpoint {
     /// The number of the host.
     pub host: u8,
     /// The container id.
@@ -22,35 +22,36 @@ pub struct Place {
 }
 
 /// Returns the endpoints of a service's running tasks.
-pub fn places(cluster: &Cluster, service: &str) -> Result<Vec<Place>> {
-    let mut places = Vec::new();
+pub fn task_endpoints(cluster: &Cluster, service: &str) -> Result<Vec<Endpoint>> {
+    let mut endpoints = Vec::new();
     for task in cluster.running_tasks(service)? {
         let (host, container) = inspect_container(cluster, &task)?;
-        let mut place = Place { host, container: text_at(&container, "/Id").context("an id")?, addresses: vec![], ipv6: vec![] };
+        let mut endpoint = Endpoint { host, container: text_at(&container, "/Id").context("an id")?, addresses: vec![], ipv6: vec![] };
         let attached = task["NetworksAttachments"].as_array().into_iter().flatten();
         for address in attached.filter_map(|a| a["Addresses"].as_array()).flatten().filter_map(|a| a.as_str()) {
             match address.split('/').next().unwrap_or_default().parse()? {
-                IpAddr::V4(address) => place.addresses.push(address),
-                IpAddr::V6(address) => place.ipv6.push(address),
+                IpAddr::V4(address) => endpoint.addresses.push(address),
+                IpAddr::V6(address) => endpoint.ipv6.push(address),
             }
         }
-        places.push(place);
+        endpoints.push(endpoint);
     }
-    Ok(places)
+    Ok(endpoints)
 }
 
 /// Sends a GET request from a container and returns the body. Fails unless the status is 200.
-pub fn get_from(cluster: &Cluster, from: &Place, address: IpAddr, port: u16, path: &str) -> Result<String> {
+pub fn get_from(cluster: &Cluster, from: &Endpoint, address: IpAddr, port: u16, path: &str) -> Result<String> {
     // wget looks ports up by name, which the machine's static busybox cannot do.
     let script = format!("printf 'GET {path} HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {address} {port}");
-    let answer = cluster.host(from.host).docker(&["exec", &from.container, "sh", "-c", &script])?.ok()?;
-    let (head, body) = answer.replace('\r', "").split_once("\n\n").map(|(h, b)| (h.to_owned(), b.to_owned())).context(answer.clone())?;
-    ensure!(head.contains(" 200 "), "{answer}");
-    Ok(client_of(&body))
+    let response = cluster.host(from.host).docker(&["exec", &from.container, "sh", "-c", &script])?.ok()?;
+    let (head, body) =
+        response.replace('\r', "").split_once("\n\n").map(|(h, b)| (h.to_owned(), b.to_owned())).context(response.clone())?;
+    ensure!(head.contains(" 200 "), "{response}");
+    Ok(normalize_address(&body))
 }
 
 /// Runs `network diagnose` and returns each node's report. Fails unless `nodes` nodes report no missing or unexpected entry.
-pub fn diagnosed(cluster: &Cluster, network: &str, nodes: usize) -> Result<Vec<Value>> {
+pub fn diagnose_network(cluster: &Cluster, network: &str, nodes: usize) -> Result<Vec<Value>> {
     let shown = cluster.swarm(1, &["network", "diagnose", "--format", "json", network])?.ok()?;
     let found: Vec<Value> = shown.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     ensure!(found.len() == nodes, "{shown}");
@@ -64,6 +65,6 @@ pub fn diagnosed(cluster: &Cluster, network: &str, nodes: usize) -> Result<Vec<V
 
 /// Strips the brackets and the IPv4-mapped prefix from a client address.
 #[must_use]
-pub fn client_of(text: &str) -> String {
+pub fn normalize_address(text: &str) -> String {
     text.trim().trim_start_matches('[').trim_start_matches("::ffff:").trim_end_matches(']').to_owned()
 }

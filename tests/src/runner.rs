@@ -13,7 +13,7 @@ use clap::Parser;
 use crate::scenario::{Outcome, Scenario, full_name};
 
 /// Starts the result lines of a scenario's process. Other lines are output of the current check.
-const MARK: char = '\u{1}';
+const RESULT_PREFIX: char = '\u{1}';
 
 /// Runs checks on hosts made of namespaces, each with its own dockerd and agent.
 #[derive(Debug, Parser)]
@@ -35,7 +35,7 @@ struct Options {
     scenario: Option<String>,
 }
 
-struct Finished {
+struct CheckResult {
     name: String,
     outcome: Outcome,
 }
@@ -45,7 +45,7 @@ struct Finished {
 pub fn main(scenarios: &[Scenario]) -> ExitCode {
     let options = Options::parse();
     if let Some(name) = &options.scenario {
-        return run_here(scenarios, name, &options.filter);
+        return run_in_this_process(scenarios, name, &options.filter);
     }
     let selected: Vec<_> = scenarios.iter().filter(|scenario| !scenario.select(&options.filter).is_empty()).collect();
     if options.list {
@@ -54,13 +54,13 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let finished = run_all(&selected, &options);
-    summarize(&finished, begun.elapsed())
+    summarize(&finished, started_at.elapsed())
 }
 
 /// Runs one scenario and reports to the runner over standard output.
-fn run_here(scenarios: &[Scenario], name: &str, filter: &str) -> ExitCode {
+fn run_in_this_process(scenarios: &[Scenario], name: &str, filter: &str) -> ExitCode {
     let Some(scenario) = scenarios.iter().find(|scenario| scenario.name() == name) else {
         eprintln!("there is no scenario {name:?}");
         return ExitCode::FAILURE;
@@ -74,12 +74,12 @@ fn run_here(scenarios: &[Scenario], name: &str, filter: &str) -> ExitCode {
         if !text.is_empty() {
             println!("{text}");
         }
-        println!("{MARK}{word} {} {check}", took.as_millis());
+        println!("{RESULT_PREFIX}{word} {} {check}", took.as_millis());
     });
     ExitCode::SUCCESS
 }
 
-fn run_all(selected: &[&Scenario], options: &Options) -> Vec<Finished> {
+fn run_all(selected: &[&Scenario], options: &Options) -> Vec<CheckResult> {
     let queue: VecDeque<_> = (0..options.repeat).flat_map(|_| selected.iter().copied()).collect();
     let (queue, finished) = (Mutex::new(queue), Mutex::new(Vec::new()));
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
@@ -97,9 +97,9 @@ fn run_all(selected: &[&Scenario], options: &Options) -> Vec<Finished> {
 }
 
 /// Runs a scenario in a child process. The first check that it does not report has failed, and the rest are skipped.
-fn run_process(scenario: &Scenario, filter: &str) -> Vec<Finished> {
+fn run_process(scenario: &Scenario, filter: &str) -> Vec<CheckResult> {
     let mut finished = Vec::new();
-    let mut open: VecDeque<_> = scenario.select(filter).into();
+    let mut unreported: VecDeque<_> = scenario.select(filter).into();
     let mut output = String::new();
     let ended = read_reports(scenario.name(), filter, |line| {
         let Some((word, took, check)) = parse(line) else {
@@ -107,22 +107,22 @@ fn run_process(scenario: &Scenario, filter: &str) -> Vec<Finished> {
             output.push('\n');
             return;
         };
-        open.retain(|name| *name != check);
+        unreported.retain(|name| *name != check);
         let text = std::mem::take(&mut output);
         let outcome = match word {
             "passed" => Outcome::Passed,
             "skipped" => Outcome::Skipped(text),
             _ => Outcome::Failed(text),
         };
-        finished.push(show(full_name(scenario.name(), check), outcome, took));
+        finished.push(print_result(full_name(scenario.name(), check), outcome, took));
     });
-    for (position, check) in open.into_iter().enumerate() {
-        let why = ended.as_ref().err().map_or_else(|| "its process ended".to_owned(), |error| format!("{error:#}"));
+    for (position, check) in unreported.into_iter().enumerate() {
+        let reason = ended.as_ref().err().map_or_else(|| "its process ended".to_owned(), |error| format!("{error:#}"));
         let outcome = match position {
-            0 => Outcome::Failed(format!("{output}{why}")),
-            _ => Outcome::Skipped(why),
+            0 => Outcome::Failed(format!("{output}{reason}")),
+            _ => Outcome::Skipped(reason),
         };
-        finished.push(show(full_name(scenario.name(), check), outcome, Duration::ZERO));
+        finished.push(print_result(full_name(scenario.name(), check), outcome, Duration::ZERO));
     }
     finished
 }
@@ -145,24 +145,24 @@ fn read_reports(scenario: &str, filter: &str, mut on_line: impl FnMut(&str)) -> 
 
 /// Parses a result line into the outcome, the duration and the name of the check.
 fn parse(line: &str) -> Option<(&str, Duration, &str)> {
-    let (word, rest) = line.strip_prefix(MARK)?.split_once(' ')?;
+    let (word, rest) = line.strip_prefix(RESULT_PREFIX)?.split_once(' ')?;
     let (millis, check) = rest.split_once(' ')?;
     Some((word, Duration::from_millis(millis.parse().ok()?), check))
 }
 
 /// Prints a result as soon as it is known, with the whole text of a failure.
-fn show(name: String, outcome: Outcome, took: Duration) -> Finished {
+fn print_result(name: String, outcome: Outcome, took: Duration) -> CheckResult {
     let seconds = took.as_secs_f32();
     match &outcome {
         Outcome::Passed => println!("        PASS [{seconds:>8.3}s] {name}"),
-        Outcome::Skipped(why) => println!("        SKIP [{seconds:>8.3}s] {name}: {}", why.trim()),
+        Outcome::Skipped(reason) => println!("        SKIP [{seconds:>8.3}s] {name}: {}", reason.trim()),
         Outcome::Failed(text) => println!("        FAIL [{seconds:>8.3}s] {name}\n{}\n", text.trim_end()),
     }
-    Finished { name, outcome }
+    CheckResult { name, outcome }
 }
 
 /// Prints the totals, and each failure with the command that repeats it.
-fn summarize(finished: &[Finished], took: Duration) -> ExitCode {
+fn summarize(finished: &[CheckResult], took: Duration) -> ExitCode {
     let count = |is: fn(&Outcome) -> bool| finished.iter().filter(|check| is(&check.outcome)).count();
     let mut failures = BTreeMap::<&str, usize>::new();
     for check in finished.iter().filter(|check| matches!(check.outcome, Outcome::Failed(_))) {

@@ -13,25 +13,25 @@ use anyhow::{Result, anyhow};
 use swarm_testkit::Cluster;
 
 /// A check that takes longer has hung.
-const CHECK_DEADLINE: Duration = Duration::from_secs(600);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A named check on hosts.
 pub type Check<T> = (&'static str, fn(&T) -> Result<()>);
 
 /// The hosts and other resources that the checks of a scenario share.
-pub trait Subject: Sync {
+pub trait Fixture: Sync {
     /// The end of every daemon's log, shown when a check fails.
     fn logs(&self) -> String;
 }
 
-impl Subject for Cluster {
+impl Fixture for Cluster {
     fn logs(&self) -> String {
         Self::logs(self)
     }
 }
 
 /// For scenarios that need no hosts.
-impl Subject for () {
+impl Fixture for () {
     fn logs(&self) -> String {
         String::new()
     }
@@ -39,7 +39,7 @@ impl Subject for () {
 
 /// How the checks of a scenario depend on each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum CheckOrder {
     /// Each check can run alone. A failure does not stop the others.
     Independent,
     /// Each check builds on the previous ones. A failure skips the rest.
@@ -58,23 +58,23 @@ pub enum Outcome {
 /// The machine lacks a prerequisite of a scenario, so its checks are skipped.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unavailable(pub String);
+pub struct MissingPrerequisite(pub String);
 
 /// Receives the name, the outcome and the duration of each check.
 pub type Report<'a> = &'a mut dyn FnMut(&'static str, Outcome, Duration);
-type Run = dyn Fn(&[&'static str], Report<'_>) + Send + Sync;
+type RunChecks = dyn Fn(&[&'static str], Report<'_>) + Send + Sync;
 
 /// Hosts and the checks that run on them, in order.
 pub struct Scenario {
     name: &'static str,
     checks: Vec<&'static str>,
-    order: Order,
-    run: Box<Run>,
+    order: CheckOrder,
+    run: Box<RunChecks>,
 }
 
 impl Scenario {
     /// Describes a scenario. Nothing is set up before it [runs](Self::run).
-    pub fn new<T: Subject + 'static>(name: &'static str, order: Order, set_up: fn() -> Result<T>, checks: &[Check<T>]) -> Self {
+    pub fn new<T: Fixture + 'static>(name: &'static str, order: CheckOrder, set_up: fn() -> Result<T>, checks: &[Check<T>]) -> Self {
         let checks = checks.to_vec();
         let names = checks.iter().map(|(name, _)| *name).collect();
         let run = move |selected: &[&'static str], report: Report<'_>| {
@@ -94,8 +94,8 @@ impl Scenario {
     pub fn select(&self, filter: &str) -> Vec<&'static str> {
         let matches = |check: &&&'static str| full_name(self.name, check).contains(filter);
         match self.order {
-            Order::Independent => self.checks.iter().filter(matches).copied().collect(),
-            Order::Sequence => {
+            CheckOrder::Independent => self.checks.iter().filter(matches).copied().collect(),
+            CheckOrder::Sequence => {
                 let last = self.checks.iter().rposition(|check| matches(&check));
                 self.checks[..last.map_or(0, |last| last + 1)].to_vec()
             }
@@ -114,12 +114,12 @@ pub fn full_name(scenario: &str, check: &str) -> String {
     format!("{scenario}: {check}")
 }
 
-fn run_checks<T: Subject>(set_up: fn() -> Result<T>, order: Order, checks: &[Check<T>], report: Report<'_>) {
+fn run_checks<T: Fixture>(set_up: fn() -> Result<T>, order: CheckOrder, checks: &[Check<T>], report: Report<'_>) {
     let start = Instant::now();
-    let subject = match guarded(set_up) {
-        Ok(subject) => subject,
+    let fixture = match catch_panic(set_up) {
+        Ok(fixture) => fixture,
         Err(error) => {
-            let outcome = match error.downcast_ref::<Unavailable>() {
+            let outcome = match error.downcast_ref::<MissingPrerequisite>() {
                 Some(reason) => Outcome::Skipped(reason.to_string()),
                 None => Outcome::Failed(format!("could not set up its hosts: {error:#}")),
             };
@@ -128,19 +128,19 @@ fn run_checks<T: Subject>(set_up: fn() -> Result<T>, order: Order, checks: &[Che
     };
     let mut failed: Option<&'static str> = None;
     for (name, check) in checks {
-        if let Some(failed) = failed.filter(|_| order == Order::Sequence) {
+        if let Some(failed) = failed.filter(|_| order == CheckOrder::Sequence) {
             report(name, Outcome::Skipped(format!("it builds on \"{failed}\", which failed")), Duration::ZERO);
             continue;
         }
         let start = Instant::now();
-        let outcome = match run_with_deadline(&subject, *check) {
+        let outcome = match run_check(&fixture, *check) {
             Ok(()) => Outcome::Passed,
             Err(error) => {
                 failed = Some(name);
                 let mut text = format!("{error:#}");
                 // Many errors already include the logs.
                 if !text.contains("\n---- ") {
-                    let _ = write!(text, "\n{}", subject.logs());
+                    let _ = write!(text, "\n{}", fixture.logs());
                 }
                 Outcome::Failed(text)
             }
@@ -150,19 +150,19 @@ fn run_checks<T: Subject>(set_up: fn() -> Result<T>, order: Order, checks: &[Che
 }
 
 /// Runs a check on its own thread. A thread cannot be killed, so a check that hangs exits the scenario's process.
-fn run_with_deadline<T: Subject>(subject: &T, check: fn(&T) -> Result<()>) -> Result<()> {
+fn run_check<T: Fixture>(fixture: &T, check: fn(&T) -> Result<()>) -> Result<()> {
     thread::scope(|scope| {
         let (done_tx, done_rx) = mpsc::channel();
-        scope.spawn(move || done_tx.send(guarded(|| check(subject))));
-        done_rx.recv_timeout(CHECK_DEADLINE).unwrap_or_else(|_| {
-            println!("the check did not end within {CHECK_DEADLINE:?}\n{}", subject.logs());
+        scope.spawn(move || done_tx.send(catch_panic(|| check(fixture))));
+        done_rx.recv_timeout(CHECK_TIMEOUT).unwrap_or_else(|_| {
+            println!("the check did not end within {CHECK_TIMEOUT:?}\n{}", fixture.logs());
             std::process::exit(1)
         })
     })
 }
 
 /// Turns a panic into an error.
-fn guarded<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
         Err(anyhow!("panicked: {}", text.unwrap_or("no message")))
@@ -173,11 +173,11 @@ fn guarded<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 mod tests {
     use super::*;
 
-    fn holds((): &()) -> Result<()> {
+    fn passing_check((): &()) -> Result<()> {
         Ok(())
     }
 
-    fn fails((): &()) -> Result<()> {
+    fn failing_check((): &()) -> Result<()> {
         panic!("seen 2, expected 1")
     }
 
@@ -187,27 +187,27 @@ mod tests {
         all
     }
 
-    const CHECKS: &[Check<()>] = &[("one", holds), ("two", fails), ("three", holds), ("four", holds)];
+    const CHECKS: &[Check<()>] = &[("one", passing_check), ("two", failing_check), ("three", passing_check), ("four", passing_check)];
 
     #[test]
     fn independent_checks_run_alone_and_after_failures() {
-        let scenario = Scenario::new("numbers", Order::Independent, || Ok(()), CHECKS);
+        let scenario = Scenario::new("numbers", CheckOrder::Independent, || Ok(()), CHECKS);
         assert_eq!(outcomes(&scenario, "four"), ["four: Passed"]);
         assert_eq!(outcomes(&scenario, "numbers: t"), [r#"two: Failed("panicked: seen 2, expected 1\n")"#, "three: Passed"]);
     }
 
     #[test]
     fn a_sequence_runs_what_a_check_builds_on_and_stops_at_a_failure() {
-        let scenario = Scenario::new("numbers", Order::Sequence, || Ok(()), CHECKS);
+        let scenario = Scenario::new("numbers", CheckOrder::Sequence, || Ok(()), CHECKS);
         assert_eq!(scenario.select("three"), ["one", "two", "three"]);
         assert!(scenario.select("five").is_empty());
         assert_eq!(outcomes(&scenario, "three")[2], r#"three: Skipped("it builds on \"two\", which failed")"#);
     }
 
     #[test]
-    fn what_the_machine_lacks_skips_all_checks() {
-        let set_up = || Err::<(), _>(Unavailable("no docker client 28".into()).into());
-        let scenario = Scenario::new("numbers", Order::Sequence, set_up, CHECKS);
+    fn a_missing_prerequisite_skips_all_checks() {
+        let set_up = || Err::<(), _>(MissingPrerequisite("no docker client 28".into()).into());
+        let scenario = Scenario::new("numbers", CheckOrder::Sequence, set_up, CHECKS);
         assert_eq!(outcomes(&scenario, "one"), [r#"one: Skipped("no docker client 28")"#]);
     }
 }

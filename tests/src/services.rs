@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Output, Request};
 
-use crate::{SOON, inspect_container, text_at};
+use crate::{TIMEOUT, inspect_container, text_at};
 
 /// Splits a command line at white space. Single and double quotes group words. No other shell syntax applies.
 #[must_use]
@@ -48,42 +48,42 @@ pub fn create(cluster: &Cluster, line: &str) -> Result<String> {
 /// Runs `swarm service update --detach --no-resolve-image` on the first host.
 pub fn update(cluster: &Cluster, service: &str, flags: &str) -> Result<()> {
     let line = format!("service update --detach --no-resolve-image {flags} {service}");
-    let said = swarm(cluster, &line)?.ok()?;
-    ensure!(said == service, "should have printed {service}, not {said:?}");
+    let printed = swarm(cluster, &line)?.ok()?;
+    ensure!(printed == service, "should have printed {service}, not {printed:?}");
     Ok(())
 }
 
 /// Runs `swarm` on the first host, checks that it succeeds and returns its output.
-pub fn said(cluster: &Cluster, line: &str) -> Result<String> {
+pub fn swarm_stdout(cluster: &Cluster, line: &str) -> Result<String> {
     swarm(cluster, line)?.ok()
 }
 
-/// Like [`said`], split into lines.
-pub fn lines(cluster: &Cluster, line: &str) -> Result<Vec<String>> {
+/// Like [`swarm_stdout`], split into lines.
+pub fn swarm_lines(cluster: &Cluster, line: &str) -> Result<Vec<String>> {
     swarm(cluster, line)?.lines()
 }
 
 /// Runs `swarm` on the first host and checks that it prints exactly these lines.
-pub fn shows(cluster: &Cluster, line: &str, wanted: &[&str]) -> Result<()> {
-    let found = lines(cluster, line)?;
-    ensure!(found == wanted, "{line} should print {wanted:?}, not {found:?}");
+pub fn expect_lines(cluster: &Cluster, line: &str, expected: &[&str]) -> Result<()> {
+    let found = swarm_lines(cluster, line)?;
+    ensure!(found == expected, "{line} should print {expected:?}, not {found:?}");
     Ok(())
 }
 
 /// Runs `swarm` on the first host and checks that it exits with `code` and has `text` in its standard error.
-pub fn fails(cluster: &Cluster, line: &str, code: i32, text: &str) -> Result<()> {
+pub fn expect_failure(cluster: &Cluster, line: &str, code: i32, text: &str) -> Result<()> {
     let output = swarm(cluster, line)?;
-    ensure!(output.code() == Some(code) && output.stderr.contains(text), "should have ended with {code} and said {text:?}: {output}");
+    ensure!(output.code() == Some(code) && output.stderr.contains(text), "should have exited with {code} and printed {text:?}: {output}");
     Ok(())
 }
 
 pub fn service(cluster: &Cluster, name: &str) -> Result<Value> {
-    cluster.ask(&Request::get(&format!("/services/{name}")))
+    cluster.query(&Request::get(&format!("/services/{name}")))
 }
 
 /// A task and its container.
 #[derive(Debug, Clone)]
-pub struct Live {
+pub struct TaskContainer {
     /// The number of the host.
     pub host: u8,
     /// The task as the API returns it.
@@ -92,7 +92,7 @@ pub struct Live {
     pub container: Value,
 }
 
-impl Live {
+impl TaskContainer {
     pub fn id(&self) -> Result<String> {
         text_at(&self.container, "/Id").context("a container without id")
     }
@@ -102,7 +102,7 @@ impl Live {
         self.run(cluster, words)?.ok()
     }
 
-    /// Like [`Live::exec`], for a command that may fail.
+    /// Like [`TaskContainer::exec`], for a command that may fail.
     pub fn run(&self, cluster: &Cluster, words: &[&str]) -> Result<Output> {
         let id = self.id()?;
         cluster.host(self.host).docker(&[&["exec", &id], words].concat())
@@ -110,23 +110,23 @@ impl Live {
 }
 
 /// Waits until a service has exactly one running task and returns its container.
-pub fn live(cluster: &Cluster, name: &str) -> Result<Live> {
-    let tasks = cluster.wait_running(name, 1, SOON)?;
+pub fn wait_for_container(cluster: &Cluster, name: &str) -> Result<TaskContainer> {
+    let tasks = cluster.wait_running(name, 1, TIMEOUT)?;
     inspect(cluster, &tasks[0])
 }
 
-pub fn inspect(cluster: &Cluster, task: &Value) -> Result<Live> {
+pub fn inspect(cluster: &Cluster, task: &Value) -> Result<TaskContainer> {
     let (host, container) = inspect_container(cluster, task)?;
-    Ok(Live { host, task: task.clone(), container })
+    Ok(TaskContainer { host, task: task.clone(), container })
 }
 
 /// Waits until the only running task of a service differs from `before`, and returns its container.
-pub fn replaced(cluster: &Cluster, name: &str, before: &Live) -> Result<Live> {
+pub fn wait_for_replacement(cluster: &Cluster, name: &str, before: &TaskContainer) -> Result<TaskContainer> {
     let id = text_at(&before.task, "/ID").context("a task without id")?;
-    let task = cluster.until(&format!("another task of {name}"), SOON, || {
+    let task = cluster.until(&format!("another task of {name}"), TIMEOUT, || {
         let tasks = cluster.running_tasks(name)?;
         ensure!(tasks.len() == 1, "{} tasks run", tasks.len());
-        ensure!(tasks[0]["ID"] != id.as_str(), "{id} runs: {}", task_lines(cluster, name)?);
+        ensure!(tasks[0]["ID"] != id.as_str(), "{id} runs: {}", format_tasks(cluster, name)?);
         let containers = cluster.containers(name)?;
         ensure!(containers.len() == 1, "containers: {containers:?}");
         Ok(tasks[0].clone())
@@ -135,7 +135,7 @@ pub fn replaced(cluster: &Cluster, name: &str, before: &Live) -> Result<Live> {
 }
 
 /// Compares a JSON value with `expected`, an object whose keys are JSON pointers. The error lists all differences.
-pub fn fields(value: &Value, expected: &Value) -> Result<()> {
+pub fn expect_fields(value: &Value, expected: &Value) -> Result<()> {
     let null = Value::Null;
     let expected = expected.as_object().context("not an object")?;
     let wrong: Vec<_> = expected
@@ -149,7 +149,7 @@ pub fn fields(value: &Value, expected: &Value) -> Result<()> {
 }
 
 /// Checks that fields of a JSON value are absent, null, zero, false or empty.
-pub fn empty(value: &Value, pointers: &[&str]) -> Result<()> {
+pub fn expect_empty(value: &Value, pointers: &[&str]) -> Result<()> {
     let says_nothing = |found: &Value| match found {
         Value::Null | Value::Bool(false) => true,
         Value::Bool(true) => false,
@@ -158,20 +158,20 @@ pub fn empty(value: &Value, pointers: &[&str]) -> Result<()> {
         Value::Array(items) => items.is_empty(),
         Value::Object(fields) => fields.is_empty(),
     };
-    let said: Vec<_> = pointers
+    let printed: Vec<_> = pointers
         .iter()
         .filter_map(|pointer| Some((pointer, value.pointer(pointer)?)))
         .filter(|(_, found)| !says_nothing(found))
         .map(|(pointer, found)| format!("{pointer} should be empty, is {found}"))
         .collect();
-    ensure!(said.is_empty(), "{}", said.join("\n"));
+    ensure!(printed.is_empty(), "{}", printed.join("\n"));
     Ok(())
 }
 
-/// Checks that a JSON list contains all strings of `wanted` and none of `unwanted`.
-pub fn has_texts(list: &Value, wanted: &[&str], unwanted: &[&str]) -> Result<()> {
+/// Checks that a JSON list contains all strings of `expected` and none of `unwanted`.
+pub fn expect_strings(list: &Value, expected: &[&str], unwanted: &[&str]) -> Result<()> {
     let found: BTreeSet<&str> = list.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let missing: Vec<_> = wanted.iter().filter(|text| !found.contains(*text)).collect();
+    let missing: Vec<_> = expected.iter().filter(|text| !found.contains(*text)).collect();
     let left: Vec<_> = unwanted.iter().filter(|text| found.contains(*text)).collect();
     ensure!(missing.is_empty() && left.is_empty(), "missing: {missing:?}, should not be there: {left:?}, in {found:?}");
     Ok(())
@@ -185,7 +185,7 @@ pub fn mount_at<'a>(container: &'a Value, target: &str) -> Result<&'a Value> {
 }
 
 /// Counts the running tasks of a service by hostname.
-pub fn spread(cluster: &Cluster, name: &str) -> Result<BTreeMap<String, usize>> {
+pub fn tasks_per_host(cluster: &Cluster, name: &str) -> Result<BTreeMap<String, usize>> {
     let names = hostnames(cluster)?;
     let mut count = BTreeMap::new();
     for task in cluster.running_tasks(name)? {
@@ -202,18 +202,18 @@ pub fn hostnames(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     Ok(cluster.nodes()?.iter().filter_map(pair).collect())
 }
 
-pub fn node_of(cluster: &Cluster, number: u8) -> Result<String> {
+pub fn node_id_of(cluster: &Cluster, number: u8) -> Result<String> {
     text_at(&cluster.node(number)?, "/ID").context("a node without id")
 }
 
-/// Waits until a service has `count` pending tasks whose error is exactly `why`.
-pub fn waits_because(cluster: &Cluster, name: &str, count: usize, why: &str) -> Result<()> {
-    cluster.until(&format!("{count} tasks of {name} that wait"), SOON, || {
+/// Waits until a service has `count` pending tasks whose error is exactly `reason`.
+pub fn wait_for_pending(cluster: &Cluster, name: &str, count: usize, reason: &str) -> Result<()> {
+    cluster.until(&format!("{count} pending tasks of {name}"), TIMEOUT, || {
         let tasks = cluster.tasks(name)?;
         let waiting: Vec<_> = tasks.iter().filter(|task| task["Status"]["State"] == "pending").collect();
-        ensure!(waiting.len() == count, "{} wait: {}", waiting.len(), task_lines(cluster, name)?);
+        ensure!(waiting.len() == count, "{} wait: {}", waiting.len(), format_tasks(cluster, name)?);
         for task in waiting {
-            ensure!(task["Status"]["Err"] == why, "it says {}", task["Status"]["Err"]);
+            ensure!(task["Status"]["Err"] == reason, "it says {}", task["Status"]["Err"]);
         }
         Ok(())
     })
@@ -221,13 +221,13 @@ pub fn waits_because(cluster: &Cluster, name: &str, count: usize, why: &str) -> 
 
 /// Removes services and waits until none of their containers runs.
 pub fn remove(cluster: &Cluster, names: &[&str]) -> Result<()> {
-    let removed = lines(cluster, &format!("service rm {}", names.join(" ")))?;
+    let removed = swarm_lines(cluster, &format!("service rm {}", names.join(" ")))?;
     ensure!(removed == names, "should have printed {names:?}, not {removed:?}");
-    gone(cluster, names, SOON)
+    wait_for_no_containers(cluster, names, TIMEOUT)
 }
 
 /// Waits until no container of the services runs. Ignores hosts that are off.
-pub fn gone(cluster: &Cluster, names: &[&str], deadline: Duration) -> Result<()> {
+pub fn wait_for_no_containers(cluster: &Cluster, names: &[&str], deadline: Duration) -> Result<()> {
     cluster.until(&format!("no container of {names:?}"), deadline, || {
         for name in names {
             let left = cluster.containers(name)?;
@@ -238,11 +238,11 @@ pub fn gone(cluster: &Cluster, names: &[&str], deadline: Duration) -> Result<()>
 }
 
 /// Formats the tasks of a service for failure messages.
-pub fn task_lines(cluster: &Cluster, name: &str) -> Result<String> {
+pub fn format_tasks(cluster: &Cluster, name: &str) -> Result<String> {
     let line = |task: &Value| {
         let status = &task["Status"];
         format!(
-            "\n{} slot {} on {}: {} wanted {} {} {}",
+            "\n{} slot {} on {}: {} desired {} {} {}",
             task["ID"], task["Slot"], task["NodeID"], status["State"], task["DesiredState"], status["Message"], status["Err"]
         )
     };
@@ -258,7 +258,7 @@ pub fn all_containers(cluster: &Cluster, number: u8, name: &str) -> Result<Vec<(
         let task = container["Labels"]["com.docker.swarm.task.id"].as_str()?;
         Some((task.to_owned(), container["Id"].as_str()?.to_owned()))
     };
-    list.iter().map(|container| pair(container).with_context(|| format!("not a task's: {container}"))).collect()
+    list.iter().map(|container| pair(container).with_context(|| format!("not a task container: {container}"))).collect()
 }
 
 #[cfg(test)]

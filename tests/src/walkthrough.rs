@@ -12,16 +12,16 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_testkit::{Cluster, Output, run_within, until};
+use swarm_testkit::{Cluster, Output, run_with_timeout, until};
 
-const COMMAND_DEADLINE: Duration = Duration::from_secs(150);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
 /// How long a command of a `console wait` block is retried.
-const WAIT: Duration = Duration::from_secs(90);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 /// The shorter limit after an earlier command has failed.
-const WAIT_AFTER_FAILURE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Location {
     Host(u8),
     Outside,
 }
@@ -30,40 +30,40 @@ enum Place {
 struct Step {
     /// The line number in the README, from 1.
     line: usize,
-    place: Place,
+    location: Location,
     command: String,
-    prints: Vec<String>,
+    expected_output: Vec<String>,
     /// Whether the command is retried until its output matches.
     wait: bool,
 }
 
 /// Returns the root directory of the repository.
 #[must_use]
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are in a folder of the source")
+pub fn repository_root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is inside the repository")
 }
 
 /// Builds the examples' images unless the target directory has current ones.
-pub fn make_images(names: &[&str]) -> Result<()> {
+pub fn build_images(names: &[&str]) -> Result<()> {
     let mut command = Command::new("sh");
-    command.arg(root().join("examples/images.sh")).arg("--make").args(names).env("CARGO_TARGET_DIR", target());
+    command.arg(repository_root().join("examples/images.sh")).arg("--make").args(names).env("CARGO_TARGET_DIR", target_dir());
     // The packages of the largest images are two hundred megabytes.
-    run_within(command, Duration::from_secs(240), None)?.ok()?;
+    run_with_timeout(command, Duration::from_secs(240), None)?.ok()?;
     Ok(())
 }
 
 /// Runs all commands of `examples/NAME/README.md` on a cluster. The error lists every failed command.
 ///
 /// A failed `console wait` command does not stop the run, because it only observes. Any other failure does.
-pub fn follow(cluster: &Cluster, example: &str) -> Result<()> {
-    let path = root().join("examples").join(example).join("README.md");
+pub fn run_walkthrough(cluster: &Cluster, example: &str) -> Result<()> {
+    let path = repository_root().join("examples").join(example).join("README.md");
     let text = fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
-    let steps = steps(&text).with_context(|| format!("in {}", path.display()))?;
+    let steps = parse_steps(&text).with_context(|| format!("in {}", path.display()))?;
     ensure!(!steps.is_empty(), "{} has no commands", path.display());
     let mut failures = Vec::new();
     for step in &steps {
         let start = Instant::now();
-        let done = take(cluster, step, if failures.is_empty() { WAIT } else { WAIT_AFTER_FAILURE });
+        let done = check_step(cluster, step, if failures.is_empty() { RETRY_TIMEOUT } else { RETRY_TIMEOUT_AFTER_FAILURE });
         println!("{example}/README.md:{}: {:?}: {}", step.line, start.elapsed(), step.command.lines().next().unwrap_or_default());
         if let Err(error) = done {
             failures.push(format!("{example}/README.md:{}: {error:#}", step.line));
@@ -76,47 +76,51 @@ pub fn follow(cluster: &Cluster, example: &str) -> Result<()> {
     Ok(())
 }
 
-fn take(cluster: &Cluster, step: &Step, wait: Duration) -> Result<()> {
+fn check_step(cluster: &Cluster, step: &Step, wait: Duration) -> Result<()> {
     let once = || -> Result<()> {
         let output = run_step(cluster, step)?;
         let printed: Vec<_> = output.stdout.lines().map(str::trim_end).collect();
-        let wanted: Vec<_> = step.prints.iter().map(String::as_str).collect();
-        ensure!(output.status.success() && fits(&wanted, &printed), "should have printed:\n{}\nnot: {output}", wanted.join("\n"));
+        let expected: Vec<_> = step.expected_output.iter().map(String::as_str).collect();
+        ensure!(
+            output.status.success() && output_matches(&expected, &printed),
+            "should have printed:\n{}\nnot: {output}",
+            expected.join("\n")
+        );
         Ok(())
     };
-    if step.wait { until("what is printed", wait, once) } else { once() }
+    if step.wait { until("the expected output", wait, once) } else { once() }
 }
 
 /// Runs a command in the repository root. Test hosts cannot power themselves off, so `poweroff` is done from outside.
 fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
-    if let (Place::Host(number), "poweroff") = (step.place, step.command.as_str()) {
+    if let (Location::Host(number), "poweroff") = (step.location, step.command.as_str()) {
         cluster.host(number).power_off()?;
         return swarm_testkit::run(Command::new("true"));
     }
-    let mut command = match step.place {
-        Place::Host(number) => {
+    let mut command = match step.location {
+        Location::Host(number) => {
             let mut command = cluster.host(number).command("sh");
             command.env("DOCKER_HOST", cluster.agent(number).url());
             command
         }
-        Place::Outside => cluster.bed().outside_command("sh"),
+        Location::Outside => cluster.testbed().outside_command("sh"),
     };
     // Hosts cannot reach a package mirror. They find the built images in the target directory.
-    command.env("CARGO_TARGET_DIR", target());
-    command.args(["-c", &format!("cd '{}'\n{}", root().display(), step.command)]);
-    run_within(command, COMMAND_DEADLINE, None)
+    command.env("CARGO_TARGET_DIR", target_dir());
+    command.args(["-c", &format!("cd '{}'\n{}", repository_root().display(), step.command)]);
+    run_with_timeout(command, COMMAND_TIMEOUT, None)
 }
 
 /// Returns Cargo's target directory.
-fn target() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
+fn target_dir() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository_root().join("target"), PathBuf::from)
 }
 
 /// Parses the commands of a README.
-fn steps(text: &str) -> Result<Vec<Step>> {
+fn parse_steps(text: &str) -> Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
     let mut block = None;
-    let mut goes_on = false;
+    let mut is_continued = false;
     for (line, text) in (1..).zip(text.lines()) {
         if let Some(info) = text.strip_prefix("```") {
             let mut words = info.split_whitespace();
@@ -124,51 +128,51 @@ fn steps(text: &str) -> Result<Vec<Step>> {
                 (None, kind) => Some((kind == Some("console"), words.next() == Some("wait"))),
                 (Some(_), _) => None,
             };
-            goes_on = false;
+            is_continued = false;
             continue;
         }
         let Some((true, wait)) = block else { continue };
-        if goes_on {
-            let step = steps.last_mut().context("a line goes on before the first command")?;
+        if is_continued {
+            let step = steps.last_mut().context("a continuation line precedes the first command")?;
             step.command.push('\n');
             step.command.push_str(text);
-            goes_on = text.ends_with('\\');
-        } else if let Some((place, command)) = prompt(text) {
-            steps.push(Step { line, place, command: command.to_owned(), prints: Vec::new(), wait });
-            goes_on = command.ends_with('\\');
+            is_continued = text.ends_with('\\');
+        } else if let Some((location, command)) = parse_prompt(text) {
+            steps.push(Step { line, location, command: command.to_owned(), expected_output: Vec::new(), wait });
+            is_continued = command.ends_with('\\');
         } else {
             let Some(step) = steps.last_mut() else { bail!("line {line} is printed by no command") };
-            step.prints.push(text.trim_end().to_owned());
+            step.expected_output.push(text.trim_end().to_owned());
         }
     }
     Ok(steps)
 }
 
-fn prompt(line: &str) -> Option<(Place, &str)> {
-    let (place, command) = line.split_once("$ ")?;
-    let place = match place {
-        "outside" => Place::Outside,
-        host => Place::Host(host.strip_prefix('h')?.parse().ok()?),
+fn parse_prompt(line: &str) -> Option<(Location, &str)> {
+    let (location, command) = line.split_once("$ ")?;
+    let location = match location {
+        "outside" => Location::Outside,
+        host => Location::Host(host.strip_prefix('h')?.parse().ok()?),
     };
-    Some((place, command))
+    Some((location, command))
 }
 
 /// Whether the printed lines match the README's patterns.
-fn fits(wanted: &[&str], printed: &[&str]) -> bool {
-    match (wanted, printed) {
+fn output_matches(expected: &[&str], printed: &[&str]) -> bool {
+    match (expected, printed) {
         ([], []) => true,
-        (["…", rest @ ..], _) => (0..=printed.len()).any(|skipped| fits(rest, &printed[skipped..])),
-        ([first, wanted @ ..], [line, printed @ ..]) => line_fits(first, line) && fits(wanted, printed),
+        (["…", rest @ ..], _) => (0..=printed.len()).any(|skipped| output_matches(rest, &printed[skipped..])),
+        ([first, expected @ ..], [line, printed @ ..]) => line_matches(first, line) && output_matches(expected, printed),
         _ => false,
     }
 }
 
-fn line_fits(wanted: &str, line: &str) -> bool {
-    match wanted.split_once('…') {
-        None => wanted == line,
+fn line_matches(expected: &str, line: &str) -> bool {
+    match expected.split_once('…') {
+        None => expected == line,
         Some((start, rest)) => line.strip_prefix(start).is_some_and(|line| {
             let ends = line.char_indices().map(|(at, _)| at).chain([line.len()]);
-            ends.into_iter().any(|at| line_fits(rest, &line[at..]))
+            ends.into_iter().any(|at| line_matches(rest, &line[at..]))
         }),
     }
 }
@@ -180,22 +184,22 @@ mod tests {
     #[test]
     fn commands_are_read_with_what_they_print() {
         let text = "# A\n```sh\nh1$ no\n```\n```console\nh1$ a \\\n    b\nc\n…\noutside$ d\n```\n```console wait\nh12$ e\n```\n";
-        let step = |line, place, command: &str, prints: &[&str], wait| {
-            let prints = prints.iter().map(|line| (*line).to_owned()).collect();
-            Step { line, place, command: command.to_owned(), prints, wait }
+        let step = |line, location, command: &str, expected_output: &[&str], wait| {
+            let expected_output = expected_output.iter().map(|line| (*line).to_owned()).collect();
+            Step { line, location, command: command.to_owned(), expected_output, wait }
         };
-        let wanted = [
-            step(6, Place::Host(1), "a \\\n    b", &["c", "…"], false),
-            step(10, Place::Outside, "d", &[], false),
-            step(13, Place::Host(12), "e", &[], true),
+        let expected = [
+            step(6, Location::Host(1), "a \\\n    b", &["c", "…"], false),
+            step(10, Location::Outside, "d", &[], false),
+            step(13, Location::Host(12), "e", &[], true),
         ];
-        assert_eq!(steps(text).unwrap(), wanted);
-        assert!(steps("```console\nnobody prints this\n```").is_err());
+        assert_eq!(parse_steps(text).unwrap(), expected);
+        assert!(parse_steps("```console\nnobody prints this\n```").is_err());
     }
 
     #[test]
     fn an_ellipsis_stands_for_any_text_and_any_lines() {
-        for (wanted, printed, fit) in [
+        for (expected, printed, fit) in [
             (&["a"][..], &["a"][..], true),
             (&["a"], &["a", "b"], false),
             (&["a", "…"], &["a", "b", "c"], true),
@@ -207,7 +211,7 @@ mod tests {
             (&["…"], &[], true),
             (&[], &["a"], false),
         ] {
-            assert_eq!(fits(wanted, printed), fit, "{wanted:?} {printed:?}");
+            assert_eq!(output_matches(expected, printed), fit, "{expected:?} {printed:?}");
         }
     }
 }

@@ -87,7 +87,7 @@ fn service(count: usize, api: impl Fn(&Request) -> Result<swarm_testkit::Respons
 
 fn wait_empty(cluster: &Cluster) -> Result<()> {
     until("the containers to be gone", DEADLINE, || {
-        for host in cluster.bed().hosts() {
+        for host in cluster.testbed().hosts() {
             let left = host.docker_api(&Request::get("/containers/json?all=1"))?.json()?;
             ensure!(left.as_array().is_some_and(Vec::is_empty), "{} has {left}", host.hostname());
         }
@@ -101,7 +101,7 @@ fn engines_alone(cluster: &Cluster, count: usize, concurrency: usize) -> Result<
     let begun = Instant::now();
     thread::scope(|scope| {
         let mut workers = Vec::new();
-        for (place, host) in cluster.bed().hosts().iter().enumerate() {
+        for (place, host) in cluster.testbed().hosts().iter().enumerate() {
             let share = count / usize::from(HOSTS) + usize::from(place < count % usize::from(HOSTS));
             for _ in 0..concurrency.min(share) {
                 let next = &next;
@@ -112,7 +112,7 @@ fn engines_alone(cluster: &Cluster, count: usize, concurrency: usize) -> Result<
         workers.into_iter().try_for_each(|w| w.join().expect("no worker panics"))
     })?;
     let took = begun.elapsed();
-    for host in cluster.bed().hosts() {
+    for host in cluster.testbed().hosts() {
         let all = host.docker_api(&Request::get("/containers/json?all=1"))?.json()?;
         for container in all.as_array().into_iter().flatten() {
             let id = container["Id"].as_str().context("a container without id")?;

@@ -44,7 +44,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
         })?;
     }
     let killed = lose(&cluster, &sides, WORKERS + 1, |c, n| c.host(n).kill_all())?;
-    let silent = lose(&cluster, &sides, WORKERS, |c, n| c.host(n).cut())?;
+    let silent = lose(&cluster, &sides, WORKERS, |c, n| c.host(n).disconnect())?;
     Ok(vec![line("all its processes killed, connections closed", &killed, KILLED_MAX), line("cut off, silent", &silent, SILENT_MAX)])
 }
 

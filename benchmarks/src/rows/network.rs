@@ -13,7 +13,7 @@ use std::{
     process::{Child, Command, Stdio},
     time::Duration,
 };
-use swarm_testkit::{Bed, Cluster, Host, Request, bin_dir};
+use swarm_testkit::{Cluster, Host, Request, Testbed, bin_dir};
 
 pub(super) const ROW: Row = Row { name: "network", title: "Traffic between tasks on two hosts", run };
 
@@ -59,7 +59,7 @@ enum From<'a> {
     /// The namespace of a container, given by the PID of its first process on the host.
     Task(&'a Host, u64),
     /// The namespace of the switch, where external clients are.
-    Outside(&'a Bed),
+    Outside(&'a Testbed),
 }
 
 impl From<'_> {
@@ -116,14 +116,14 @@ fn run(options: Options) -> Result<Vec<Line>> {
     let client = task(&cluster, "client", 1, &json!({}))?;
     let ports = json!({"Ports": [{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED, "PublishMode": "ingress"}]});
     let server = task(&cluster, "server", 2, &ports)?;
-    let service = cluster.ask(&Request::get("/services/server"))?;
+    let service = cluster.query(&Request::get("/services/server"))?;
     let addresses = service["Endpoint"]["VirtualIPs"].as_array().context("no virtual addresses")?;
-    let network = cluster.ask(&Request::get("/networks/bench"))?["Id"].clone();
+    let network = cluster.query(&Request::get("/networks/bench"))?["Id"].clone();
     let virtual_ip = addresses.iter().find(|a| a["NetworkID"] == network).map(|a| address(&a["Addr"])).context("no virtual address")??;
     let _servers = [Server::start(&From::Host(two))?, Server::start(&From::Task(two, server.pid))?];
 
     plain_vxlan([(one, client.pid), (two, server.pid)])?;
-    route_plain_vxlan(cluster.bed(), one, (two, server.pid))?;
+    route_plain_vxlan(cluster.testbed(), one, (two, server.pid))?;
 
     let at = |ip: Ipv4Addr, port: u16| SocketAddr::from((ip, port));
     let path = |name, from, to, target| Path { name, from, to, target, bytes: Vec::new(), requests: Vec::new(), connections: Vec::new() };
@@ -133,8 +133,8 @@ fn run(options: Options) -> Result<Vec<Line>> {
         path("cluster network, task to task", From::Task(one, client.pid), at(server.ip, PORT), Some((0.9, 1))),
         path("virtual address", From::Task(one, client.pid), at(virtual_ip, PORT), Some((0.95, 2))),
         path("routing mesh, from the other host by its own address", From::Host(one), at(one.ip(), PUBLISHED), Some((0.9, 2))),
-        path("from outside, routed by the other host over the plain VXLAN", From::Outside(cluster.bed()), at(VXLAN[1], PORT), None),
-        path("routing mesh, from outside over the other host", From::Outside(cluster.bed()), at(one.ip(), PUBLISHED), Some((0.9, 2))),
+        path("from outside, routed by the other host over the plain VXLAN", From::Outside(cluster.testbed()), at(VXLAN[1], PORT), None),
+        path("routing mesh, from outside over the other host", From::Outside(cluster.testbed()), at(one.ip(), PUBLISHED), Some((0.9, 2))),
     ];
     for path in &paths {
         let first = || path.from.figure(&["ask", &path.to.to_string(), "1", "1"]);
@@ -208,7 +208,7 @@ fn plain_vxlan(ends: [(&Host, u64); 2]) -> Result<()> {
 }
 
 /// Routes an outside client through the first host to the second host's end of the plain VXLAN.
-fn route_plain_vxlan(bed: &Bed, by: &Host, (to, pid): (&Host, u64)) -> Result<()> {
+fn route_plain_vxlan(bed: &Testbed, by: &Host, (to, pid): (&Host, u64)) -> Result<()> {
     let outside = format!("ip addr add {ROUTED}/32 dev lo && ip route add {}/32 via {} src {ROUTED}", VXLAN[1], by.ip());
     let status = bed.outside_command("sh").args(["-c", &outside]).status()?;
     ensure!(status.success(), "no route from outside: {status}");
@@ -232,7 +232,7 @@ fn task(cluster: &Cluster, name: &str, host: u8, endpoint: &Value) -> Result<Tas
     let task = started(cluster, name, host, &["bench"], endpoint)?;
     let id = task["Status"]["ContainerStatus"]["ContainerID"].as_str().context("no container")?;
     let container = cluster.host(host).docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?;
-    let network = cluster.ask(&Request::get("/networks/bench"))?["Id"].clone();
+    let network = cluster.query(&Request::get("/networks/bench"))?["Id"].clone();
     let attached = task["NetworksAttachments"].as_array().context("no networks")?;
     let own = attached.iter().find(|a| a["Network"]["ID"] == network).context("not on the network")?;
     Ok(Task { pid: container["State"]["Pid"].as_u64().context("no process")?, ip: address(&own["Addresses"][0])? })

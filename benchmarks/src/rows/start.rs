@@ -10,7 +10,7 @@ use std::{
     process::Command,
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, Host, Output, Request, SLEEP, bin_dir, run_within};
+use swarm_testkit::{Cluster, Host, Output, Request, SLEEP, bin_dir, run_with_timeout};
 use swarm_types::Timestamp;
 
 pub(super) const ROW: Row = Row { name: "start", title: "A task's start without networks and with two", run };
@@ -39,7 +39,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
     let programs = bin_dir()?.join("../tmp/newer-engine");
     let mut fetch = Command::new("sh");
     fetch.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&programs);
-    run_within(fetch, DEADLINE, None).and_then(Output::ok).context("a newer engine")?;
+    run_with_timeout(fetch, DEADLINE, None).and_then(Output::ok).context("a newer engine")?;
     cluster.host(2).stop_dockerd()?;
     cluster.host(2).start_dockerd_from(Some(&programs), &[])?;
     cluster.wait_ready(1, 1)?;

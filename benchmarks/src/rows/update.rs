@@ -80,7 +80,7 @@ fn update(cluster: &Cluster, api: Api<'_>) -> Result<Duration> {
     let took = begun.elapsed();
     api(&Request::new("DELETE", "/services/bench"))?.ok()?;
     until("the containers to be gone", DEADLINE, || {
-        for host in cluster.bed().hosts() {
+        for host in cluster.testbed().hosts() {
             let left = host.docker_api(&Request::get("/containers/json?all=1"))?.json()?;
             ensure!(left.as_array().is_some_and(Vec::is_empty), "{} has {left}", host.hostname());
         }
@@ -91,7 +91,7 @@ fn update(cluster: &Cluster, api: Api<'_>) -> Result<Duration> {
 
 /// Replaces the containers through the engines' API. Each of two threads starts a new container and then stops an old one.
 fn engines_alone(cluster: &Cluster) -> Result<Duration> {
-    let hosts = cluster.bed().hosts();
+    let hosts = cluster.testbed().hosts();
     let host = |number: usize| &hosts[number % hosts.len()];
     let old = (0..REPLICAS).map(|n| Ok((n, start(host(n))?))).collect::<Result<Vec<_>>>()?;
     let waiting = Mutex::new(old.clone());

@@ -91,7 +91,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
 }
 
 fn docker_side(cluster: &Cluster) -> Result<Side> {
-    let dockerds = cluster.bed().hosts().iter().map(|host| host.dockerd().map(|process| process.pid).context("no dockerd"));
+    let dockerds = cluster.testbed().hosts().iter().map(|host| host.dockerd().map(|process| process.pid).context("no dockerd"));
     Ok(Side { target: Target::Configs(cluster.host(1).docker_socket()), servers: dockerds.collect::<Result<_>>()? })
 }
 

@@ -1,7 +1,7 @@
 //! Starts, stops and calls a `swarm-agent` on a test host.
 
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -10,30 +10,15 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 
 use crate::client::{DockerClient, oldest_docker_client};
-use crate::dockerd::entered;
-use crate::host::{Host, spawn_daemon, tail};
+use crate::daemon::{bin_dir, find_in_host, spawn_daemon, tail};
+use crate::host::Host;
 use crate::http::{Request, Response};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
 use crate::wait;
 
 /// How long an agent may take to respond after its start, and to exit after SIGTERM.
-const DEADLINE: Duration = Duration::from_secs(120);
-
-/// Returns the directory with `swarm`, `swarm-agent` and `swarm-manager`: `SWARM_BIN_DIR`, or else the build directory of the running
-/// binary. Fails if they are not built.
-pub fn bin_dir() -> Result<PathBuf> {
-    if let Some(dir) = std::env::var_os("SWARM_BIN_DIR") {
-        return Ok(dir.into());
-    }
-    let own = std::env::current_exe().context("the running program has no path")?;
-    own.ancestors()
-        .skip(1)
-        .take(3)
-        .find(|dir| dir.join("swarm-agent").exists())
-        .map(Path::to_owned)
-        .context("swarm-agent is not built: `cargo build --workspace`")
-}
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The settings of an agent. The defaults suit a host with one agent.
 #[derive(Debug, Clone)]
@@ -58,24 +43,24 @@ impl Default for AgentOptions {
 ///
 /// Dropping it kills the agent. Its manager and containers run until the testbed is removed.
 #[derive(Debug)]
-pub struct AgentProc {
+pub struct AgentProcess {
     host: Arc<Host>,
     options: AgentOptions,
-    running: Mutex<Option<Running>>,
-    kept: bool,
+    running: Mutex<Option<RunningAgent>>,
+    persistent: bool,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningAgent {
     /// The `nsenter` process, which exits with the agent.
     child: Child,
     process: Process,
 }
 
-impl AgentProc {
+impl AgentProcess {
     /// Starts an agent and waits until its socket responds. The error includes the end of its log.
     pub fn start(host: &Arc<Host>, options: AgentOptions) -> Result<Self> {
-        let agent = Self { host: Arc::clone(host), options, running: Mutex::new(None), kept: false };
+        let agent = Self { host: Arc::clone(host), options, running: Mutex::new(None), persistent: false };
         agent.start_again()?;
         Ok(agent)
     }
@@ -136,7 +121,7 @@ impl AgentProc {
             ended.child.wait()?;
         }
         let mut child = spawn_daemon(self.command()?, &self.log())?;
-        let ready = wait::until("an answer from the agent", DEADLINE, || {
+        let ready = wait::until("a response from the agent", TIMEOUT, || {
             if let Some(status) = child.try_wait()? {
                 return Ok(Err(status));
             }
@@ -146,15 +131,15 @@ impl AgentProc {
         let context = || format!("agent of {}:\n{}", self.host.name(), tail(&self.log(), 30));
         match ready {
             Ok(Ok(())) => {}
-            Ok(Err(status)) => bail!("it ended with {status}: {}", context()),
+            Ok(Err(status)) => bail!("the agent exited with {status}: {}", context()),
             Err(error) => {
                 process::kill_tree(child.id());
                 child.wait()?;
                 return Err(error.context(context()));
             }
         }
-        let process = entered(&child, OsStr::new("swarm-agent"))?;
-        *self.running() = Some(Running { child, process });
+        let process = find_in_host(&child, OsStr::new("swarm-agent"))?;
+        *self.running() = Some(RunningAgent { child, process });
         Ok(())
     }
 
@@ -163,18 +148,18 @@ impl AgentProc {
         self.stop_with(Signal::SIGTERM)
     }
 
-    /// Like [`AgentProc::stop`], with another signal.
+    /// Like [`AgentProcess::stop`], with another signal.
     pub fn stop_with(&self, signal: Signal) -> Result<()> {
         let mut running = self.take()?;
         running.process.signal(signal)?;
-        let ended = process::wait_gone(running.process.pid, DEADLINE);
+        let ended = process::wait_for_exit(running.process.pid, TIMEOUT);
         if let Err(error) = ended {
             running.process.kill()?;
             running.child.wait()?;
             return Err(error.context(format!("after {signal}:\n{}", tail(&self.log(), 30))));
         }
         let status = running.child.wait()?;
-        ensure!(status.success(), "after {signal} the agent of {} ended with {status}:\n{}", self.host.name(), tail(&self.log(), 30));
+        ensure!(status.success(), "after {signal} the agent of {} exited with {status}:\n{}", self.host.name(), tail(&self.log(), 30));
         Ok(())
     }
 
@@ -204,11 +189,11 @@ impl AgentProc {
     pub fn manager(&self) -> Option<Process> {
         let state_dir = self.state_dir().display().to_string();
         // Matches the directory and paths below it, but not the directory of an agent with a longer name.
-        let names_it = |word: &String| word.split_once(&state_dir).is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'));
+        let is_state_path = |word: &String| word.split_once(&state_dir).is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'));
         self.host
             .processes()
             .into_iter()
-            .find(|process| process.program() == "swarm-manager" && !process.zombie && process.args.iter().any(names_it))
+            .find(|process| process.program() == "swarm-manager" && !process.zombie && process.args.iter().any(is_state_path))
     }
 
     pub fn api(&self, request: &Request) -> Result<Response> {
@@ -248,23 +233,23 @@ impl AgentProc {
     }
 
     /// Keeps the agent running when this value is dropped.
-    pub(crate) fn keep(&mut self) {
-        self.kept = true;
+    pub(crate) fn persist(&mut self) {
+        self.persistent = true;
     }
 
-    fn take(&self) -> Result<Running> {
+    fn take(&self) -> Result<RunningAgent> {
         let running = self.running().take();
         running.with_context(|| format!("the agent of {} does not run", self.host.name()))
     }
 
-    fn running(&self) -> MutexGuard<'_, Option<Running>> {
-        self.running.lock().expect("no holder of this lock panics")
+    fn running(&self) -> MutexGuard<'_, Option<RunningAgent>> {
+        self.running.lock().expect("the lock is not poisoned")
     }
 }
 
-impl Drop for AgentProc {
+impl Drop for AgentProcess {
     fn drop(&mut self) {
-        if self.kept {
+        if self.persistent {
             return;
         }
         if let Some(mut running) = self.running().take() {

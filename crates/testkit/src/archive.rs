@@ -1,7 +1,5 @@
 //! Writes images in the format that `docker load` reads.
 
-use std::io::Write;
-
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -14,7 +12,7 @@ impl Layer {
         Self(tar::Builder::new(Vec::new()))
     }
 
-    pub(crate) fn folder(&mut self, path: &str, mode: u32) -> Result<()> {
+    pub(crate) fn directory(&mut self, path: &str, mode: u32) -> Result<()> {
         self.add(tar::EntryType::Directory, path, mode, &[])
     }
 
@@ -94,9 +92,5 @@ fn architecture() -> &'static str {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let mut text = Vec::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        write!(text, "{byte:02x}").expect("writing to memory does not fail");
-    }
-    String::from_utf8(text).expect("hexadecimal digits are ASCII")
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -10,8 +10,8 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
 
 /// The buffer holds the frames between two calls of [`Capture::frames`].
-const WAITING_BYTES: usize = 64 << 20;
-const FRAME_MAX: usize = 1 << 16;
+const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
+const FRAME_BYTES_MAX: usize = 1 << 16;
 
 /// A packet socket that receives every frame on the devices of one network namespace.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Capture {
         let open = || {
             setns(&file, CloneFlags::CLONE_NEWNET)?;
             let all = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?;
-            setsockopt(&all, sockopt::RcvBufForce, &WAITING_BYTES)?;
+            setsockopt(&all, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)?;
             Ok::<_, Errno>(all)
         };
         // Entering a namespace changes a thread permanently, so this runs on its own thread.
@@ -37,7 +37,7 @@ impl Capture {
 
     /// Returns the frames captured since the previous call.
     pub fn frames(&self) -> Result<Vec<Frame>> {
-        let mut buffer = vec![0; FRAME_MAX];
+        let mut buffer = vec![0; FRAME_BYTES_MAX];
         let mut frames = Vec::new();
         loop {
             match recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_tells_its_network() {
+    fn the_vni_is_parsed_from_a_vxlan_frame() {
         let mut bytes = vec![0; 14 + 20 + 8 + 8];
         (bytes[12], bytes[14], bytes[23]) = (8, 0x45, 17);
         bytes[36..38].copy_from_slice(&4789_u16.to_be_bytes());

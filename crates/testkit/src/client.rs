@@ -31,7 +31,7 @@ fn clients() -> &'static [DockerClient] {
     CLIENTS.get_or_init(|| {
         ["/usr/bin", "/usr/local/bin", "/usr/sbin"]
             .iter()
-            .map(|folder| PathBuf::from(folder).join("docker"))
+            .map(|directory| PathBuf::from(directory).join("docker"))
             .filter(|path| path.exists())
             .filter_map(|path| {
                 let mut command = Command::new(&path);

@@ -8,16 +8,17 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::agent::{AgentOptions, AgentProc};
+use crate::agent::{AgentOptions, AgentProcess};
+use crate::daemon::tail;
 use crate::faults::FaultInjector;
-use crate::host::{Host, tail};
+use crate::host::Host;
 use crate::http::{Request, Response};
 use crate::output::Output;
-use crate::testbed::Bed;
+use crate::testbed::Testbed;
 use crate::wait;
 
 /// How long the nodes may take to become ready.
-const JOIN_DEADLINE: Duration = Duration::from_secs(180);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 /// The number of lines of each log in a failure message.
 const LOG_LINES: usize = 25;
 /// If set, names a directory to which a cluster copies its logs when it is dropped.
@@ -35,30 +36,31 @@ pub enum Role {
 #[derive(Debug)]
 pub struct Cluster {
     // The order of the fields matters: the agents are dropped before the testbed.
-    agents: Vec<AgentProc>,
+    agents: Vec<AgentProcess>,
     injectors: Vec<FaultInjector>,
-    bed: Bed,
+    testbed: Testbed,
 }
 
 impl Cluster {
     /// Creates `hosts` hosts with an agent on each. No node is in a swarm.
     pub fn up(hosts: u8) -> Result<Self> {
-        Self::on(Bed::up(hosts)?)
+        Self::on(Testbed::up(hosts)?)
     }
 
     /// Starts an agent on each host of a testbed.
-    pub fn on(bed: Bed) -> Result<Self> {
-        let agents = bed.hosts().iter().map(|host| AgentProc::start(host, AgentOptions::default())).collect::<Result<_>>()?;
-        Ok(Self { agents, injectors: Vec::new(), bed })
+    pub fn on(testbed: Testbed) -> Result<Self> {
+        let agents = testbed.hosts().iter().map(|host| AgentProcess::start(host, AgentOptions::default())).collect::<Result<_>>()?;
+        Ok(Self { agents, injectors: Vec::new(), testbed })
     }
 
     /// Like [`Cluster::on`], but [faults](Cluster::faults) can be injected into the agents and managers.
-    pub fn with_faults(bed: Bed) -> Result<Self> {
-        let injectors: Vec<_> = bed.hosts().iter().map(|host| FaultInjector::new(host.dir())).collect::<Result<_>>()?;
-        let start =
-            |(host, injector): (_, &FaultInjector)| AgentProc::start(host, AgentOptions { env: injector.env(), ..AgentOptions::default() });
-        let agents = bed.hosts().iter().zip(&injectors).map(start).collect::<Result<_>>()?;
-        Ok(Self { agents, injectors, bed })
+    pub fn with_faults(testbed: Testbed) -> Result<Self> {
+        let injectors: Vec<_> = testbed.hosts().iter().map(|host| FaultInjector::new(host.dir())).collect::<Result<_>>()?;
+        let start = |(host, injector): (_, &FaultInjector)| {
+            AgentProcess::start(host, AgentOptions { env: injector.env(), ..AgentOptions::default() })
+        };
+        let agents = testbed.hosts().iter().zip(&injectors).map(start).collect::<Result<_>>()?;
+        Ok(Self { agents, injectors, testbed })
     }
 
     /// Returns the fault injector of a host's agent and manager. Panics unless the cluster comes from [`Cluster::with_faults`].
@@ -85,25 +87,25 @@ impl Cluster {
     }
 
     #[must_use]
-    pub fn bed(&self) -> &Bed {
-        &self.bed
+    pub fn testbed(&self) -> &Testbed {
+        &self.testbed
     }
 
     /// Returns a host by its number, counted from 1. Panics if there is no such host.
     #[must_use]
     pub fn host(&self, number: u8) -> &Arc<Host> {
-        self.bed.host(number)
+        self.testbed.host(number)
     }
 
     /// Returns the agent of a host. Panics if there is no such host.
     #[must_use]
-    pub fn agent(&self, number: u8) -> &AgentProc {
+    pub fn agent(&self, number: u8) -> &AgentProcess {
         let found = self.agents.iter().find(|agent| agent.host().number() == number);
-        found.unwrap_or_else(|| panic!("{} has no host {number}", self.bed.name()))
+        found.unwrap_or_else(|| panic!("{} has no host {number}", self.testbed.name()))
     }
 
     #[must_use]
-    pub fn agents(&self) -> &[AgentProc] {
+    pub fn agents(&self) -> &[AgentProcess] {
         &self.agents
     }
 
@@ -131,10 +133,10 @@ impl Cluster {
             Role::Manager => "Manager",
         };
         for agent in &self.agents {
-            let Ok(answer) = agent.api(&Request::get("/swarm")) else {
+            let Ok(response) = agent.api(&Request::get("/swarm")) else {
                 continue;
             };
-            if let Ok(swarm) = answer.json()
+            if let Ok(swarm) = response.json()
                 && let Some(token) = swarm["JoinTokens"][field].as_str()
             {
                 return Ok((agent.host().number(), token.to_owned()));
@@ -145,12 +147,12 @@ impl Cluster {
 
     /// Waits until a manager reports all nodes ready and all managers reachable.
     pub fn wait_ready(&self, managers: u8, workers: u8) -> Result<()> {
-        let wanted = usize::from(managers) + usize::from(workers);
-        self.until("all nodes ready", JOIN_DEADLINE, || {
+        let expected = usize::from(managers) + usize::from(workers);
+        self.until("all nodes ready", JOIN_TIMEOUT, || {
             let nodes = self.nodes()?;
             let ready = nodes.iter().filter(|node| node["Status"]["State"] == "ready");
             let (ready, total) = (ready.count(), nodes.len());
-            ensure!(ready == wanted, "{ready} of {total} nodes are ready, not {wanted}");
+            ensure!(ready == expected, "{ready} of {total} nodes are ready, not {expected}");
             let reachable = nodes.iter().filter(|node| node["ManagerStatus"]["Reachability"] == "reachable").count();
             ensure!(reachable == usize::from(managers), "{reachable} managers are reachable, not {managers}");
             Ok(())
@@ -172,20 +174,20 @@ impl Cluster {
     }
 
     /// Sends a request to each agent in turn and returns the first successful response as JSON. Any available manager may serve it.
-    pub fn ask(&self, request: &Request) -> Result<Value> {
-        let mut refusals = String::new();
+    pub fn query(&self, request: &Request) -> Result<Value> {
+        let mut errors = String::new();
         for agent in &self.agents {
-            match agent.api(request).and_then(|answer| answer.json()) {
+            match agent.api(request).and_then(|response| response.json()) {
                 Ok(value) => return Ok(value),
-                Err(error) => refusals.push_str(&format!("\n{}: {error:#}", agent.host().name())),
+                Err(error) => errors.push_str(&format!("\n{}: {error:#}", agent.host().name())),
             }
         }
-        bail!("no agent answers {request:?}:{refusals}")
+        bail!("no agent served {request:?}:{errors}")
     }
 
     /// Returns the result of `GET /nodes`.
     pub fn nodes(&self) -> Result<Vec<Value>> {
-        list(self.ask(&Request::get("/nodes"))?)
+        list(self.query(&Request::get("/nodes"))?)
     }
 
     /// Finds the node of a host by its hostname.
@@ -199,7 +201,7 @@ impl Cluster {
     /// Returns all tasks of a service, including its history.
     pub fn tasks(&self, service: &str) -> Result<Vec<Value>> {
         let filters = json!({"service": [service]}).to_string();
-        list(self.ask(&Request::get("/tasks").query("filters", &filters))?)
+        list(self.query(&Request::get("/tasks").query("filters", &filters))?)
     }
 
     /// Returns the tasks of a service whose observed and desired states are running.
@@ -210,11 +212,11 @@ impl Cluster {
     }
 
     /// Waits until a service has exactly `count` running tasks and `count` running containers, and returns the tasks.
-    pub fn wait_running(&self, service: &str, count: usize, deadline: Duration) -> Result<Vec<Value>> {
-        self.until(&format!("{count} tasks of {service}"), deadline, || {
+    pub fn wait_running(&self, service: &str, count: usize, timeout: Duration) -> Result<Vec<Value>> {
+        self.until(&format!("{count} tasks of {service}"), timeout, || {
             let tasks = self.running_tasks(service)?;
             if tasks.len() != count {
-                let states: Vec<_> = self.tasks(service)?.iter().map(task_text).collect();
+                let states: Vec<_> = self.tasks(service)?.iter().map(format_task).collect();
                 bail!("{} run:\n{}", tasks.len(), states.join("\n"));
             }
             let containers = self.containers(service)?;
@@ -228,7 +230,7 @@ impl Cluster {
         let label = format!("com.docker.swarm.service.name={service}");
         let filters = json!({"label": [label]}).to_string();
         let mut found = Vec::new();
-        for host in self.bed.hosts().iter().filter(|host| host.dockerd().is_some()) {
+        for host in self.testbed.hosts().iter().filter(|host| host.dockerd().is_some()) {
             let request = Request::get("/containers/json").query("filters", &filters);
             for container in list(host.docker_api(&request)?.json()?)? {
                 let id = container["Id"].as_str().context("a container without id")?;
@@ -239,9 +241,9 @@ impl Cluster {
     }
 
     /// Like [`until`](crate::until), but the error includes the end of every daemon's log.
-    pub fn until<T>(&self, what: &str, deadline: Duration, probe: impl FnMut() -> Result<T>) -> Result<T> {
+    pub fn until<T>(&self, what: &str, timeout: Duration, probe: impl FnMut() -> Result<T>) -> Result<T> {
         // The reason comes before the logs, where it is easy to find.
-        wait::until(what, deadline, probe).map_err(|error| anyhow!("{error:#}\n{}", self.logs()))
+        wait::until(what, timeout, probe).map_err(|error| anyhow!("{error:#}\n{}", self.logs()))
     }
 
     /// Returns the end of every daemon's log, for failure messages.
@@ -249,7 +251,7 @@ impl Cluster {
     pub fn logs(&self) -> String {
         let mut text = String::new();
         for log in self.log_files() {
-            let name = log.strip_prefix(self.bed.dir()).unwrap_or(&log);
+            let name = log.strip_prefix(self.testbed.dir()).unwrap_or(&log);
             let tail = tail(&log, LOG_LINES);
             if !tail.is_empty() {
                 text.push_str(&format!("---- {}\n{tail}\n", name.display()));
@@ -259,19 +261,19 @@ impl Cluster {
     }
 
     /// Keeps the agents of a [persistent testbed](Bed::up_kept) running after this process exits.
-    pub fn keep(mut self) {
+    pub fn persist(mut self) {
         for agent in &mut self.agents {
-            agent.keep();
+            agent.persist();
         }
     }
 
     /// Lists the dockerd and agent logs in each host's directory, and the manager log in each state directory.
     fn log_files(&self) -> Vec<PathBuf> {
-        let hosts = self.bed.hosts().iter().map(|host| host.dir().to_owned());
-        let states = self.agents.iter().map(AgentProc::state_dir);
+        let hosts = self.testbed.hosts().iter().map(|host| host.dir().to_owned());
+        let states = self.agents.iter().map(AgentProcess::state_dir);
         let mut files: Vec<_> = hosts
             .chain(states)
-            .filter_map(|folder| fs::read_dir(folder).ok())
+            .filter_map(|directory| fs::read_dir(directory).ok())
             .flat_map(|entries| entries.flatten().map(|entry| entry.path()))
             .filter(|path| path.extension().is_some_and(|e| e == "log"))
             .collect();
@@ -283,7 +285,7 @@ impl Cluster {
         let test = std::thread::current();
         let test = test.name().unwrap_or("unnamed").replace("::", "-");
         for log in self.log_files() {
-            let path = to.join(&test).join(log.strip_prefix(self.bed.dir())?);
+            let path = to.join(&test).join(log.strip_prefix(self.testbed.dir())?);
             fs::create_dir_all(path.parent().expect("a joined path has a parent"))?;
             fs::copy(&log, path)?;
         }
@@ -296,8 +298,8 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             eprintln!("{}", self.logs());
         }
-        if let Some(folder) = std::env::var_os(LOGS_VARIABLE)
-            && let Err(error) = self.copy_logs(Path::new(&folder))
+        if let Some(directory) = std::env::var_os(LOGS_VARIABLE)
+            && let Err(error) = self.copy_logs(Path::new(&directory))
         {
             eprintln!("could not keep the logs: {error:#}");
         }
@@ -312,10 +314,10 @@ fn list(value: Value) -> Result<Vec<Value>> {
 }
 
 /// Formats a task as one line.
-fn task_text(task: &Value) -> String {
+fn format_task(task: &Value) -> String {
     let field = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     format!(
-        "{} slot {} on {}: {} (wanted {}) {} {}",
+        "{} slot {} on {}: {} (desired {}) {} {}",
         field(&task["ID"]),
         task["Slot"],
         field(&task["NodeID"]),

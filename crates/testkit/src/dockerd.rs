@@ -10,13 +10,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 
-use crate::host::{Host, spawn_daemon, tail};
+use crate::daemon::{find_in_host, spawn_daemon, tail};
+use crate::host::Host;
 use crate::http::Request;
 use crate::process::{self, Process};
 use crate::wait;
 
 /// How long dockerd may take to respond after its start, or to stop with all its containers.
-const DEADLINE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A running dockerd, with the containerd that it starts for itself.
 #[derive(Debug)]
@@ -27,8 +28,8 @@ pub(crate) struct Dockerd {
 }
 
 impl Dockerd {
-    /// Starts dockerd on a host and waits until it responds. `programs` is a directory with the binaries of another engine version.
-    pub(crate) fn start(host: &Host, programs: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
+    /// Starts dockerd on a host and waits until it responds. `binaries` is a directory with the binaries of another engine version.
+    pub(crate) fn start(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
         let dir = host.dir();
         let config = dir.join("daemon.json");
         fs::write(&config, "{}")?;
@@ -36,9 +37,9 @@ impl Dockerd {
         drop(fs::remove_file(dir.join("run/docker.pid")));
 
         let mut command = host.command("dockerd");
-        if let Some(programs) = programs {
+        if let Some(binaries) = binaries {
             // dockerd finds its containerd and docker-proxy through `PATH`.
-            command.env("PATH", format!("{}:{}", programs.display(), Host::path()));
+            command.env("PATH", format!("{}:{}", binaries.display(), Host::path()));
         }
         command
             .arg("--config-file")
@@ -55,7 +56,7 @@ impl Dockerd {
             .args(["--insecure-registry", "10.77.0.0/16"])
             .args(extra_args);
         let mut child = spawn_daemon(command, &host.docker_log())?;
-        let ready = wait::until("an answer from dockerd", DEADLINE, || {
+        let ready = wait::until("a response from dockerd", TIMEOUT, || {
             if let Some(status) = child.try_wait()? {
                 return Ok(Err(status));
             }
@@ -65,18 +66,18 @@ impl Dockerd {
         });
         let log = || format!("dockerd of {}:\n{}", host.name(), tail(&host.docker_log(), 30));
         if let Err(status) = ready.with_context(log)? {
-            bail!("dockerd ended with {status}: {}", log());
+            bail!("dockerd exited with {status}: {}", log());
         }
-        let process = entered(&child, OsStr::new("dockerd"))?;
+        let process = find_in_host(&child, OsStr::new("dockerd"))?;
         Ok(Self { child, process })
     }
 
     /// Stops dockerd and with it its containers.
     pub(crate) fn stop(mut self) -> Result<()> {
         self.process.signal(Signal::SIGTERM)?;
-        process::wait_gone(self.process.pid, DEADLINE)?;
+        process::wait_for_exit(self.process.pid, TIMEOUT)?;
         let status = self.child.wait()?;
-        ensure!(status.success(), "dockerd ended with {status}");
+        ensure!(status.success(), "dockerd exited with {status}");
         Ok(())
     }
 
@@ -88,16 +89,9 @@ impl Dockerd {
     }
 
     /// Reaps a dockerd that exited with its host.
-    pub(crate) fn collect(mut self) {
+    pub(crate) fn reap(mut self) {
         drop(self.child.wait());
     }
-}
-
-/// Finds the process that `nsenter` started inside a host.
-pub(crate) fn entered(child: &Child, program: &OsStr) -> Result<Process> {
-    let children = process::children(child.id());
-    let found = children.iter().find(|process| OsStr::new(process.program()) == program);
-    found.cloned().with_context(|| format!("no {program:?} among {children:?}"))
 }
 
 /// Chooses overlay2 if the kernel supports it and the testbed directory is not on overlayfs itself.

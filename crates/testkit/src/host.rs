@@ -1,22 +1,21 @@
 //! Boots a test host, runs commands in it, and cuts its network or power.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 
-use crate::agent::bin_dir;
 use crate::client::{DockerClient, oldest_docker_client};
+use crate::daemon::{bin_dir, spawn_daemon, tail};
 use crate::dockerd::Dockerd;
-use crate::guard::MARK;
+use crate::guard::TESTBED_VARIABLE;
 use crate::http::{Request, Response};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
@@ -26,7 +25,7 @@ use crate::{images, wait};
 const INIT_SCRIPT: &str = include_str!("scripts/host_init.sh");
 
 /// The timeout for connecting and for each read of an HTTP response.
-pub const HTTP_DEADLINE: Duration = Duration::from_secs(60);
+pub const HTTP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A host with its own namespaces, `/run`, dockerd and address on the switch.
 ///
@@ -37,14 +36,14 @@ pub struct Host {
     name: String,
     hostname: String,
     dir: PathBuf,
-    bed_dir: PathBuf,
+    testbed_dir: PathBuf,
     switch: Arc<Switch>,
-    power: Mutex<Option<Power>>,
+    power: Mutex<Option<HostProcesses>>,
 }
 
 /// The processes of a host that is powered on.
 #[derive(Debug)]
-struct Power {
+struct HostProcesses {
     /// The `unshare` process, which created the namespaces and waits for their init process.
     child: Child,
     /// The init process. All other processes of the host exit with it.
@@ -54,14 +53,14 @@ struct Power {
 }
 
 impl Host {
-    pub(crate) fn new(number: u8, bed_name: &str, bed_dir: &Path, switch: Arc<Switch>) -> Self {
+    pub(crate) fn new(number: u8, testbed_name: &str, testbed_dir: &Path, switch: Arc<Switch>) -> Self {
         let hostname = format!("h{number}");
         Self {
             number,
-            name: format!("{bed_name}-{hostname}"),
-            dir: bed_dir.join(&hostname),
+            name: format!("{testbed_name}-{hostname}"),
+            dir: testbed_dir.join(&hostname),
             hostname,
-            bed_dir: bed_dir.to_owned(),
+            testbed_dir: testbed_dir.to_owned(),
             switch,
             power: Mutex::new(None),
         }
@@ -91,7 +90,7 @@ impl Host {
         self.switch.address(self.number)
     }
 
-    /// The host's IPv6 address after [`crate::Bed::add_ipv6`].
+    /// The host's IPv6 address after [`crate::Testbed::add_ipv6`].
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
         self.switch.ipv6(self.number)
@@ -189,22 +188,22 @@ impl Host {
     /// Sends a request to a unix socket. The path is resolved outside the host.
     pub fn unix_request(&self, socket: &Path, request: &Request) -> Result<Response> {
         let stream = UnixStream::connect(socket).with_context(|| format!("could not connect to {}", socket.display()))?;
-        stream.set_read_timeout(Some(HTTP_DEADLINE))?;
-        stream.set_write_timeout(Some(HTTP_DEADLINE))?;
+        stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
+        stream.set_write_timeout(Some(HTTP_TIMEOUT))?;
         request.send(stream, "docker")
     }
 
     /// Opens a TCP connection from this host.
-    pub fn connect(&self, to: impl Into<SocketAddr>, deadline: Duration) -> Result<TcpStream> {
-        connect_from(&netns_path(&self.name), to.into(), deadline).with_context(|| format!("from {}", self.name))
+    pub fn connect(&self, to: impl Into<SocketAddr>, timeout: Duration) -> Result<TcpStream> {
+        connect_from(&netns_path(&self.name), to.into(), timeout).with_context(|| format!("from {}", self.name))
     }
 
     /// Sends a GET request from this host.
     pub fn http_get(&self, to: impl Into<SocketAddr>, path: &str) -> Result<Response> {
         let to = to.into();
-        let stream = self.connect(to, HTTP_DEADLINE)?;
-        stream.set_read_timeout(Some(HTTP_DEADLINE))?;
-        stream.set_write_timeout(Some(HTTP_DEADLINE))?;
+        let stream = self.connect(to, HTTP_TIMEOUT)?;
+        stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
+        stream.set_write_timeout(Some(HTTP_TIMEOUT))?;
         Request::get(path).send(stream, &to.to_string())
     }
 
@@ -227,13 +226,13 @@ impl Host {
         self.start_dockerd_from(None, extra_args)
     }
 
-    /// Like [`Host::start_dockerd_with`], with the engine binaries in `programs`.
-    pub fn start_dockerd_from(&self, programs: Option<&Path>, extra_args: &[&str]) -> Result<()> {
+    /// Like [`Host::start_dockerd_with`], with the engine binaries in `binaries`.
+    pub fn start_dockerd_from(&self, binaries: Option<&Path>, extra_args: &[&str]) -> Result<()> {
         ensure!(self.dockerd().is_none(), "dockerd of {} runs", self.name);
         if let Ok(ended) = self.take_dockerd() {
-            ended.collect();
+            ended.reap();
         }
-        let dockerd = Dockerd::start(self, programs, extra_args)?;
+        let dockerd = Dockerd::start(self, binaries, extra_args)?;
         let mut power = self.power();
         let power = power.as_mut().with_context(|| format!("{} is off", self.name))?;
         power.dockerd = Some(dockerd);
@@ -259,12 +258,12 @@ impl Host {
     }
 
     /// Disconnects the host from the switch. Its peers see only silence.
-    pub fn cut(&self) -> Result<()> {
+    pub fn disconnect(&self) -> Result<()> {
         self.switch.set_link(self.number, false)
     }
 
-    /// Undoes [`Host::cut`].
-    pub fn heal(&self) -> Result<()> {
+    /// Undoes [`Host::disconnect`].
+    pub fn reconnect(&self) -> Result<()> {
         self.switch.set_link(self.number, true)
     }
 
@@ -291,14 +290,14 @@ impl Host {
         process::send(power.init, Signal::SIGKILL)?;
         power.child.wait()?;
         if let Some(dockerd) = power.dockerd {
-            dockerd.collect();
+            dockerd.reap();
         }
         Ok(())
     }
 
     /// Simulates a power cut: all processes die, and peers see only silence. The disk is preserved.
     pub fn power_off(&self) -> Result<()> {
-        self.cut()?;
+        self.disconnect()?;
         self.kill_all()
     }
 
@@ -311,13 +310,13 @@ impl Host {
     /// Like [`Host::power_on`], but does not start dockerd.
     pub fn power_on_without_dockerd(&self) -> Result<()> {
         ensure!(self.power().is_none(), "{} is on", self.name);
-        self.switch.unplug(self.number)?;
+        self.switch.detach_host(self.number)?;
         self.boot()
     }
 
     /// Creates the host's namespaces and starts their init process.
     pub(crate) fn boot(&self) -> Result<()> {
-        self.switch.plug(self.number)?;
+        self.switch.attach_host(self.number)?;
         let run_dir = self.run_dir();
         if run_dir.exists() {
             fs::remove_dir_all(&run_dir)?;
@@ -335,7 +334,7 @@ impl Host {
             .args(["--propagation", "private", "sh", "-c", INIT_SCRIPT, "host"])
             .arg(&self.dir)
             .arg(&self.hostname)
-            .arg(&self.bed_dir);
+            .arg(&self.testbed_dir);
         self.set_environment(&mut command);
         let log = self.dir.join("init.log");
         let mut child = spawn_daemon(command, &log)?;
@@ -343,7 +342,7 @@ impl Host {
             if let Some(status) = child.try_wait()? {
                 return Ok(Err(status));
             }
-            ensure!(self.dir.join("booted").exists(), "its first process is at work");
+            ensure!(self.dir.join("booted").exists(), "the init script has not finished");
             Ok(Ok(()))
         });
         if let Err(status) = booted? {
@@ -351,27 +350,27 @@ impl Host {
         }
         let init = fs::read_to_string(self.dir.join("init.pid"))?;
         let init = init.trim().parse().context("init.pid holds no number")?;
-        let pid_namespace = process::pid_namespace(init).context("the host ended at once")?;
-        *self.power() = Some(Power { child, init, pid_namespace, dockerd: None });
+        let pid_namespace = process::pid_namespace(init).context("the init process exited at once")?;
+        *self.power() = Some(HostProcesses { child, init, pid_namespace, dockerd: None });
         Ok(())
     }
 
     /// Loads the test images into dockerd.
     pub(crate) fn load_images(&self, archive: &[u8]) -> Result<()> {
         let request = Request::new("POST", "/images/load?quiet=1").raw_body("application/x-tar", archive.to_vec());
-        let answer = self.docker_api(&request)?.ok()?;
+        let response = self.docker_api(&request)?.ok()?;
         // dockerd reports load errors in the body, after a success status.
-        ensure!(!answer.contains("errorDetail"), "{answer}");
-        ensure!(answer.contains(images::WEB_1), "{answer}");
+        ensure!(!response.contains("errorDetail"), "{response}");
+        ensure!(response.contains(images::WEB_1), "{response}");
         Ok(())
     }
 
     /// Reaps the processes of a removed host, so that no zombies stay.
-    pub(crate) fn collect(&self) {
+    pub(crate) fn reap(&self) {
         if let Some(mut power) = self.power().take() {
             drop(power.child.wait());
             if let Some(dockerd) = power.dockerd {
-                dockerd.collect();
+                dockerd.reap();
             }
         }
     }
@@ -388,8 +387,8 @@ impl Host {
     fn set_environment(&self, command: &mut Command) {
         command
             .env_clear()
-            .env(MARK, &self.bed_dir)
-            .env("HOME", self.bed_dir.join("home"))
+            .env(TESTBED_VARIABLE, &self.testbed_dir)
+            .env("HOME", self.testbed_dir.join("home"))
             .env("LANG", "C.UTF-8")
             .env("PATH", Self::path())
             .env("RUST_BACKTRACE", "1")
@@ -408,24 +407,7 @@ impl Host {
         dockerd.with_context(|| format!("dockerd of {} does not run", self.name))
     }
 
-    fn power(&self) -> MutexGuard<'_, Option<Power>> {
-        self.power.lock().expect("no holder of this lock panics")
+    fn power(&self) -> MutexGuard<'_, Option<HostProcesses>> {
+        self.power.lock().expect("the lock is not poisoned")
     }
-}
-
-/// Starts a background process in its own process group, with no input and its output appended to `log`.
-pub(crate) fn spawn_daemon(mut command: Command, log: &Path) -> Result<Child> {
-    let file = OpenOptions::new().create(true).append(true).open(log).with_context(|| format!("could not open {}", log.display()))?;
-    command.process_group(0).stdin(Stdio::null()).stdout(File::try_clone(&file)?).stderr(file);
-    command.spawn().with_context(|| format!("could not start {:?}", command.get_program()))
-}
-
-/// Returns the last lines of a log, for failure messages.
-pub(crate) fn tail(path: &Path, lines: usize) -> String {
-    let bytes = fs::read(path).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    // dockerd logs every state change of its connection to containerd, which is noise here.
-    let told = |line: &&str| !line.contains("msg=\"[core] ");
-    let all: Vec<_> = text.lines().filter(told).collect();
-    all[all.len().saturating_sub(lines)..].join("\n")
 }

@@ -132,15 +132,15 @@ impl Response {
     }
 
     /// Checks that the response has this status and contains `text`.
-    pub fn refused_with(&self, status: u16, text: &str) -> Result<()> {
-        ensure!(self.status == status && self.text().contains(text), "should have answered {status} with {text:?}: {self}");
+    pub fn expect_error(&self, status: u16, text: &str) -> Result<()> {
+        ensure!(self.status == status && self.text().contains(text), "should have responded {status} with {text:?}: {self}");
         Ok(())
     }
 
     fn parse(bytes: &[u8], method: &str) -> Result<Self> {
         let mut rest = bytes;
         loop {
-            let end = rest.windows(4).position(|window| window == b"\r\n\r\n").context("no whole answer")?;
+            let end = rest.windows(4).position(|window| window == b"\r\n\r\n").context("incomplete response")?;
             let head = std::str::from_utf8(&rest[..end]).context("a head that is not text")?;
             rest = &rest[end + 4..];
             let mut lines = head.split("\r\n");
@@ -149,7 +149,7 @@ impl Response {
                 .and_then(|line| line.strip_prefix("HTTP/1."))
                 .and_then(|line| line.split(' ').nth(1))
                 .and_then(|code| code.parse().ok())
-                .with_context(|| format!("not an HTTP answer: {head}"))?;
+                .with_context(|| format!("not an HTTP response: {head}"))?;
             // Informational responses such as "100 Continue" precede the final one.
             if status < 200 {
                 continue;
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_joined_and_an_early_answer_is_skipped() {
+    fn chunks_are_joined_and_100_continue_is_skipped() {
         let bytes = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\
             X-A: b\r\n\r\n3\r\nabc\r\n2;x=y\r\nde\r\n0\r\n\r\n";
         let response = Response::parse(bytes, "GET").unwrap();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_body_is_no_answer() {
+    fn a_truncated_body_is_an_error() {
         let cut = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nabc";
         assert!(Response::parse(cut, "GET").is_err());
         let cut = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nabc";

@@ -114,7 +114,7 @@ fn layer() -> Result<Vec<u8>> {
         ("www", 0o755),
         ("www/cgi-bin", 0o755),
     ] {
-        layer.folder(path, mode)?;
+        layer.directory(path, mode)?;
     }
     layer.file("bin/busybox", 0o755, &busybox)?;
     for applet in applets.iter().filter(|name| *name != "busybox") {

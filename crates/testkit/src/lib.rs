@@ -1,6 +1,6 @@
 //! Creates test hosts on one machine, and Swarm clusters on them.
 //!
-//! A [`Bed`] is a group of hosts on a common switch. Each host has its own network, PID, mount and UTS namespaces, its own `/run` and its
+//! A [`Testbed`] is a group of hosts on a common switch. Each host has its own network, PID, mount and UTS namespaces, its own `/run` and its
 //! own dockerd. A [`Cluster`] adds one agent to each host.
 //!
 //! A testbed leaves nothing behind. A guard process holds a pipe to the test and removes hosts, containers and directories when the pipe
@@ -13,6 +13,7 @@ mod archive;
 mod capture;
 mod client;
 mod cluster;
+mod daemon;
 mod dockerd;
 mod faults;
 mod guard;
@@ -25,15 +26,16 @@ mod switch;
 mod testbed;
 mod wait;
 
-pub use agent::{AgentOptions, AgentProc, bin_dir};
+pub use agent::{AgentOptions, AgentProcess};
 pub use capture::{Capture, Frame};
 pub use client::{DockerClient, docker_client};
 pub use cluster::{Cluster, Role};
+pub use daemon::bin_dir;
 pub use faults::FaultInjector;
-pub use host::{HTTP_DEADLINE, Host};
+pub use host::{HTTP_TIMEOUT, Host};
 pub use http::{Request, Response};
 pub use images::{BUSYBOX, EXIT, HEALTH, SLEEP, WEB_1, WEB_2};
-pub use output::{COMMAND_DEADLINE, Output, run, run_with_input, run_within};
+pub use output::{COMMAND_TIMEOUT, Output, run, run_with_input, run_with_timeout};
 pub use process::Process;
-pub use testbed::{Bed, KeptBed, sweep_leftovers};
+pub use testbed::{PersistentTestbed, Testbed, sweep_leftovers};
 pub use wait::until;

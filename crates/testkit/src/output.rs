@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::process;
 
 /// The timeout of [`run`]. It is generous, because it only turns a hang into a clear failure.
-pub const COMMAND_DEADLINE: Duration = Duration::from_secs(120);
+pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of a finished command.
 #[derive(Debug, Clone)]
@@ -55,7 +55,7 @@ impl Output {
     /// Checks that the command failed and that standard error contains `text`.
     pub fn fails_with(&self, text: &str) -> Result<()> {
         ensure!(!self.status.success(), "should have failed: {self}");
-        ensure!(self.stderr.contains(text), "should have said {text:?}: {self}");
+        ensure!(self.stderr.contains(text), "should have printed {text:?}: {self}");
         Ok(())
     }
 }
@@ -73,18 +73,18 @@ impl fmt::Display for Output {
     }
 }
 
-/// Runs a command without input. Fails if it cannot start or exceeds [`COMMAND_DEADLINE`], but not on a non-zero exit code.
+/// Runs a command without input. Fails if it cannot start or exceeds [`COMMAND_TIMEOUT`], but not on a non-zero exit code.
 pub fn run(command: Command) -> Result<Output> {
-    run_within(command, COMMAND_DEADLINE, None)
+    run_with_timeout(command, COMMAND_TIMEOUT, None)
 }
 
 /// Like [`run`], with `input` as standard input.
 pub fn run_with_input(command: Command, input: &[u8]) -> Result<Output> {
-    run_within(command, COMMAND_DEADLINE, Some(input))
+    run_with_timeout(command, COMMAND_TIMEOUT, Some(input))
 }
 
 /// Like [`run`], with a custom timeout and optional input. A timeout kills the command and all its descendants.
-pub fn run_within(mut command: Command, deadline: Duration, input: Option<&[u8]>) -> Result<Output> {
+pub fn run_with_timeout(mut command: Command, timeout: Duration, input: Option<&[u8]>) -> Result<Output> {
     let text = command_text(&command);
     let mut child = command
         .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
@@ -104,7 +104,7 @@ pub fn run_within(mut command: Command, deadline: Duration, input: Option<&[u8]>
     let (ended, end) = mpsc::channel();
     let waiter = thread::spawn(move || drop(ended.send(child.wait())));
 
-    let timed_out = match end.recv_timeout(deadline) {
+    let timed_out = match end.recv_timeout(timeout) {
         Ok(status) => {
             let status = status.with_context(|| format!("could not wait for `{text}`"))?;
             join(waiter);
@@ -117,7 +117,7 @@ pub fn run_within(mut command: Command, deadline: Duration, input: Option<&[u8]>
     process::kill_tree(pid);
     join(waiter);
     ensure!(timed_out, "the wait for `{text}` broke off");
-    bail!("`{text}` did not end within {deadline:?}\nstdout: {}\nstderr: {}", join(stdout), join(stderr));
+    bail!("`{text}` did not end within {timeout:?}\nstdout: {}\nstderr: {}", join(stdout), join(stderr));
 }
 
 /// Returns the command line without the `nsenter` prefix.
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_hanging_command_is_killed_with_its_children() {
-        let error = run_within(sh("echo started; sleep 1000; true"), Duration::from_millis(200), None).unwrap_err();
+        let error = run_with_timeout(sh("echo started; sleep 1000; true"), Duration::from_millis(200), None).unwrap_err();
         let text = error.to_string();
         assert!(text.contains("did not end within 200ms"), "{text}");
         assert!(text.contains("started"), "{text}");

@@ -1,4 +1,4 @@
-//! Starts, finds and kills processes. /proc is the source of all process data.
+//! Finds processes through /proc, and signals them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ impl Process {
             Ok(()) | Err(nix::errno::Errno::ESRCH) => {}
             Err(error) => return Err(error).with_context(|| format!("could not kill process {}", self.pid)),
         }
-        wait_gone(self.pid, Duration::from_secs(10))
+        wait_for_exit(self.pid, Duration::from_secs(10))
     }
 
     /// Whether the process runs: it exists and is no zombie.
@@ -58,10 +58,10 @@ pub(crate) fn send(pid: u32, signal: Signal) -> Result<()> {
 }
 
 /// Waits until a process has exited. It may still be a zombie.
-pub(crate) fn wait_gone(pid: u32, deadline: Duration) -> Result<()> {
-    wait::until(&format!("end of process {pid}"), deadline, || {
+pub(crate) fn wait_for_exit(pid: u32, timeout: Duration) -> Result<()> {
+    wait::until(&format!("end of process {pid}"), timeout, || {
         let left = read(pid).filter(|process| !process.zombie);
-        ensure!(left.is_none(), "it runs");
+        ensure!(left.is_none(), "the process still runs");
         Ok(())
     })
 }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_seen_as_it_is() {
+    fn the_current_process_is_read_from_proc() {
         let own = read(std::process::id()).unwrap();
         assert_eq!(own.exe, std::env::current_exe().ok());
         assert!(own.alive());
@@ -141,6 +141,6 @@ mod tests {
         .unwrap();
         kill_tree(child.id());
         child.wait().unwrap();
-        wait_gone(leaf, Duration::from_secs(10)).unwrap();
+        wait_for_exit(leaf, Duration::from_secs(10)).unwrap();
     }
 }

@@ -17,7 +17,7 @@ use crate::output::{run, run_with_input};
 #[derive(Debug)]
 pub(crate) struct Switch {
     /// The testbed's name, which is the prefix of all its namespaces.
-    bed: String,
+    testbed: String,
     /// The testbed's number, which is the third byte of all its addresses.
     number: u8,
 }
@@ -26,8 +26,8 @@ pub(crate) struct Switch {
 const OUTSIDE: u8 = 254;
 
 impl Switch {
-    pub(crate) fn new(bed: &str, number: u8) -> Self {
-        Self { bed: bed.to_owned(), number }
+    pub(crate) fn new(testbed: &str, number: u8) -> Self {
+        Self { testbed: testbed.to_owned(), number }
     }
 
     pub(crate) fn address(&self, host: u8) -> Ipv4Addr {
@@ -56,11 +56,11 @@ impl Switch {
     }
 
     pub(crate) fn host_netns(&self, host: u8) -> String {
-        format!("{}-h{host}", self.bed)
+        format!("{}-h{host}", self.testbed)
     }
 
     pub(crate) fn netns(&self) -> String {
-        format!("{}-sw", self.bed)
+        format!("{}-sw", self.testbed)
     }
 
     /// Creates the namespace and the bridge.
@@ -85,7 +85,7 @@ impl Switch {
 
     /// Creates a host's namespace and links it to the switch. The default route is `unreachable`, so connections out of the testbed fail at
     /// once.
-    pub(crate) fn plug(&self, host: u8) -> Result<()> {
+    pub(crate) fn attach_host(&self, host: u8) -> Result<()> {
         let (netns, switch, port) = (self.host_netns(host), self.netns(), port(host));
         ip(&["netns", "add", &netns])?;
         ip(&["-n", &netns, "link", "set", "lo", "up"])?;
@@ -101,7 +101,7 @@ impl Switch {
     }
 
     /// Removes a host's namespace and its link.
-    pub(crate) fn unplug(&self, host: u8) -> Result<()> {
+    pub(crate) fn detach_host(&self, host: u8) -> Result<()> {
         // This deletes both ends. Otherwise the veth would exist for as long as a process holds the namespace.
         ip(&["-n", &self.netns(), "link", "del", &port(host)])?;
         ip(&["netns", "del", &self.host_netns(host)])
@@ -133,14 +133,14 @@ pub(crate) fn netns_path(name: &str) -> PathBuf {
 }
 
 /// Connects from within a network namespace. The stream stays in it.
-pub(crate) fn connect_from(netns: &Path, address: SocketAddr, deadline: Duration) -> Result<TcpStream> {
+pub(crate) fn connect_from(netns: &Path, address: SocketAddr, timeout: Duration) -> Result<TcpStream> {
     let file = std::fs::File::open(netns).with_context(|| format!("could not open {}", netns.display()))?;
     // Entering a namespace changes a thread permanently, so this runs on its own thread.
     let connected = thread::scope(|scope| {
         scope
             .spawn(|| {
                 setns(&file, CloneFlags::CLONE_NEWNET)?;
-                TcpStream::connect_timeout(&address, deadline)
+                TcpStream::connect_timeout(&address, timeout)
             })
             .join()
     });

@@ -10,15 +10,15 @@ use std::thread;
 use anyhow::{Context, Result, anyhow, ensure};
 
 use crate::capture::Capture;
-use crate::guard::{self, Guard, KEPT, MARK};
-use crate::host::{HTTP_DEADLINE, Host};
+use crate::guard::{self, Guard, PERSISTENT_MARKER, TESTBED_VARIABLE};
+use crate::host::{HTTP_TIMEOUT, Host};
 use crate::http::{Request, Response};
 use crate::images;
 use crate::output::run;
 use crate::switch::{Switch, connect_from, netns_path};
 
 /// The number of a testbed is the third byte of its addresses.
-const BEDS_MAX: u8 = 250;
+const TESTBEDS_MAX: u8 = 250;
 /// The capacity of a testbed's /24, rounded down.
 const HOSTS_MAX: u8 = 200;
 /// The prefix of all testbed names.
@@ -28,7 +28,7 @@ const PREFIX: &str = "swb";
 ///
 /// Dropping it removes the hosts and waits until they are gone.
 #[derive(Debug)]
-pub struct Bed {
+pub struct Testbed {
     name: String,
     dir: PathBuf,
     switch: Arc<Switch>,
@@ -37,21 +37,21 @@ pub struct Bed {
     guard: Option<Guard>,
 }
 
-impl Bed {
+impl Testbed {
     /// Creates `hosts` hosts and waits until every dockerd responds and has the images.
     ///
     /// The machine needs the packages that `scripts/setup.sh` installs. On failure the partial testbed is removed.
     pub fn up(hosts: u8) -> Result<Self> {
-        let bed = Self::new(hosts, false)?;
-        bed.start()?;
-        Ok(bed)
+        let testbed = Self::new(hosts, false)?;
+        testbed.start()?;
+        Ok(testbed)
     }
 
-    /// Like [`Bed::up`], but the testbed outlives this process, even on failure. [`KeptBed::remove`] removes it.
-    pub fn up_kept(hosts: u8) -> Result<Self> {
-        let bed = Self::new(hosts, true)?;
-        bed.start()?;
-        Ok(bed)
+    /// Like [`Testbed::up`], but the testbed outlives this process, even on failure. [`PersistentTestbed::remove`] removes it.
+    pub fn up_persistent(hosts: u8) -> Result<Self> {
+        let testbed = Self::new(hosts, true)?;
+        testbed.start()?;
+        Ok(testbed)
     }
 
     #[must_use]
@@ -76,7 +76,7 @@ impl Bed {
         &self.hosts
     }
 
-    /// The address of the switch, from which [`Bed::http_get_from_outside`] connects.
+    /// The address of the switch, from which [`Testbed::http_get_from_outside`] connects.
     #[must_use]
     pub fn outside_address(&self) -> Ipv4Addr {
         self.switch.outside_address()
@@ -87,7 +87,7 @@ impl Bed {
         self.switch.add_ipv6(self.hosts.iter().map(|host| host.number()))
     }
 
-    /// The IPv6 address of the switch after [`Bed::add_ipv6`].
+    /// The IPv6 address of the switch after [`Testbed::add_ipv6`].
     #[must_use]
     pub fn outside_ipv6(&self) -> Ipv6Addr {
         self.switch.outside_ipv6()
@@ -104,8 +104,8 @@ impl Bed {
     pub fn http_get_from_outside(&self, to: impl Into<SocketAddr>, path: &str) -> Result<Response> {
         let to = to.into();
         let netns = netns_path(&self.switch.netns());
-        let stream = connect_from(&netns, to, HTTP_DEADLINE)?;
-        stream.set_read_timeout(Some(HTTP_DEADLINE))?;
+        let stream = connect_from(&netns, to, HTTP_TIMEOUT)?;
+        stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
         Request::get(path).send(stream, &to.to_string())
     }
 
@@ -114,21 +114,21 @@ impl Bed {
         Capture::new(&netns_path(&self.switch.netns()))
     }
 
-    fn new(hosts: u8, kept: bool) -> Result<Self> {
-        ensure!((1..=HOSTS_MAX).contains(&hosts), "a bed has 1 to {HOSTS_MAX} hosts");
-        ensure!(nix::unistd::geteuid().is_root(), "a test bed needs root, for namespaces and dockerd");
+    fn new(hosts: u8, persistent: bool) -> Result<Self> {
+        ensure!((1..=HOSTS_MAX).contains(&hosts), "a testbed has 1 to {HOSTS_MAX} hosts");
+        ensure!(nix::unistd::geteuid().is_root(), "a testbed needs root, for namespaces and dockerd");
         ensure_cgroups()?;
         let base = guard::base();
         let lock = guard::lock_base(&base)?;
-        let (number, dir) = (1..=BEDS_MAX)
+        let (number, dir) = (1..=TESTBEDS_MAX)
             .map(|number| (number, base.join(number.to_string())))
             .find(|(number, dir)| !dir.exists() && !netns_path(&format!("{PREFIX}{number}-sw")).exists())
-            .context("too many test beds: `testbed clean` removes what crashed runs left")?;
+            .context("too many testbeds: `testbed clean` removes what crashed runs left")?;
         let name = format!("{PREFIX}{number}");
         fs::create_dir(&dir)?;
         fs::write(dir.join("name"), &name)?;
-        let guard = if kept {
-            fs::write(dir.join(KEPT), "")?;
+        let guard = if persistent {
+            fs::write(dir.join(PERSISTENT_MARKER), "")?;
             None
         } else {
             Some(Guard::start(&dir)?)
@@ -169,12 +169,12 @@ impl Bed {
     }
 }
 
-impl Drop for Bed {
+impl Drop for Testbed {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {
             drop(guard);
             for host in &self.hosts {
-                host.collect();
+                host.reap();
             }
         }
     }
@@ -182,17 +182,17 @@ impl Drop for Bed {
 
 /// A testbed that outlives the process that created it.
 #[derive(Debug)]
-pub struct KeptBed {
+pub struct PersistentTestbed {
     dir: PathBuf,
     name: String,
 }
 
-impl KeptBed {
+impl PersistentTestbed {
     /// Returns all persistent testbeds of this machine, ordered by number.
     pub fn all() -> Result<Vec<Self>> {
         let mut found = Vec::new();
-        for dir in bed_dirs()? {
-            if dir.join(KEPT).exists() {
+        for dir in testbed_dirs()? {
+            if dir.join(PERSISTENT_MARKER).exists() {
                 let name = fs::read_to_string(dir.join("name"))?;
                 found.push(Self { dir, name });
             }
@@ -219,13 +219,13 @@ impl KeptBed {
             .args(["--target", init.trim()])
             .args(["--mount", "--uts", "--ipc", "--net", "--pid", "--"])
             .arg(program)
-            .env(MARK, &self.dir);
+            .env(TESTBED_VARIABLE, &self.dir);
         Ok(command)
     }
 
     /// Removes the testbed. Fails when called from inside a test host.
     pub fn remove(self) -> Result<()> {
-        ensure!(std::env::var_os(MARK).is_none(), "this shell is in a host of the bed: leave it first");
+        ensure!(std::env::var_os(TESTBED_VARIABLE).is_none(), "this shell is in a test host: leave it first");
         guard::sweep(&self.dir)
     }
 }
@@ -235,9 +235,9 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
     let base = guard::base();
     let _lock = guard::lock_base(&base)?;
     let mut swept = Vec::new();
-    for dir in bed_dirs()? {
-        guard::wait_if_ending(&dir)?;
-        if dir.exists() && !dir.join(KEPT).exists() && !guard::is_guarded(&dir) {
+    for dir in testbed_dirs()? {
+        guard::wait_for_sweep(&dir)?;
+        if dir.exists() && !dir.join(PERSISTENT_MARKER).exists() && !guard::is_guarded(&dir) {
             guard::sweep(&dir)?;
             swept.push(dir.display().to_string());
         }
@@ -246,7 +246,7 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
     let list = fs::read_dir("/run/netns")
         .map(|entries| entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect::<Vec<_>>());
     for netns in list.unwrap_or_default() {
-        if let Some(number) = bed_number(&netns)
+        if let Some(number) = testbed_number(&netns)
             && !base.join(number).exists()
         {
             let mut command = Command::new("ip");
@@ -259,7 +259,7 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
 }
 
 /// Returns the directories of all testbeds, ordered by number.
-fn bed_dirs() -> Result<Vec<PathBuf>> {
+fn testbed_dirs() -> Result<Vec<PathBuf>> {
     let base = guard::base();
     let Ok(entries) = fs::read_dir(&base) else {
         return Ok(Vec::new());
@@ -271,7 +271,7 @@ fn bed_dirs() -> Result<Vec<PathBuf>> {
 }
 
 /// Extracts the testbed number from a namespace name such as `swb3-h1`.
-fn bed_number(netns: &str) -> Option<&str> {
+fn testbed_number(netns: &str) -> Option<&str> {
     let (number, kind) = netns.strip_prefix(PREFIX)?.split_once('-')?;
     let ours = kind == "sw" || kind.strip_prefix('h')?.parse::<u8>().is_ok();
     (ours && number.parse::<u8>().is_ok()).then_some(number)
@@ -299,10 +299,10 @@ mod tests {
 
     #[test]
     fn only_our_namespaces_have_a_number() {
-        assert_eq!(bed_number("swb3-h1"), Some("3"));
-        assert_eq!(bed_number("swb12-sw"), Some("12"));
+        assert_eq!(testbed_number("swb3-h1"), Some("3"));
+        assert_eq!(testbed_number("swb12-sw"), Some("12"));
         for other in ["swb3", "swb-h1", "swb3-x", "swbx-h1", "other"] {
-            assert_eq!(bed_number(other), None, "{other}");
+            assert_eq!(testbed_number(other), None, "{other}");
         }
     }
 }

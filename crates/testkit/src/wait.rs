@@ -9,14 +9,14 @@ const PROBE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Calls `probe` until it returns `Ok`, and returns its value. The probe runs at least once.
 ///
-/// An `Err` from the probe means "not yet". After `deadline` the error names `what` and includes the probe's last error.
-pub fn until<T>(what: &str, deadline: Duration, mut probe: impl FnMut() -> Result<T>) -> Result<T> {
+/// An `Err` from the probe means "not yet". After `timeout` the error names `what` and includes the probe's last error.
+pub fn until<T>(what: &str, timeout: Duration, mut probe: impl FnMut() -> Result<T>) -> Result<T> {
     let start = Instant::now();
     loop {
         match probe() {
             Ok(value) => return Ok(value),
-            Err(reason) if start.elapsed() >= deadline => {
-                return Err(anyhow!("{what}: not within {deadline:?}: {reason:#}"));
+            Err(reason) if start.elapsed() >= timeout => {
+                return Err(anyhow!("{what}: not within {timeout:?}: {reason:#}"));
             }
             Err(_) => std::thread::sleep(PROBE_PAUSE),
         }
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_deadline_tells_what_and_why() {
+    fn a_timeout_names_the_condition_and_the_last_error() {
         let error = until::<()>("the moon", Duration::ZERO, || Err(anyhow!("still cheese")));
         assert_eq!(error.unwrap_err().to_string(), "the moon: not within 0ns: still cheese");
     }

@@ -6,15 +6,15 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{BUSYBOX, Bed, EXIT, HEALTH, Request, SLEEP, WEB_1, WEB_2, docker_client, run, until};
+use swarm_testkit::{BUSYBOX, EXIT, HEALTH, Request, SLEEP, Testbed, WEB_1, WEB_2, docker_client, run, until};
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-type Check = fn(&Bed) -> Result<()>;
+type Check = fn(&Testbed) -> Result<()>;
 
 const CHECKS: &[(&str, Check)] = &[
     ("hosts", hosts_are_separate_and_reach_each_other),
-    ("images", images_do_what_they_promise),
+    ("images", images_behave_as_documented),
     ("links", links_can_be_cut),
     ("dockerd", dockerd_can_be_stopped_and_killed),
     ("power", a_host_can_lose_its_power),
@@ -24,74 +24,74 @@ const CHECKS: &[(&str, Check)] = &[
 #[test]
 fn three_hosts_with_a_dockerd_each() -> Result<()> {
     let start = Instant::now();
-    let bed = Bed::up(3)?;
+    let testbed = Testbed::up(3)?;
     println!("up after {:?}", start.elapsed());
 
     for (name, check) in CHECKS {
         let start = Instant::now();
-        check(&bed).context(*name)?;
+        check(&testbed).context(*name)?;
         println!("{name}: {:?}", start.elapsed());
     }
 
-    let (name, dir) = (bed.name().to_owned(), bed.dir().to_owned());
+    let (name, dir) = (testbed.name().to_owned(), testbed.dir().to_owned());
     let start = Instant::now();
-    drop(bed);
+    drop(testbed);
     println!("down after {:?}", start.elapsed());
-    nothing_is_left(&name, &dir)
+    expect_removed(&name, &dir)
 }
 
-fn hosts_are_separate_and_reach_each_other(bed: &Bed) -> Result<()> {
-    for host in bed.hosts() {
+fn hosts_are_separate_and_reach_each_other(testbed: &Testbed) -> Result<()> {
+    for host in testbed.hosts() {
         ensure!(host.exec("hostname", &[""; 0])?.ok()? == host.hostname());
         ensure!(host.sh("ls /sys/class/net")?.ok()?.contains("eth0"));
         ensure!(host.docker(&["info", "--format", "{{.Name}}"])?.ok()? == host.hostname());
-        for other in bed.hosts() {
+        for other in testbed.hosts() {
             host.exec("busybox", &["ping", "-c1", "-W2", other.hostname()])?.ok()?;
         }
         // The hosts have no route out.
         host.docker(&["pull", "example.invalid/none"])?.fails_with("lookup")?;
     }
     // The host's init process reaps orphans.
-    let host = bed.host(1);
+    let host = testbed.host(1);
     host.sh("(sh -c 'exit 0' & sh -c 'sleep 0.1' &) & exit 0")?.ok()?;
-    until("no zombies", SOON, || {
+    until("no zombies", TIMEOUT, || {
         let processes = host.processes();
         ensure!(processes.iter().all(|process| !process.zombie), "{processes:?}");
         Ok(())
     })?;
-    let programs: Vec<_> = host.processes().iter().map(|p| p.program().to_owned()).collect();
+    let binaries: Vec<_> = host.processes().iter().map(|p| p.program().to_owned()).collect();
     for program in ["sleep", "dockerd", "containerd"] {
-        ensure!(programs.iter().any(|name| name == program), "{programs:?}");
+        ensure!(binaries.iter().any(|name| name == program), "{binaries:?}");
     }
     Ok(())
 }
 
-fn images_do_what_they_promise(bed: &Bed) -> Result<()> {
-    let host = bed.host(1);
+fn images_behave_as_documented(testbed: &Testbed) -> Result<()> {
+    let host = testbed.host(1);
     for (image, version, port) in [(WEB_1, "1", 8081), (WEB_2, "2", 8082)] {
         let publish = format!("{port}:8080");
         let name = format!("web{version}");
         let args = ["run", "-d", "--name", &name, "--hostname", &name, "--publish", &publish];
         host.docker(&[&args[..], &[image]].concat())?.ok()?;
         let address = (host.ip(), port);
-        until("a web page", SOON, || {
-            let page = bed.host(2).http_get(address, "/")?.ok()?;
+        until("a web page", TIMEOUT, || {
+            let page = testbed.host(2).http_get(address, "/")?.ok()?;
             ensure!(page == format!("{name} {version}"), "{page:?}");
             Ok(())
         })?;
-        let page = bed.http_get_from_outside(address, "/cgi-bin/client")?.ok()?;
-        ensure!(page.contains(&bed.outside_address().to_string()), "{page:?}");
-        let page = bed.http_get_from_outside(address, "/cgi-bin/env")?.ok()?;
+        let page = testbed.http_get_from_outside(address, "/cgi-bin/client")?.ok()?;
+        ensure!(page.contains(&testbed.outside_address().to_string()), "{page:?}");
+        let page = testbed.http_get_from_outside(address, "/cgi-bin/env")?.ok()?;
         ensure!(page.contains(&format!("VERSION={version}")), "{page:?}");
-        ends_by_itself(bed, &name)?;
+        expect_graceful_stop(testbed, &name)?;
     }
 
     host.docker(&["run", "-d", "--name", "rest", "--memory", "32m", "--stop-signal", "USR1", SLEEP])?.ok()?;
-    until("the trap is set", SOON, || {
+    until("the trap is set", TIMEOUT, || {
         ensure!(host.docker(&["logs", "rest"])?.ok()?.contains("started"));
         Ok(())
     })?;
-    ends_by_itself(bed, "rest")?;
+    expect_graceful_stop(testbed, "rest")?;
     ensure!(host.docker(&["logs", "rest"])?.ok()?.contains("stopped by USR1"));
 
     let start = Instant::now();
@@ -103,18 +103,18 @@ fn images_do_what_they_promise(bed: &Bed) -> Result<()> {
     ensure!(user.starts_with("uid=1000(app) gid=2000(extra)"), "{user}");
 
     host.docker(&["run", "-d", "--name", "health", HEALTH])?.ok()?;
-    let health_is = |wanted: &str| {
-        until(wanted, SOON, || {
+    let health_is = |expected: &str| {
+        until(expected, TIMEOUT, || {
             let format = "{{.State.Health.Status}}";
             let status = host.docker(&["inspect", "--format", format, "health"])?.ok()?;
-            ensure!(status == wanted, "{status}");
+            ensure!(status == expected, "{status}");
             Ok(())
         })
     };
     health_is("healthy")?;
     host.docker(&["exec", "health", "touch", "/tmp/sick"])?.ok()?;
     health_is("unhealthy")?;
-    ends_by_itself(bed, "health")?;
+    expect_graceful_stop(testbed, "health")?;
 
     if let Some(client) = docker_client(28) {
         let mut command = host.docker_command(client, &host.docker_url());
@@ -124,38 +124,38 @@ fn images_do_what_they_promise(bed: &Bed) -> Result<()> {
     Ok(())
 }
 
-fn ends_by_itself(bed: &Bed, container: &str) -> Result<()> {
-    bed.host(1).docker(&["stop", container])?.ok()?;
+fn expect_graceful_stop(testbed: &Testbed, container: &str) -> Result<()> {
+    testbed.host(1).docker(&["stop", container])?.ok()?;
     // Docker kills a container that has not exited after ten seconds.
-    let code = bed.host(1).docker(&["inspect", "--format", "{{.State.ExitCode}}", container])?.ok()?;
+    let code = testbed.host(1).docker(&["inspect", "--format", "{{.State.ExitCode}}", container])?.ok()?;
     ensure!(code != "137", "{container} was killed");
     Ok(())
 }
 
-fn links_can_be_cut(bed: &Bed) -> Result<()> {
-    let (one, two, three) = (bed.host(1), bed.host(2), bed.host(3));
+fn links_can_be_cut(testbed: &Testbed) -> Result<()> {
+    let (one, two, three) = (testbed.host(1), testbed.host(2), testbed.host(3));
     let server = one.docker(&["run", "-d", "--network", "host", WEB_1])?.ok()?;
-    let asks = |from: &swarm_testkit::Host| from.connect((one.ip(), 8080), Duration::from_millis(300));
-    until("a server", SOON, || asks(two))?;
+    let connect_from = |from: &swarm_testkit::Host| from.connect((one.ip(), 8080), Duration::from_millis(300));
+    until("a server", TIMEOUT, || connect_from(two))?;
 
-    one.cut()?;
-    ensure!(asks(two).is_err() && asks(three).is_err());
-    one.heal()?;
-    until("the healed link", SOON, || asks(two))?;
-    until("the healed link", SOON, || asks(three))?;
+    one.disconnect()?;
+    ensure!(connect_from(two).is_err() && connect_from(three).is_err());
+    one.reconnect()?;
+    until("the healed link", TIMEOUT, || connect_from(two))?;
+    until("the healed link", TIMEOUT, || connect_from(three))?;
 
     // Only traffic from host 2 to host 1 is dropped.
     two.block_to(one)?;
-    ensure!(asks(two).is_err());
-    ensure!(asks(three).is_ok());
+    ensure!(connect_from(two).is_err());
+    ensure!(connect_from(three).is_ok());
     two.unblock_to(one)?;
-    until("the unblocked way", SOON, || asks(two))?;
+    until("the unblocked path", TIMEOUT, || connect_from(two))?;
     one.docker(&["rm", "--force", &server])?.ok()?;
     Ok(())
 }
 
-fn dockerd_can_be_stopped_and_killed(bed: &Bed) -> Result<()> {
-    let host = bed.host(2);
+fn dockerd_can_be_stopped_and_killed(testbed: &Testbed) -> Result<()> {
+    let host = testbed.host(2);
     let shims = || host.processes().iter().filter(|p| p.program().contains("shim")).count();
     host.docker(&["run", "-d", "--name", "one", SLEEP])?.ok()?;
     ensure!(shims() == 1);
@@ -176,8 +176,8 @@ fn dockerd_can_be_stopped_and_killed(bed: &Bed) -> Result<()> {
     Ok(())
 }
 
-fn a_host_can_lose_its_power(bed: &Bed) -> Result<()> {
-    let host = bed.host(3);
+fn a_host_can_lose_its_power(testbed: &Testbed) -> Result<()> {
+    let host = testbed.host(3);
     host.docker(&["run", "-d", "--name", "one", SLEEP])?.ok()?;
     fs::write(host.run_dir().join("gone"), "")?;
     fs::write(host.dir().join("kept"), "")?;
@@ -190,7 +190,7 @@ fn a_host_can_lose_its_power(bed: &Bed) -> Result<()> {
     let state = host.docker_api(&Request::get("/containers/one/json"))?.json()?;
     ensure!(state["State"]["Running"] == false, "{state}");
     host.docker(&["start", "one"])?.ok()?;
-    bed.host(1).exec("busybox", &["ping", "-c1", "-W5", "h3"])?.ok()?;
+    testbed.host(1).exec("busybox", &["ping", "-c1", "-W5", "h3"])?.ok()?;
     Ok(())
 }
 
@@ -204,24 +204,24 @@ fn a_killed_test_is_cleaned_up_after() -> Result<()> {
     let line = std::io::BufRead::lines(std::io::BufReader::new(stdout))
         .find_map(|line| line.ok()?.split_once("bed: ").map(|(_, rest)| rest.to_owned()))
         .context("the test ended without a bed")?;
-    let (name, dir) = line.split_once(' ').context("name and folder")?;
+    let (name, dir) = line.split_once(' ').context("name and directory")?;
     let (name, dir) = (name.to_owned(), dir.to_owned());
     child.kill()?;
     child.wait()?;
-    until("the sweep", SOON, || nothing_is_left(&name, Path::new(&dir)))
+    until("the sweep", TIMEOUT, || expect_removed(&name, Path::new(&dir)))
 }
 
 /// A helper that the previous test starts in a separate process and kills.
 #[test]
 #[ignore = "waits to be killed"]
 fn holds_a_bed() -> Result<()> {
-    let bed = Bed::up(1)?;
-    bed.host(1).docker(&["run", "-d", SLEEP])?.ok()?;
-    println!("\nbed: {} {}", bed.name(), bed.dir().display());
+    let testbed = Testbed::up(1)?;
+    testbed.host(1).docker(&["run", "-d", SLEEP])?.ok()?;
+    println!("\nbed: {} {}", testbed.name(), testbed.dir().display());
     until("to be killed", Duration::from_secs(120), || anyhow::bail!("still here"))
 }
 
-fn nothing_is_left(name: &str, dir: &Path) -> Result<()> {
+fn expect_removed(name: &str, dir: &Path) -> Result<()> {
     ensure!(!dir.exists(), "{} is left", dir.display());
     let mut netns = Command::new("ip");
     netns.args(["netns", "list"]);

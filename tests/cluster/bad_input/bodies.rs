@@ -3,10 +3,10 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, AgentProc, Process, Request, Response};
-use swarm_tests::{message_of, refused, swarm_info, text};
+use swarm_testkit::{AgentOptions, AgentProcess, Process, Request, Response};
+use swarm_tests::{error_message, expect_api_error, swarm_info, text};
 
-use super::Scene;
+use super::Setup;
 
 /// Paths that read a body.
 const PATHS: [&str; 6] = [
@@ -19,11 +19,11 @@ const PATHS: [&str; 6] = [
 ];
 
 /// More than any request needs, in bytes.
-const HUGE: usize = 100 << 20;
+const HUGE_BODY_BYTES: usize = 100 << 20;
 /// How much of a huge body may stay in the memory of a daemon, in KiB.
 const GROWTH_KIB_MAX: u64 = 48 << 10;
 
-pub(crate) fn malformed_json_is_refused(scene: &Scene) -> Result<()> {
+pub(crate) fn malformed_json_is_refused(setup: &Setup) -> Result<()> {
     let deep = [vec![b'['; 200_000], b"{}".to_vec()].concat();
     let deep_objects = b"{\"a\":".repeat(100_000);
     let cases: [(&str, &[u8]); 9] = [
@@ -37,23 +37,23 @@ pub(crate) fn malformed_json_is_refused(scene: &Scene) -> Result<()> {
         ("a deep list", &deep),
         ("deep objects", &deep_objects),
     ];
-    scene.nothing_changes(|| {
+    setup.expect_no_change(|| {
         for path in PATHS {
             for (what, body) in cases {
                 // Go's decoder accepts invalid UTF-8, so that case may fail in validation instead of decoding.
                 let request = Request::new("POST", path).raw_body("application/json", body.to_vec());
-                let answer = scene.cluster.api(1, &request).with_context(|| format!("{what} to {path}"))?;
-                let message = message_of(&answer)?;
-                ensure!(answer.status == 400 || what == "no UTF-8", "{what} to {path}: {answer}");
-                ensure!(answer.status >= 400 && message.len() < 500, "{what} to {path}: {answer}");
+                let response = setup.cluster.api(1, &request).with_context(|| format!("{what} to {path}"))?;
+                let message = error_message(&response)?;
+                ensure!(response.status == 400 || what == "no UTF-8", "{what} to {path}: {response}");
+                ensure!(response.status >= 400 && message.len() < 500, "{what} to {path}: {response}");
             }
             let request = Request::new("POST", path).raw_body("text/plain", b"{}".to_vec());
-            let answer = scene.cluster.api(1, &request)?;
+            let response = setup.cluster.api(1, &request)?;
             let checked = if path == "/swarm/init" || path == "/swarm/join" {
                 // These endpoints ignore the content type, as Docker did before version 23.
-                refused(&answer, 503, text::ALREADY)
+                expect_api_error(&response, 503, text::ALREADY_IN_SWARM)
             } else {
-                refused(&answer, 400, "unsupported Content-Type header (text/plain): must be 'application/json'")
+                expect_api_error(&response, 400, "unsupported Content-Type header (text/plain): must be 'application/json'")
             };
             checked.with_context(|| path.to_owned())?;
         }
@@ -61,7 +61,7 @@ pub(crate) fn malformed_json_is_refused(scene: &Scene) -> Result<()> {
     })
 }
 
-pub(crate) fn wrong_types_are_named(scene: &Scene) -> Result<()> {
+pub(crate) fn wrong_types_are_named(setup: &Setup) -> Result<()> {
     let container = |rest: &str| format!("{{\"TaskTemplate\": {{\"ContainerSpec\": {{{rest}}}}}}}");
     let cases = [
         ("Name", "{\"Name\": 5}".to_owned()),
@@ -79,13 +79,13 @@ pub(crate) fn wrong_types_are_named(scene: &Scene) -> Result<()> {
         ("ReadOnly", container("\"ReadOnly\": 1")),
         ("Mounts", container("\"Mounts\": {\"Target\": \"/x\"}")),
     ];
-    scene.nothing_changes(|| {
+    setup.expect_no_change(|| {
         for (field, body) in &cases {
             for path in ["/services/create", "/services/web/update?version=1"] {
                 let request = Request::new("POST", path).raw_body("application/json", body.clone().into_bytes());
-                let answer = scene.cluster.api(1, &request)?;
-                let message = message_of(&answer)?;
-                ensure!(answer.status == 400 && message.contains(field), "{field} should be named for {body}: {answer}");
+                let response = setup.cluster.api(1, &request)?;
+                let message = error_message(&response)?;
+                ensure!(response.status == 400 && message.contains(field), "{field} should be named for {body}: {response}");
             }
         }
         for (field, path, body) in [
@@ -95,31 +95,31 @@ pub(crate) fn wrong_types_are_named(scene: &Scene) -> Result<()> {
             ("DataPathPort", "/swarm/init", "{\"DataPathPort\": -1}"),
         ] {
             let request = Request::new("POST", path).raw_body("application/json", body.as_bytes().to_vec());
-            let answer = scene.cluster.api(1, &request)?;
-            let message = message_of(&answer)?;
-            ensure!(answer.status == 400 && message.contains(field), "{field} should be named for {body}: {answer}");
+            let response = setup.cluster.api(1, &request)?;
+            let message = error_message(&response)?;
+            ensure!(response.status == 400 && message.contains(field), "{field} should be named for {body}: {response}");
         }
         Ok(())
     })
 }
 
 /// Sends 100 MB of valid JSON to a member and to an agent outside a swarm. Both reject it without buffering it.
-pub(crate) fn huge_bodies_are_refused(scene: &Scene) -> Result<()> {
+pub(crate) fn huge_bodies_are_refused(setup: &Setup) -> Result<()> {
     let mut body = b"{\"Name\": \"".to_vec();
-    body.resize(HUGE, b'a');
+    body.resize(HUGE_BODY_BYTES, b'a');
     body.extend_from_slice(b"\"}");
     let request = |path: &str| Request::new("POST", path).raw_body("application/json", body.clone());
-    let is_refused = |answer: &Response| {
-        let message = message_of(answer)?;
-        ensure!(answer.status == 413 && message.contains("request body") && message.contains("large"), "{} {message}", answer.status);
+    let expect_rejected = |response: &Response| {
+        let message = error_message(response)?;
+        ensure!(response.status == 413 && message.contains("request body") && message.contains("large"), "{} {message}", response.status);
         Ok(())
     };
-    let agent = scene.cluster.agent(1);
+    let agent = setup.cluster.agent(1);
     let daemons = [agent.process().context("no agent")?, agent.manager().context("no manager")?];
     let before = daemons.each_ref().map(peak_memory_kib);
-    scene.nothing_changes(|| {
+    setup.expect_no_change(|| {
         for path in PATHS {
-            is_refused(&agent.api(&request(path))?).with_context(|| path.to_owned())?;
+            expect_rejected(&agent.api(&request(path))?).with_context(|| path.to_owned())?;
         }
         Ok(())
     })?;
@@ -130,9 +130,9 @@ pub(crate) fn huge_bodies_are_refused(scene: &Scene) -> Result<()> {
     }
 
     let options = AgentOptions { name: "outsider".to_owned(), ..AgentOptions::default() };
-    let outsider = AgentProc::start(scene.cluster.host(2), options)?;
+    let outsider = AgentProcess::start(setup.cluster.host(2), options)?;
     for path in ["/swarm/init", "/swarm/join"] {
-        is_refused(&outsider.api(&request(path))?).with_context(|| path.to_owned())?;
+        expect_rejected(&outsider.api(&request(path))?).with_context(|| path.to_owned())?;
     }
     ensure!(swarm_info(&outsider)?["LocalNodeState"] == "inactive");
     outsider.stop()

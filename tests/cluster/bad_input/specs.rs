@@ -3,13 +3,13 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::SLEEP;
-use swarm_tests::{message_of, refused, service_spec};
+use swarm_tests::{error_message, expect_api_error, service_spec};
 
-use super::Scene;
+use super::Setup;
 
 const INVALID: &str = "rpc error: code = InvalidArgument desc = ";
 
-pub(crate) fn bad_specs_are_refused_with_dockers_words(scene: &Scene) -> Result<()> {
+pub(crate) fn bad_specs_get_dockers_errors(setup: &Setup) -> Result<()> {
     let template = |pointer: &str, value: Value| {
         let mut spec = service_spec("bad", SLEEP, 1);
         set(&mut spec, pointer, value);
@@ -45,7 +45,7 @@ pub(crate) fn bad_specs_are_refused_with_dockers_words(scene: &Scene) -> Result<
             "EndpointSpec: duplicate published ports provided",
         ),
     ] {
-        is_refused(scene, &spec, 400, &format!("{INVALID}{message}"))?;
+        expect_rejected(setup, &spec, 400, &format!("{INVALID}{message}"))?;
     }
     // These errors have no prefix.
     let both = json!({"Replicated": {"Replicas": 1}, "Global": {}});
@@ -53,44 +53,48 @@ pub(crate) fn bad_specs_are_refused_with_dockers_words(scene: &Scene) -> Result<
         (template("/Mode", both), "must specify only one service mode"),
         (resources("SwapBytes", json!(1 << 20)), "memory swap provided, but no memory-limit was set"),
     ] {
-        is_refused(scene, &spec, 400, message)?;
+        expect_rejected(setup, &spec, 400, message)?;
     }
     // Templates are validated before anything is stored.
-    scene.nothing_changes(|| {
+    setup.expect_no_change(|| {
         for env in ["A={{.Nothing}}", "A={{", "A={{.Service.Nothing}}", "A={{frobnicate 1}}"] {
-            let answer = scene.post("/services/create", &container("Env", json!([env])))?;
-            let message = message_of(&answer)?;
-            ensure!(answer.status == 400 && message.starts_with(INVALID), "{env}: {answer}");
+            let response = setup.post("/services/create", &container("Env", json!([env])))?;
+            let message = error_message(&response)?;
+            ensure!(response.status == 400 && message.starts_with(INVALID), "{env}: {response}");
         }
         Ok(())
     })
 }
 
-pub(crate) fn bad_node_and_swarm_specs_are_refused(scene: &Scene) -> Result<()> {
-    let (node, version) = scene.versioned("/nodes/h2")?;
-    let (manager, manager_version) = scene.versioned("/nodes/h1")?;
-    let (swarm, swarm_version) = scene.versioned("/swarm")?;
-    scene.nothing_changes(|| {
+pub(crate) fn bad_node_and_swarm_specs_are_refused(setup: &Setup) -> Result<()> {
+    let (node, version) = setup.get_with_version("/nodes/h2")?;
+    let (manager, manager_version) = setup.get_with_version("/nodes/h1")?;
+    let (swarm, swarm_version) = setup.get_with_version("/swarm")?;
+    setup.expect_no_change(|| {
         for (field, value) in [("Role", "king"), ("Availability", "away")] {
             let mut spec = node["Spec"].clone();
             spec[field] = json!(value);
-            let answer = scene.post(&format!("/nodes/h2/update?{version}"), &spec)?;
-            refused(&answer, 400, &format!("invalid {field}: \"{value}\""))?;
+            let response = setup.post(&format!("/nodes/h2/update?{version}"), &spec)?;
+            expect_api_error(&response, 400, &format!("invalid {field}: \"{value}\""))?;
         }
         let mut spec = manager["Spec"].clone();
         spec["Role"] = json!("worker");
-        let answer = scene.post(&format!("/nodes/h1/update?{manager_version}"), &spec)?;
+        let response = setup.post(&format!("/nodes/h1/update?{manager_version}"), &spec)?;
         let last = "rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm";
-        refused(&answer, 400, last)?;
+        expect_api_error(&response, 400, last)?;
 
         let change = |pointer: &str, value: Value| {
             let mut spec = swarm["Spec"].clone();
             set(&mut spec, pointer, value);
-            scene.post(&format!("/swarm/update?{swarm_version}"), &spec)
+            setup.post(&format!("/swarm/update?{swarm_version}"), &spec)
         };
-        refused(&change("/Name", json!("mine"))?, 400, "swarm spec must be named \"default\"")?;
-        refused(&change("/CAConfig/NodeCertExpiry", json!(1_000))?, 400, &format!("{INVALID}minimum certificate expiry time is: 1h0m0s"))?;
-        refused(
+        expect_api_error(&change("/Name", json!("mine"))?, 400, "swarm spec must be named \"default\"")?;
+        expect_api_error(
+            &change("/CAConfig/NodeCertExpiry", json!(1_000))?,
+            400,
+            &format!("{INVALID}minimum certificate expiry time is: 1h0m0s"),
+        )?;
+        expect_api_error(
             &change("/Dispatcher/HeartbeatPeriod", json!(-1))?,
             400,
             &format!("{INVALID}heartbeat time period cannot be a negative duration"),
@@ -99,15 +103,15 @@ pub(crate) fn bad_node_and_swarm_specs_are_refused(scene: &Scene) -> Result<()> 
 }
 
 /// Checks that the spec is rejected both as a new service and as an update.
-fn is_refused(scene: &Scene, spec: &Value, status: u16, message: &str) -> Result<()> {
-    let (_, version) = scene.versioned("/services/web")?;
-    scene
-        .nothing_changes(|| {
-            refused(&scene.post("/services/create", spec)?, status, message)?;
+fn expect_rejected(setup: &Setup, spec: &Value, status: u16, message: &str) -> Result<()> {
+    let (_, version) = setup.get_with_version("/services/web")?;
+    setup
+        .expect_no_change(|| {
+            expect_api_error(&setup.post("/services/create", spec)?, status, message)?;
             if spec["Name"] == "bad" {
                 let mut spec = spec.clone();
                 spec["Name"] = json!(super::WEB);
-                refused(&scene.post(&format!("/services/web/update?{version}"), &spec)?, status, message)?;
+                expect_api_error(&setup.post(&format!("/services/web/update?{version}"), &spec)?, status, message)?;
             }
             Ok(())
         })
@@ -116,9 +120,9 @@ fn is_refused(scene: &Scene, spec: &Value, status: u16, message: &str) -> Result
 
 /// Sets the value at a JSON pointer and creates missing parent objects.
 fn set(within: &mut Value, pointer: &str, value: Value) {
-    let mut place = within;
+    let mut field = within;
     for name in pointer.trim_start_matches('/').split('/') {
-        place = &mut place[name];
+        field = &mut field[name];
     }
-    *place = value;
+    *field = value;
 }

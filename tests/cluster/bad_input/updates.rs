@@ -5,16 +5,16 @@ use std::thread;
 use anyhow::{Result, anyhow, ensure};
 use serde_json::json;
 use swarm_testkit::{Request, Response, SLEEP};
-use swarm_tests::{SOON, refused, service_spec, text};
+use swarm_tests::{TIMEOUT, expect_api_error, service_spec, text};
 
-use super::Scene;
+use super::Setup;
 
 const OBJECTS: [(&str, &str); 3] = [("service", "/services/web"), ("node", "/nodes/h2"), ("swarm", "/swarm")];
 
-pub(crate) fn a_stale_version_is_refused(scene: &Scene) -> Result<()> {
+pub(crate) fn a_stale_version_is_refused(setup: &Setup) -> Result<()> {
     for (kind, path) in OBJECTS {
-        let (old, version) = scene.versioned(path)?;
-        scene.nothing_changes(|| {
+        let (old, version) = setup.get_with_version(path)?;
+        setup.expect_no_change(|| {
             for (wrong, reason) in [
                 ("", "invalid syntax"),
                 ("abc", "invalid syntax"),
@@ -22,13 +22,13 @@ pub(crate) fn a_stale_version_is_refused(scene: &Scene) -> Result<()> {
                 ("1.0", "invalid syntax"),
                 ("99999999999999999999", "value out of range"),
             ] {
-                let answer = scene.post(&format!("{path}/update?version={wrong}"), &old["Spec"])?;
+                let response = setup.post(&format!("{path}/update?version={wrong}"), &old["Spec"])?;
                 let message = format!("invalid {kind} version '{wrong}': strconv.ParseUint: parsing {wrong:?}: {reason}");
-                refused(&answer, 400, &message)?;
+                expect_api_error(&response, 400, &message)?;
             }
             for wrong in ["0", "1", "18446744073709551615"] {
-                let answer = scene.post(&format!("{path}/update?version={wrong}"), &old["Spec"])?;
-                refused(&answer, 500, text::OUT_OF_SEQUENCE)?;
+                let response = setup.post(&format!("{path}/update?version={wrong}"), &old["Spec"])?;
+                expect_api_error(&response, 500, text::OUT_OF_SEQUENCE)?;
             }
             Ok(())
         })?;
@@ -36,64 +36,68 @@ pub(crate) fn a_stale_version_is_refused(scene: &Scene) -> Result<()> {
         // A version is valid for one update only.
         let mut spec = old["Spec"].clone();
         spec["Labels"] = json!({"touched": "yes"});
-        let answer = scene.post(&format!("{path}/update?{version}"), &spec)?;
-        ensure!(answer.status == 200, "{answer}");
-        let changed = scene.get(path)?.json()?;
+        let response = setup.post(&format!("{path}/update?{version}"), &spec)?;
+        ensure!(response.status == 200, "{response}");
+        let changed = setup.get(path)?.json()?;
         ensure!(changed["Spec"]["Labels"]["touched"] == "yes", "{changed}");
         ensure!(changed["Version"]["Index"].as_u64() > old["Version"]["Index"].as_u64(), "{changed}");
-        scene.nothing_changes(|| {
-            let answer = scene.post(&format!("{path}/update?{version}"), &old["Spec"])?;
-            refused(&answer, 500, text::OUT_OF_SEQUENCE)
+        setup.expect_no_change(|| {
+            let response = setup.post(&format!("{path}/update?{version}"), &old["Spec"])?;
+            expect_api_error(&response, 500, text::OUT_OF_SEQUENCE)
         })?;
     }
     Ok(())
 }
 
-pub(crate) fn of_two_updates_at_once_one_wins(scene: &Scene) -> Result<()> {
+pub(crate) fn of_two_updates_at_once_one_wins(setup: &Setup) -> Result<()> {
     for (_, path) in OBJECTS {
-        let (old, version) = scene.versioned(path)?;
+        let (old, version) = setup.get_with_version(path)?;
         let update = |number: u32| -> Result<Response> {
             let mut spec = old["Spec"].clone();
             spec["Labels"] = json!({"by": number.to_string()});
-            scene.cluster.api(1, &Request::post(&format!("{path}/update?{version}"), &spec))
+            setup.cluster.api(1, &Request::post(&format!("{path}/update?{version}"), &spec))
         };
-        let answers: Vec<Response> = thread::scope(|scope| {
+        let responses: Vec<Response> = thread::scope(|scope| {
             let all = [0, 1, 2, 3].map(|number| scope.spawn(move || update(number)));
             all.into_iter().map(|one| one.join().map_err(|_| anyhow!("an updating thread panicked"))?).collect::<Result<_>>()
         })?;
-        let winner = answers.iter().position(|answer| answer.status == 200);
-        let winner = winner.ok_or_else(|| anyhow!("nobody won: {answers:?}"))?;
-        for (number, answer) in answers.iter().enumerate() {
+        let winner = responses.iter().position(|response| response.status == 200);
+        let winner = winner.ok_or_else(|| anyhow!("no update succeeded: {responses:?}"))?;
+        for (number, response) in responses.iter().enumerate() {
             if number != winner {
-                refused(answer, 500, text::OUT_OF_SEQUENCE)?;
+                expect_api_error(response, 500, text::OUT_OF_SEQUENCE)?;
             }
         }
-        let now = scene.get(path)?.json()?;
+        let now = setup.get(path)?.json()?;
         ensure!(now["Spec"]["Labels"] == json!({"by": winner.to_string()}), "{winner} won: {now}");
     }
     // Changing the labels of a service does not replace its task.
-    scene.cluster.wait_running(super::WEB, 1, SOON)?;
-    ensure!(scene.cluster.tasks(super::WEB)?.len() == 1);
+    setup.cluster.wait_running(super::WEB, 1, TIMEOUT)?;
+    ensure!(setup.cluster.tasks(super::WEB)?.len() == 1);
     Ok(())
 }
 
-pub(crate) fn names_are_kept_and_unique(scene: &Scene) -> Result<()> {
-    let (service, version) = scene.versioned("/services/web")?;
+pub(crate) fn names_are_immutable_and_unique(setup: &Setup) -> Result<()> {
+    let (service, version) = setup.get_with_version("/services/web")?;
     let path = format!("/services/web/update?{version}");
-    scene.nothing_changes(|| {
+    setup.expect_no_change(|| {
         let mut renamed = service["Spec"].clone();
         renamed["Name"] = json!("web2");
         let message = "rpc error: code = Unimplemented desc = renaming services is not supported";
-        refused(&scene.post(&path, &renamed)?, 501, message)?;
+        expect_api_error(&setup.post(&path, &renamed)?, 501, message)?;
 
         let mut global = service["Spec"].clone();
         global["Mode"] = json!({"Global": {}});
         let message = "rpc error: code = Unimplemented desc = service mode change is not allowed";
-        refused(&scene.post(&path, &global)?, 501, message)?;
+        expect_api_error(&setup.post(&path, &global)?, 501, message)?;
 
         let message = "rpc error: code = AlreadyExists desc = name conflicts with an existing object: \
             service web already exists";
-        refused(&scene.post("/services/create", &service_spec("web", SLEEP, 1))?, 409, message)?;
-        refused(&scene.post("/services/create", &service_spec("WEB", SLEEP, 1))?, 409, &message.replace("web already", "WEB already"))
+        expect_api_error(&setup.post("/services/create", &service_spec("web", SLEEP, 1))?, 409, message)?;
+        expect_api_error(
+            &setup.post("/services/create", &service_spec("WEB", SLEEP, 1))?,
+            409,
+            &message.replace("web already", "WEB already"),
+        )
     })
 }

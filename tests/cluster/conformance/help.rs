@@ -9,7 +9,7 @@ use swarm_testkit::{bin_dir, docker_client, run};
 
 const GROUPS: &[&str] = &["swarm", "node", "service", "stack", "secret", "config", "network"];
 /// Docker removed this flag together with its Kubernetes support.
-const GONE: &[&str] = &["--orchestrator"];
+const REMOVED_FLAGS: &[&str] = &["--orchestrator"];
 
 pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
     let ours = bin_dir()?.join("swarm");
@@ -20,7 +20,7 @@ pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
                 let own = flags(&help(&ours, &[group, &command])?);
                 for (flag, form) in flags(&help(&client.path, &[group, &command])?) {
                     // The syntax must match. Descriptions may differ, as they do between docker versions.
-                    if own.get(&flag) != Some(&form) && !GONE.contains(&flag.as_str()) {
+                    if own.get(&flag) != Some(&form) && !REMOVED_FLAGS.contains(&flag.as_str()) {
                         missing.push(format!("{group} {command}: {form:?} of {:?}, ours is {:?}", client.version, own.get(&flag)));
                     }
                 }

@@ -8,31 +8,31 @@ use super::script::Body;
 use super::side::Side;
 
 /// Fields with arbitrary values. Only their presence is compared.
-const ANY: &[&str] = &["PID", "TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey", "UnlockKey"];
+const ARBITRARY_FIELDS: &[&str] = &["PID", "TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey", "UnlockKey"];
 /// Fields that only engines newer than the reference engine have.
-const NEWER: &[&str] = &["EnableIPv4"];
+const NEWER_FIELDS: &[&str] = &["EnableIPv4"];
 
 impl Side {
     /// Normalizes a response body or a command's output.
-    pub(crate) fn body(&self, text: &str) -> Body {
+    pub(crate) fn normalize_body(&self, text: &str) -> Body {
         match serde_json::from_str(text) {
-            Ok(json @ (Value::Array(_) | Value::Object(_))) => Body::Json(self.json(json)),
-            _ => Body::Text(self.text(text)),
+            Ok(json @ (Value::Array(_) | Value::Object(_))) => Body::Json(self.normalize_json(json)),
+            _ => Body::Text(self.normalize_text(text)),
         }
     }
 
     /// Normalizes human-readable output, whose column widths depend on the contents.
-    pub(crate) fn text(&self, text: &str) -> String {
-        let lines = text.lines().map(|line| columns(&self.words(line)));
+    pub(crate) fn normalize_text(&self, text: &str) -> String {
+        let lines = text.lines().map(|line| columns(&self.normalize_words(line)));
         lines.collect::<Vec<_>>().join("\n").trim_end().to_owned()
     }
 
-    fn json(&self, value: Value) -> Value {
+    fn normalize_json(&self, value: Value) -> Value {
         match value {
             Value::String(text) if is_address(&text) => Value::String("<address>".to_owned()),
-            Value::String(text) => Value::String(self.words(&text)),
+            Value::String(text) => Value::String(self.normalize_words(&text)),
             Value::Array(items) => {
-                let mut items: Vec<_> = items.into_iter().map(|item| self.json(item)).collect();
+                let mut items: Vec<_> = items.into_iter().map(|item| self.normalize_json(item)).collect();
                 // The API orders objects by their random ids.
                 if items.iter().all(Value::is_object) {
                     items.sort_by_key(Value::to_string);
@@ -41,29 +41,30 @@ impl Side {
             }
             Value::Object(fields) => {
                 let field = |(name, value): (String, Value)| {
-                    let any = ANY.contains(&name.as_str()) || (name == "Index" && value.as_u64().is_some_and(|index| index > 1));
-                    (self.words(&name), if any { Value::String("<any>".to_owned()) } else { self.json(value) })
+                    let any =
+                        ARBITRARY_FIELDS.contains(&name.as_str()) || (name == "Index" && value.as_u64().is_some_and(|index| index > 1));
+                    (self.normalize_words(&name), if any { Value::String("<any>".to_owned()) } else { self.normalize_json(value) })
                 };
-                Value::Object(fields.into_iter().filter(|(name, _)| !NEWER.contains(&name.as_str())).map(field).collect())
+                Value::Object(fields.into_iter().filter(|(name, _)| !NEWER_FIELDS.contains(&name.as_str())).map(field).collect())
             }
             other => other,
         }
     }
 
-    fn words(&self, text: &str) -> String {
-        let mut normal = String::new();
+    fn normalize_words(&self, text: &str) -> String {
+        let mut normalized = String::new();
         let mut word = String::new();
-        for c in self.hide(&without_times(text)).chars().chain(['\0']) {
+        for c in self.mask_address(&without_times(text)).chars().chain(['\0']) {
             if c.is_ascii_alphanumeric() {
                 word.push(c);
                 continue;
             }
-            normal.push_str(if word == self.hostname() { "$HOST" } else { placeholder(&word).unwrap_or(&word) });
+            normalized.push_str(if word == self.hostname() { "$HOST" } else { placeholder(&word).unwrap_or(&word) });
             word.clear();
-            normal.push(c);
+            normalized.push(c);
         }
-        normal.pop();
-        normal
+        normalized.pop();
+        normalized
     }
 }
 
@@ -86,41 +87,41 @@ fn placeholder(word: &str) -> Option<&'static str> {
 
 /// Replaces timestamps, except the zero time, and relative times such as "3 seconds ago".
 fn without_times(text: &str) -> String {
-    let mut normal = String::new();
+    let mut normalized = String::new();
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         match time_at(rest).filter(|_| !rest.starts_with("0001-01-01")) {
             Some(length) => {
-                normal.push_str("<time>");
+                normalized.push_str("<time>");
                 rest = &rest[length..];
             }
             None => {
-                normal.push(c);
+                normalized.push(c);
                 rest = &rest[c.len_utf8()..];
             }
         }
     }
     for unit in ["second", "seconds", "minute", "minutes"] {
         let ago = format!(" {unit} ago");
-        while let Some(at) = normal.find(&ago) {
-            let before = &normal[..at];
+        while let Some(at) = normalized.find(&ago) {
+            let before = &normalized[..at];
             let words = ["Less than a", "less than a", "About a", "about a"].into_iter().find(|words| before.ends_with(words));
             let start = words.map_or(before.trim_end_matches(|c: char| c.is_ascii_digit()).len(), |words| at - words.len());
-            normal.replace_range(start..at + ago.len(), "<ago>");
+            normalized.replace_range(start..at + ago.len(), "<ago>");
         }
     }
-    normal
+    normalized
 }
 
 /// Returns the length of a leading timestamp: `2006-01-02T15:04:05.999Z` or `2006-01-02 15:04:05.999 +0000 UTC`.
 fn time_at(text: &str) -> Option<usize> {
     const FORM: &[u8] = b"0000-00-00T00:00:00";
-    let is_as = |(form, byte): (&u8, &u8)| match form {
+    let matches_form = |(form, byte): (&u8, &u8)| match form {
         b'0' => byte.is_ascii_digit(),
         b'T' => matches!(byte, b'T' | b' '),
         _ => form == byte,
     };
-    if text.len() < FORM.len() || !FORM.iter().zip(text.as_bytes()).all(is_as) {
+    if text.len() < FORM.len() || !FORM.iter().zip(text.as_bytes()).all(matches_form) {
         return None;
     }
     let rest = text[FORM.len()..].trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());

@@ -6,7 +6,7 @@
 //! - `docker …`: runs a shell command and compares the exit code and both outputs.
 //! - `until STEP => TEXT`: repeats the step until its output contains the text. Nothing is compared.
 //! - `let NAME = STEP => POINTER`: stores part of a JSON response as `$NAME` for later steps of the case.
-//! - `otherwise REASON: STEP`: our result differs on purpose, and must differ.
+//! - `must_differ REASON: STEP`: our result differs on purpose, and must differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use swarm_testkit::{Request, until};
 
 use super::side::Side;
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const UNTIL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The API version that both sides support.
 const VERSION: &str = "/v1.41";
 
@@ -29,24 +29,24 @@ pub(crate) struct Case {
 pub(crate) struct Step {
     /// The source text of the step.
     pub(crate) text: String,
-    kind: Kind,
+    kind: StepKind,
 }
 
-enum Kind {
-    Compared { call: String, otherwise: bool },
-    Until { call: String, wanted: String },
+enum StepKind {
+    Compare { call: String, must_differ: bool },
+    Until { call: String, expected: String },
     Let { name: String, call: String, pointer: String },
 }
 
 /// The normalized result of a step.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum StepResult {
     /// Status and body.
     Http(u16, Body),
     /// Exit code, standard output and standard error.
     Command(Option<i32>, Body, String),
     /// The result of `until` and `let`, which are not compared.
-    Nothing,
+    NotCompared,
     /// The step could not run, which aborts the case.
     Failed(String),
 }
@@ -58,30 +58,30 @@ pub(crate) enum Body {
 }
 
 impl Step {
-    pub(crate) fn is_otherwise(&self) -> bool {
-        matches!(self.kind, Kind::Compared { otherwise: true, .. })
+    pub(crate) fn must_differ(&self) -> bool {
+        matches!(self.kind, StepKind::Compare { must_differ: true, .. })
     }
 
     /// Whether the step changes nothing, so that it can be repeated.
-    pub(crate) fn only_reads(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         const READS: [&str; 7] = ["inspect", "ls", "ps", "info", "version", "services", "logs"];
-        let Kind::Compared { call, .. } = &self.kind else { return false };
+        let StepKind::Compare { call, .. } = &self.kind else { return false };
         call.starts_with("GET ") || call.split_whitespace().take(3).any(|word| READS.contains(&word))
     }
 
     fn read(text: &str) -> Result<Self> {
         let kind = if let Some(rest) = text.strip_prefix("until ") {
-            let (call, wanted) = rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
-            Kind::Until { call: call.to_owned(), wanted: wanted.to_owned() }
+            let (call, expected) = rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
+            StepKind::Until { call: call.to_owned(), expected: expected.to_owned() }
         } else if let Some(rest) = text.strip_prefix("let ") {
             let (name, rest) = rest.split_once(" = ").with_context(|| format!("no \"=\" in {text}"))?;
             let (call, pointer) = rest.rsplit_once(" => ").with_context(|| format!("no \"=>\" in {text}"))?;
-            Kind::Let { name: name.to_owned(), call: call.to_owned(), pointer: pointer.to_owned() }
+            StepKind::Let { name: name.to_owned(), call: call.to_owned(), pointer: pointer.to_owned() }
         } else if let Some(rest) = text.strip_prefix("otherwise ") {
             let (_, call) = rest.split_once(": ").with_context(|| format!("no reason in {text}"))?;
-            Kind::Compared { call: call.to_owned(), otherwise: true }
+            StepKind::Compare { call: call.to_owned(), must_differ: true }
         } else {
-            Kind::Compared { call: text.to_owned(), otherwise: false }
+            StepKind::Compare { call: text.to_owned(), must_differ: false }
         };
         Ok(Self { text: text.to_owned(), kind })
     }
@@ -109,30 +109,34 @@ impl Case {
 }
 
 /// The values that `let` steps stored, by name.
-pub(crate) type Kept = BTreeMap<String, String>;
+pub(crate) type Variables = BTreeMap<String, String>;
 
 /// Runs a step on one side.
-pub(crate) fn run(step: &Step, side: &Side, kept: &mut Kept) -> Answer {
-    try_run(step, side, kept).unwrap_or_else(|error| Answer::Failed(format!("{error:#}")))
+pub(crate) fn run(step: &Step, side: &Side, variables: &mut Variables) -> StepResult {
+    try_run(step, side, variables).unwrap_or_else(|error| StepResult::Failed(format!("{error:#}")))
 }
 
-fn try_run(step: &Step, side: &Side, kept: &mut Kept) -> Result<Answer> {
-    let fill = |text: &str| kept.iter().rev().fold(side.fill_in(text), |text, (name, value)| text.replace(&format!("${name}"), value));
+fn try_run(step: &Step, side: &Side, variables: &mut Variables) -> Result<StepResult> {
+    let fill = |text: &str| {
+        variables.iter().rev().fold(side.expand_variables(text), |text, (name, value)| text.replace(&format!("${name}"), value))
+    };
     match &step.kind {
-        Kind::Compared { call, .. } => Ok(match call_once(&fill(call), side)? {
-            Raw::Http(status, body) => Answer::Http(status, side.body(&body)),
-            Raw::Command(code, stdout, stderr) => Answer::Command(code, side.body(&stdout), side.text(&stderr)),
+        StepKind::Compare { call, .. } => Ok(match call_once(&fill(call), side)? {
+            RawResult::Http(status, body) => StepResult::Http(status, side.normalize_body(&body)),
+            RawResult::Command(code, stdout, stderr) => {
+                StepResult::Command(code, side.normalize_body(&stdout), side.normalize_text(&stderr))
+            }
         }),
-        Kind::Until { call, wanted } => {
-            let (call, wanted) = (fill(call), fill(wanted));
-            until(&call, DEADLINE, || {
+        StepKind::Until { call, expected } => {
+            let (call, expected) = (fill(call), fill(expected));
+            until(&call, UNTIL_TIMEOUT, || {
                 let text = call_once(&call, side)?.into_text();
-                ensure!(text.contains(&wanted), "{text} has no {wanted}");
+                ensure!(text.contains(&expected), "{text} has no {expected}");
                 Ok(())
             })?;
-            Ok(Answer::Nothing)
+            Ok(StepResult::NotCompared)
         }
-        Kind::Let { name, call, pointer } => {
+        StepKind::Let { name, call, pointer } => {
             let text = call_once(&fill(call), side)?.into_text();
             let json: Value = serde_json::from_str(&text).with_context(|| format!("not JSON: {text}"))?;
             let value = match json.pointer(pointer) {
@@ -140,18 +144,18 @@ fn try_run(step: &Step, side: &Side, kept: &mut Kept) -> Result<Answer> {
                 Some(value) => value.to_string(),
                 None => bail!("no {pointer} in {text}"),
             };
-            kept.insert(name.clone(), value);
-            Ok(Answer::Nothing)
+            variables.insert(name.clone(), value);
+            Ok(StepResult::NotCompared)
         }
     }
 }
 
-enum Raw {
+enum RawResult {
     Http(u16, String),
     Command(Option<i32>, String, String),
 }
 
-impl Raw {
+impl RawResult {
     fn into_text(self) -> String {
         match self {
             Self::Http(_, body) => body,
@@ -160,25 +164,25 @@ impl Raw {
     }
 }
 
-fn call_once(call: &str, side: &Side) -> Result<Raw> {
-    let (method, rest) = call.split_once(' ').with_context(|| format!("{call:?} is no step"))?;
+fn call_once(call: &str, side: &Side) -> Result<RawResult> {
+    let (method, rest) = call.split_once(' ').with_context(|| format!("{call:?} is not a step"))?;
     if !matches!(method, "GET" | "POST" | "DELETE" | "HEAD") {
         let output = side.sh(call)?;
-        return Ok(Raw::Command(output.code(), output.stdout, output.stderr));
+        return Ok(RawResult::Command(output.code(), output.stdout, output.stderr));
     }
     let (path, body) = match rest.split_once(" {").filter(|_| method == "POST") {
         Some((path, body)) => (path, Some(format!("{{{body}"))),
         None => (rest, None),
     };
-    let mut request = Request::new(method, &format!("{VERSION}{}", escaped(path)));
+    let mut request = Request::new(method, &format!("{VERSION}{}", escape_path(path)));
     if let Some(body) = body {
         request = request.raw_body("application/json", body.into_bytes());
     }
-    let answer = side.api(&request)?;
-    Ok(Raw::Http(answer.status, answer.text()))
+    let response = side.api(&request)?;
+    Ok(RawResult::Http(response.status, response.text()))
 }
 
-fn escaped(path: &str) -> String {
+fn escape_path(path: &str) -> String {
     let mut escaped = String::new();
     for c in path.chars() {
         if matches!(c, '{' | '}' | '"' | '[' | ']' | ' ') {

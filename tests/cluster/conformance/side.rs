@@ -19,12 +19,12 @@ impl Side {
     }
 
     /// Expands `$IP` and `$HOST`.
-    pub(crate) fn fill_in(&self, text: &str) -> String {
+    pub(crate) fn expand_variables(&self, text: &str) -> String {
         text.replace("$IP", &self.host.ip().to_string()).replace("$HOST", self.host.hostname())
     }
 
     /// Replaces the host's address with `$IP`.
-    pub(crate) fn hide(&self, text: &str) -> String {
+    pub(crate) fn mask_address(&self, text: &str) -> String {
         text.replace(&self.host.ip().to_string(), "$IP")
     }
 

@@ -3,12 +3,12 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, AgentProc, BUSYBOX};
-use swarm_tests::prints;
+use swarm_testkit::{AgentOptions, AgentProcess, BUSYBOX};
+use swarm_tests::expect_stdout;
 
-use super::Scene;
+use super::Setup;
 
-const MAKE: &str = "set -e
+const CREATE_CERTIFICATES: &str = "set -e
 mkdir -p $1; cd $1
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout ca-key.pem -out ca.pem -days 1 -subj /CN=ca
 for name in server client; do
@@ -18,12 +18,12 @@ for name in server client; do
 done";
 
 /// The agent serves only clients with a certificate, and serves them as it does on the unix socket.
-pub(crate) fn tcp_with_tls_serves_those_with_a_certificate(scene: &Scene) -> Result<()> {
-    let host = scene.cluster.host(1);
-    let folder = host.dir().join("tls");
-    let folder = folder.to_str().context("a path that is not UTF-8")?;
-    host.exec("sh", &["-c", MAKE, "make", folder, &host.ip().to_string()])?.ok()?;
-    let file = |name: &str| format!("{folder}/{name}");
+pub(crate) fn tls_requires_a_client_certificate(setup: &Setup) -> Result<()> {
+    let host = setup.cluster.host(1);
+    let directory = host.dir().join("tls");
+    let directory = directory.to_str().context("a path that is not UTF-8")?;
+    host.exec("sh", &["-c", CREATE_CERTIFICATES, "make", directory, &host.ip().to_string()])?.ok()?;
+    let file = |name: &str| format!("{directory}/{name}");
     let address = format!("tcp://{}:2376", host.ip());
     let flags = [
         "--host",
@@ -36,16 +36,16 @@ pub(crate) fn tcp_with_tls_serves_those_with_a_certificate(scene: &Scene) -> Res
         "--tlskey",
         &file("server-key.pem"),
     ];
-    let agent = AgentProc::start(
+    let agent = AgentProcess::start(
         host,
         AgentOptions { name: "with-tls".to_owned(), extra_args: flags.map(str::to_owned).to_vec(), ..AgentOptions::default() },
     )?;
     let (ca, cert, key) = (file("ca.pem"), file("client.pem"), file("client-key.pem"));
     let to = ["--host", &address, "--tlsverify", "--tlscacert", &ca];
     let with = [&to[..], &["--tlscert", &cert, "--tlskey", &key]].concat();
-    let docker = |args: &[&str]| host.exec(&scene.client.path.display().to_string(), args);
-    prints(docker(&[&with[..], &["run", "--rm", BUSYBOX, "echo", "over TLS"]].concat())?, "over TLS")?;
-    prints(docker(&[&with[..], &["info", "--format", "{{.Swarm.LocalNodeState}}"]].concat())?, "inactive")?;
+    let docker = |args: &[&str]| host.exec(&setup.client.path.display().to_string(), args);
+    expect_stdout(docker(&[&with[..], &["run", "--rm", BUSYBOX, "echo", "over TLS"]].concat())?, "over TLS")?;
+    expect_stdout(docker(&[&with[..], &["info", "--format", "{{.Swarm.LocalNodeState}}"]].concat())?, "inactive")?;
 
     let without = docker(&[&to[..], &["ps"]].concat())?;
     ensure!(!without.status.success() && without.stdout.is_empty(), "{without}");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Request, Response};
-use swarm_tests::{LATER, texts_at};
+use swarm_tests::{LONG_TIMEOUT, texts_at};
 
 use super::MANAGERS;
 
@@ -17,12 +17,12 @@ use super::MANAGERS;
 const PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteRecorder {
     acknowledged: Mutex<Vec<(Instant, String)>>,
     stop: AtomicBool,
 }
 
-impl Written {
+impl WriteRecorder {
     /// Writes through one manager until [`Self::stop`] is called.
     pub(crate) fn write(&self, cluster: &Cluster, through: u8, prefix: &str) {
         for number in 0_u64.. {
@@ -31,19 +31,19 @@ impl Written {
             }
             // Each attempt has its own name, because a failed write may still have been committed.
             let name = format!("{prefix}-{through}-{number}");
-            if write_one(cluster, through, &name).is_ok_and(|answer| answer.status == 201) {
-                self.acknowledged.lock().expect("no writer panics").push((Instant::now(), name));
+            if write_one(cluster, through, &name).is_ok_and(|response| response.status == 201) {
+                self.acknowledged.lock().expect("the lock is not poisoned").push((Instant::now(), name));
             }
             thread::sleep(PAUSE);
         }
     }
 
     /// Waits until `count` more writes are acknowledged.
-    pub(crate) fn more(&self, cluster: &Cluster, count: usize) -> Result<()> {
-        let written = || self.acknowledged.lock().expect("no writer panics").len();
-        let wanted = written() + count;
-        cluster.until("more writes", LATER, || {
-            ensure!(written() >= wanted, "{} of {wanted}", written());
+    pub(crate) fn wait_for_more(&self, cluster: &Cluster, count: usize) -> Result<()> {
+        let written = || self.acknowledged.lock().expect("the lock is not poisoned").len();
+        let expected = written() + count;
+        cluster.until("more writes", LONG_TIMEOUT, || {
+            ensure!(written() >= expected, "{} of {expected}", written());
             Ok(())
         })
     }
@@ -54,14 +54,14 @@ impl Written {
 
     /// Returns the longest time between two acknowledged writes, which is the outage that a client sees.
     pub(crate) fn longest_gap(&self) -> Duration {
-        let mut times: Vec<_> = self.acknowledged.lock().expect("no writer panics").iter().map(|(at, _)| *at).collect();
+        let mut times: Vec<_> = self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(at, _)| *at).collect();
         times.sort();
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
     /// The names that were acknowledged.
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        self.acknowledged.lock().expect("no writer panics").iter().map(|(_, name)| name.clone()).collect()
+        self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(_, name)| name.clone()).collect()
     }
 }
 
@@ -70,9 +70,9 @@ pub(crate) fn write_one(cluster: &Cluster, through: u8, name: &str) -> Result<Re
 }
 
 /// Checks that every manager has these writes.
-pub(crate) fn everywhere(cluster: &Cluster, names: &BTreeSet<String>) -> Result<()> {
+pub(crate) fn expect_on_all_managers(cluster: &Cluster, names: &BTreeSet<String>) -> Result<()> {
     for number in 1..=MANAGERS {
-        let found = found(cluster, number)?;
+        let found = config_names(cluster, number)?;
         let lost: Vec<_> = names.difference(&found).collect();
         ensure!(lost.is_empty(), "h{number} does not know writes that were acknowledged: {lost:?}");
     }
@@ -80,8 +80,8 @@ pub(crate) fn everywhere(cluster: &Cluster, names: &BTreeSet<String>) -> Result<
 }
 
 /// Returns the names of the configs on one manager.
-pub(crate) fn found(cluster: &Cluster, number: u8) -> Result<BTreeSet<String>> {
-    let answer = cluster.api(number, &Request::get("/configs"))?;
-    ensure!(answer.status == 200, "{answer}");
-    Ok(texts_at(answer.json()?.as_array().context("not a list")?, "/Spec/Name"))
+pub(crate) fn config_names(cluster: &Cluster, number: u8) -> Result<BTreeSet<String>> {
+    let response = cluster.api(number, &Request::get("/configs"))?;
+    ensure!(response.status == 200, "{response}");
+    Ok(texts_at(response.json()?.as_array().context("not a list")?, "/Spec/Name"))
 }

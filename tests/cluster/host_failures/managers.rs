@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, Request, SLEEP, WEB_1, WEB_2};
-use swarm_tests::services::{create, fields, gone, node_of, remove, service, task_lines, update};
-use swarm_tests::{LATER, SOON, create_service, service_spec, text_at, texts_at};
+use swarm_tests::services::{create, expect_fields, format_tasks, node_id_of, remove, service, update, wait_for_no_containers};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, service_spec, text_at, texts_at};
 
-use super::{boot, lives, moved_away, stays_away, untouched, wait_all_new};
+use super::{boot, expect_no_restarts, expect_no_task_on_node, task_containers_on, wait_for_new_tasks, wait_for_tasks_off_node};
 
 /// Returns the host numbers of the leader and of the other two managers.
 fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
     let nodes = cluster.nodes()?;
     let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true);
-    let leader = leader.with_context(|| format!("nobody leads: {nodes:?}"))?;
+    let leader = leader.with_context(|| format!("there is no leader: {nodes:?}"))?;
     match leader["Description"]["Hostname"].as_str() {
         Some("h1") => Ok((1, [2, 3])),
         Some("h2") => Ok((2, [1, 3])),
@@ -55,9 +55,9 @@ fn write(cluster: &Cluster, hosts: [u8; 2], stop: &AtomicBool) -> (Vec<String>, 
 }
 
 /// Kills the leader under write load. Returns the time until the next write succeeds.
-fn kill_among_writes(cluster: &Cluster, leads: u8, other: u8) -> Result<Duration> {
+fn kill_under_load(cluster: &Cluster, leader_host: u8, other: u8) -> Result<Duration> {
     let more_than = |count: usize| {
-        cluster.until("more writes", LATER, || {
+        cluster.until("more writes", LONG_TIMEOUT, || {
             let found = services(cluster, other)?.len();
             ensure!(found > count, "{found} services");
             Ok(found)
@@ -65,8 +65,9 @@ fn kill_among_writes(cluster: &Cluster, leads: u8, other: u8) -> Result<Duration
     };
     more_than(10)?;
     let start = Instant::now();
-    cluster.agent(leads).manager().context("no manager")?.kill()?;
-    cluster.until("a write under the next leader", LATER, || create_service(cluster, other, &service_spec("first-after", SLEEP, 0)))?;
+    cluster.agent(leader_host).manager().context("no manager")?.kill()?;
+    cluster
+        .until("a write under the next leader", LONG_TIMEOUT, || create_service(cluster, other, &service_spec("first-after", SLEEP, 0)))?;
     let next = start.elapsed();
     let now = services(cluster, other)?.len();
     more_than(now + 10)?;
@@ -75,20 +76,20 @@ fn kill_among_writes(cluster: &Cluster, leads: u8, other: u8) -> Result<Duration
 
 pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name runs --replicas 6 {SLEEP}"))?;
-    cluster.wait_running("runs", 6, SOON)?;
-    let before = lives(cluster, &[1, 2, 3])?;
-    let (leads, others) = leader(cluster)?;
+    cluster.wait_running("runs", 6, TIMEOUT)?;
+    let before = task_containers_on(cluster, [1, 2, 3])?;
+    let (leader_host, others) = leader(cluster)?;
     let stop = AtomicBool::new(false);
     let (written, next) = thread::scope(|scope| {
         let writer = scope.spawn(|| write(cluster, others, &stop));
-        let next = kill_among_writes(cluster, leads, others[0]);
+        let next = kill_under_load(cluster, leader_host, others[0]);
         stop.store(true, Ordering::Relaxed);
         (writer.join(), next)
     });
     let (acknowledged, gap) = written.map_err(|_| anyhow!("the writer panicked"))?;
     let (next, writes) = (next?, acknowledged.len());
     println!("the leader was killed: next write after {next:?}; {writes} writes, longest gap {gap:?}");
-    ensure!(next < SOON, "the next write took {next:?}");
+    ensure!(next < TIMEOUT, "the next write took {next:?}");
     cluster.wait_ready(3, 0)?;
     for number in 1..=3 {
         let found = services(cluster, number)?;
@@ -97,12 +98,12 @@ pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
         ensure!(found.contains("first-after"), "h{number}: {found:?}");
     }
     // No container was restarted on any host, and the manager is back.
-    cluster.wait_running("runs", 6, SOON)?;
-    untouched(cluster, &[1, 2, 3], &before)?;
-    ensure!(cluster.tasks("runs")?.len() == 6, "{}", task_lines(cluster, "runs")?);
+    cluster.wait_running("runs", 6, TIMEOUT)?;
+    expect_no_restarts(cluster, &[1, 2, 3], &before)?;
+    ensure!(cluster.tasks("runs")?.len() == 6, "{}", format_tasks(cluster, "runs")?);
     let managers = cluster.agents().iter().filter(|agent| agent.manager().is_some());
     ensure!(managers.count() == 3, "a manager was not started again");
-    let names = services(cluster, leads)?;
+    let names = services(cluster, leader_host)?;
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     remove(cluster, &names)
 }
@@ -110,11 +111,11 @@ pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
 /// The next leader continues the update, still one slot at a time.
 pub(crate) fn leader_is_killed_in_an_update(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name roll --replicas 6 {WEB_1}"))?;
-    cluster.wait_running("roll", 6, SOON)?;
-    let (leads, _) = leader(cluster)?;
+    cluster.wait_running("roll", 6, TIMEOUT)?;
+    let (leader_host, _) = leader(cluster)?;
     update(cluster, "roll", &format!("--image {WEB_2}"))?;
     let is_new = |task: &Value| task["Spec"]["ContainerSpec"]["Image"] == WEB_2;
-    let few = |least: usize| {
+    let has_new_tasks = |least: usize| {
         let containers = cluster.containers("roll")?.len();
         ensure!((5..=6).contains(&containers), "{containers} containers run");
         let tasks = cluster.running_tasks("roll")?;
@@ -123,71 +124,74 @@ pub(crate) fn leader_is_killed_in_an_update(cluster: &Cluster) -> Result<()> {
     let wait = |least: usize| {
         let start = Instant::now();
         // A wrong number of containers fails at once. API errors during the election are retried.
-        while start.elapsed() < LATER {
-            match few(least) {
+        while start.elapsed() < LONG_TIMEOUT {
+            match has_new_tasks(least) {
                 Ok(true) => return Ok(()),
                 Err(error) if error.to_string().ends_with("containers run") => return Err(error),
                 Ok(false) | Err(_) => {}
             }
         }
-        Err(anyhow!("less than {least} new tasks: {}", task_lines(cluster, "roll")?))
+        Err(anyhow!("less than {least} new tasks: {}", format_tasks(cluster, "roll")?))
     };
     wait(2)?;
-    cluster.agent(leads).manager().context("no manager")?.kill()?;
+    cluster.agent(leader_host).manager().context("no manager")?.kill()?;
     wait(6)?;
-    wait_all_new(cluster, "roll", 6, is_new)?;
-    cluster.until("the end of the update", LATER, || fields(&service(cluster, "roll")?, &json!({"/UpdateStatus/State": "completed"})))?;
+    wait_for_new_tasks(cluster, "roll", 6, is_new)?;
+    cluster.until("the end of the update", LONG_TIMEOUT, || {
+        expect_fields(&service(cluster, "roll")?, &json!({"/UpdateStatus/State": "completed"}))
+    })?;
     let tasks = cluster.tasks("roll")?.len();
-    ensure!(tasks == 12, "some were replaced twice: {}", task_lines(cluster, "roll")?);
+    ensure!(tasks == 12, "some were replaced twice: {}", format_tasks(cluster, "roll")?);
     cluster.wait_ready(3, 0)?;
     remove(cluster, &["roll"])
 }
 
 pub(crate) fn host_is_killed(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name three --replicas 6 {SLEEP}"))?;
-    cluster.wait_running("three", 6, SOON)?;
-    let (leads, others) = leader(cluster)?;
-    let node = node_of(cluster, leads)?;
-    let before = lives(cluster, &others)?;
+    cluster.wait_running("three", 6, TIMEOUT)?;
+    let (leader_host, others) = leader(cluster)?;
+    let node = node_id_of(cluster, leader_host)?;
+    let before = task_containers_on(cluster, others)?;
     let start = Instant::now();
-    cluster.host(leads).kill_all()?;
-    let created = cluster
-        .until("a write without the dead manager", LATER, || create_service(cluster, others[1], &service_spec("two-of-three", SLEEP, 2)))?;
+    cluster.host(leader_host).kill_all()?;
+    let created = cluster.until("a write without the dead manager", LONG_TIMEOUT, || {
+        create_service(cluster, others[1], &service_spec("two-of-three", SLEEP, 2))
+    })?;
     println!("the leader's host was killed: next write after {:?}", start.elapsed());
-    let took = moved_away(cluster, "three", 6, &node, start)?;
+    let took = wait_for_tasks_off_node(cluster, "three", 6, &node, start)?;
     println!("its tasks run elsewhere after {took:?}");
-    cluster.wait_running("two-of-three", 2, SOON)?;
-    untouched(cluster, &others, &before)?;
+    cluster.wait_running("two-of-three", 2, TIMEOUT)?;
+    expect_no_restarts(cluster, &others, &before)?;
     for number in others {
         ensure!(services(cluster, number)?.contains("two-of-three"));
     }
-    cluster.until("what is said of the dead manager", LATER, || {
+    cluster.until("the dead manager reported as unreachable", LONG_TIMEOUT, || {
         let expected = json!({
             "/Status/State": "down",
             "/ManagerStatus/Reachability": "unreachable",
         });
-        let node = cluster.node(leads)?;
+        let node = cluster.node(leader_host)?;
         ensure!(node["ManagerStatus"]["Leader"] != true);
-        fields(&node, &expected)
+        expect_fields(&node, &expected)
     })?;
 
-    boot(cluster, leads)?;
+    boot(cluster, leader_host)?;
     cluster.wait_ready(3, 0)?;
     let path = format!("/services/{created}");
-    let back = cluster.api(leads, &Request::get(&path))?.json()?;
-    fields(&back, &json!({"/Spec/Name": "two-of-three", "/Spec/Mode/Replicated/Replicas": 2}))?;
-    stays_away(cluster, "three", 6, &node)?;
-    let removed = cluster.swarm(leads, &["service", "rm", "three", "two-of-three"])?;
+    let back = cluster.api(leader_host, &Request::get(&path))?.json()?;
+    expect_fields(&back, &json!({"/Spec/Name": "two-of-three", "/Spec/Mode/Replicated/Replicas": 2}))?;
+    expect_no_task_on_node(cluster, "three", 6, &node)?;
+    let removed = cluster.swarm(leader_host, &["service", "rm", "three", "two-of-three"])?;
     removed.ok()?;
-    gone(cluster, &["three", "two-of-three"], SOON)
+    wait_for_no_containers(cluster, &["three", "two-of-three"], TIMEOUT)
 }
 
 /// Acknowledged writes survive on disk, and the containers are recreated.
 pub(crate) fn all_hosts_lose_power(cluster: &Cluster) -> Result<()> {
     let id = create(cluster, &format!("--name dark --replicas 6 --restart-delay 1s {SLEEP}"))?;
     create(cluster, &format!("--name each --mode global --restart-delay 1s {SLEEP}"))?;
-    cluster.wait_running("dark", 6, SOON)?;
-    cluster.wait_running("each", 3, SOON)?;
+    cluster.wait_running("dark", 6, TIMEOUT)?;
+    cluster.wait_running("each", 3, TIMEOUT)?;
     let nodes = texts_at(&cluster.nodes()?, "/ID");
     let last = create_service(cluster, 2, &service_spec("last", SLEEP, 1))?;
     for number in 1..=3 {
@@ -200,9 +204,9 @@ pub(crate) fn all_hosts_lose_power(cluster: &Cluster) -> Result<()> {
     cluster.wait_ready(3, 0)?;
     println!("after power off, all hosts are ready {:?} after the first boot", start.elapsed());
     ensure!(texts_at(&cluster.nodes()?, "/ID") == nodes);
-    cluster.wait_running("dark", 6, LATER)?;
-    cluster.wait_running("each", 3, LATER)?;
-    cluster.wait_running("last", 1, LATER)?;
+    cluster.wait_running("dark", 6, LONG_TIMEOUT)?;
+    cluster.wait_running("each", 3, LONG_TIMEOUT)?;
+    cluster.wait_running("last", 1, LONG_TIMEOUT)?;
     println!("and all tasks run {:?} after it", start.elapsed());
     ensure!(text_at(&service(cluster, "dark")?, "/ID") == Some(id));
     ensure!(text_at(&service(cluster, "last")?, "/ID") == Some(last));

@@ -11,19 +11,19 @@ use swarm_pki::JoinToken;
 use swarm_testkit::{Role, run};
 use swarm_tests::{swarm_info, text_at};
 
-use super::Scene;
+use super::Setup;
 
 const DAY_S: u64 = 86_400;
 
 /// The first and third host are managers, the second is a worker.
-pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
-    let cluster = &scene.cluster;
+pub(crate) fn openssl_accepts_the_certificates(setup: &Setup) -> Result<()> {
+    let cluster = &setup.cluster;
     let cluster_id = text_at(&swarm_info(cluster.agent(1))?, "/Cluster/ID").unwrap_or_default();
     for (number, unit) in [(1, "swarm-manager"), (2, "swarm-worker"), (3, "swarm-manager")] {
         let node = cluster.node(number)?;
         let id = text_at(&node, "/ID").unwrap_or_default();
-        let folder = cluster.agent(number).state_dir().join("certificates");
-        let path = |name: &str| folder.join(name).display().to_string();
+        let directory = cluster.agent(number).state_dir().join("certificates");
+        let path = |name: &str| directory.join(name).display().to_string();
         let (root, cert, key) = (path("swarm-root-ca.crt"), path("swarm-node.crt"), path("swarm-node.key"));
 
         let subject = openssl(&["x509", "-in", &cert, "-noout", "-subject", "-nameopt", "RFC2253"])?;
@@ -51,7 +51,7 @@ pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
         }
 
         // The certificate expires after three months.
-        lasts(&cert, 90 * DAY_S - 600, 90 * DAY_S)?;
+        expect_lifetime(&cert, 90 * DAY_S - 600, 90 * DAY_S)?;
         let own_key = openssl(&["pkey", "-in", &key, "-pubout"])?;
         ensure!(openssl(&["x509", "-in", &cert, "-noout", "-pubkey"])? == own_key, "key and certificate differ");
         ensure!(openssl(&["pkey", "-in", &key, "-noout", "-text"])?.contains("prime256v1"));
@@ -61,7 +61,7 @@ pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
         let subject = openssl(&["x509", "-in", &root, "-noout", "-subject", "-issuer", "-nameopt", "RFC2253"])?;
         ensure!(subject == "subject=CN=swarm-ca\nissuer=CN=swarm-ca", "{subject}");
         // The root is valid for twenty years and is backdated by an hour.
-        lasts(&root, 630_720_000 - 3600 - 600, 630_720_000)?;
+        expect_lifetime(&root, 630_720_000 - 3600 - 600, 630_720_000)?;
 
         // The disk, the tokens and the API all have the same root.
         let pem = fs::read_to_string(&root)?;
@@ -75,13 +75,13 @@ pub(crate) fn openssl_reads_them(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn the_cluster_port_speaks_tls(scene: &Scene) -> Result<()> {
-    let cluster = &scene.cluster;
+pub(crate) fn the_cluster_port_speaks_tls(setup: &Setup) -> Result<()> {
+    let cluster = &setup.cluster;
     let certificates = cluster.agent(2).state_dir().join("certificates");
     let path = |name: &str| certificates.join(name).display().to_string();
     let (root, cert, key) = (path("swarm-root-ca.crt"), path("swarm-node.crt"), path("swarm-node.key"));
     for number in [1, 3] {
-        let remote = scene.remote(number);
+        let remote = setup.remote(number);
         let connect = ["s_client", "-connect", &remote, "-CAfile", &root, "-alpn", "h2", "-verify_return_error"];
         for name in ["swarm-manager", "swarm-ca"] {
             let named = [&connect[..], &["-verify_hostname", name, "-cert", &cert, "-key", &key]].concat();
@@ -104,14 +104,14 @@ fn openssl(args: &[&str]) -> Result<String> {
 }
 
 /// Checks that a certificate expires between `min_s` and `max_s` seconds from now.
-fn lasts(cert: &str, min_s: u64, max_s: u64) -> Result<()> {
+fn expect_lifetime(cert: &str, min_s: u64, max_s: u64) -> Result<()> {
     let ends_within = |seconds: u64| -> Result<bool> {
         let mut command = Command::new("openssl");
         command.args(["x509", "-in", cert, "-noout", "-checkend", &seconds.to_string()]);
         Ok(!run(command)?.status.success())
     };
-    ensure!(!ends_within(min_s)?, "{cert} ends within {min_s} s");
-    ensure!(ends_within(max_s)?, "{cert} does not end within {max_s} s");
+    ensure!(!ends_within(min_s)?, "{cert} expires within {min_s} s");
+    ensure!(ends_within(max_s)?, "{cert} does not expire within {max_s} s");
     Ok(())
 }
 

@@ -5,20 +5,20 @@ use std::fs;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{AgentOptions, AgentProc, Bed, Host, Request, SLEEP, WEB_1, until};
-use swarm_tests::{LATER, SOON, is_outside, node_id, prints, state_files, text_at};
+use swarm_testkit::{AgentOptions, AgentProcess, Host, Request, SLEEP, Testbed, WEB_1, until};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_not_in_swarm, expect_stdout, node_id, state_files, text_at};
 
 /// A port that all agents publish.
-const PUBLISHED: u16 = 18_082;
+const PUBLISHED_PORT: u16 = 18_082;
 
 pub(crate) fn three_agents_are_a_cluster() -> Result<()> {
-    let bed = Bed::up(1)?;
-    let host = bed.host(1);
-    let agents: Vec<AgentProc> = ["one", "two", "three"]
+    let testbed = Testbed::up(1)?;
+    let host = testbed.host(1);
+    let agents: Vec<AgentProcess> = ["one", "two", "three"]
         .into_iter()
         .map(|name| {
             let hostname = Some(format!("node-{name}"));
-            AgentProc::start(host, AgentOptions { name: name.to_owned(), hostname, ..AgentOptions::default() })
+            AgentProcess::start(host, AgentOptions { name: name.to_owned(), hostname, ..AgentOptions::default() })
         })
         .collect::<Result<_>>()?;
     let checked = three_agents(host, &agents);
@@ -28,7 +28,7 @@ pub(crate) fn three_agents_are_a_cluster() -> Result<()> {
     })
 }
 
-fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
+fn three_agents(host: &Host, agents: &[AgentProcess]) -> Result<()> {
     let [one, two, three] = agents else { unreachable!("three agents were started") };
     let fresh = state_files(one)?;
     let address = |port: u16| format!("{}:{port}", host.ip());
@@ -37,11 +37,11 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
     let token = |role: &str| text_at(&swarm, &format!("/JoinTokens/{role}")).context("no token");
     let join = ["join", "--listen-addr", &address(2379), "--advertise-addr", &address(2379), "--token"];
     let manager = two.swarm(&[&join[..], &[&token("Manager")?, &address(2378)]].concat())?;
-    prints(manager, "This node joined a swarm as a manager.")?;
+    expect_stdout(manager, "This node joined a swarm as a manager.")?;
     // A worker does not listen, so it needs no port.
     let worker = three.swarm(&["join", "--token", &token("Worker")?, &address(2378)])?;
-    prints(worker, "This node joined a swarm as a worker.")?;
-    until("three nodes", LATER, || {
+    expect_stdout(worker, "This node joined a swarm as a worker.")?;
+    until("three nodes", LONG_TIMEOUT, || {
         let nodes = two.api(&Request::get("/nodes"))?.json()?;
         let nodes = nodes.as_array().context("not a list")?;
         let ready = nodes.iter().filter(|node| node["Status"]["State"] == "ready");
@@ -57,20 +57,20 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
     });
     let created = two.api(&Request::post("/services/create", &spec))?;
     ensure!(created.status == 201, "{created}");
-    let before = by_node(host, 3)?;
+    let before = containers_by_node(host, 3)?;
     for agent in agents {
         ensure!(before.contains_key(&node_id(agent)?), "{before:?}");
         agent.kill()?;
         agent.start_again()?;
     }
-    let seen = until("three tasks run", LATER, || {
+    let observed = until("three tasks run", LONG_TIMEOUT, || {
         let tasks = one.api(&Request::get("/tasks"))?.json()?;
         let tasks = tasks.as_array().context("not a list")?.clone();
         ensure!(tasks.len() == 3 && tasks.iter().all(|task| task["Status"]["State"] == "running"), "{tasks:?}");
         Ok(tasks)
     })?;
-    ensure!(by_node(host, 3)? == before, "containers changed");
-    for task in &seen {
+    ensure!(containers_by_node(host, 3)? == before, "containers changed");
+    for task in &observed {
         let node = text_at(task, "/NodeID").unwrap_or_default();
         ensure!(task["Status"]["ContainerStatus"]["ContainerID"] == before[&node], "{task}");
     }
@@ -79,30 +79,30 @@ fn three_agents(host: &Host, agents: &[AgentProc]) -> Result<()> {
 
     // An agent that leaves removes only its own containers and networks.
     let gone = node_id(three)?;
-    prints(three.swarm(&["leave"])?, "Node left the swarm.")?;
-    is_outside(three, &fresh)?;
+    expect_stdout(three.swarm(&["leave"])?, "Node left the swarm.")?;
+    expect_not_in_swarm(three, &fresh)?;
     let left = prefixes_on(host)?;
     ensure!(left.len() == 2 && left.is_subset(&prefixes), "networks of {left:?} are left, of {prefixes:?}");
     let mut expected = before;
     expected.remove(&gone);
-    ensure!(by_node(host, 2)? == expected, "containers of others changed");
+    ensure!(containers_by_node(host, 2)? == expected, "containers of others changed");
     Ok(())
 }
 
 /// Puts all agents on the same network and published port, and returns the prefixes of their namespaces.
 ///
 /// Only one agent can have the VXLAN port and the routing mesh. The others log that, and their tasks still run.
-fn networks_do_not_clash(host: &Host, agents: &[AgentProc]) -> Result<BTreeSet<String>> {
+fn networks_do_not_clash(host: &Host, agents: &[AgentProcess]) -> Result<BTreeSet<String>> {
     let one = &agents[0];
     one.api(&Request::post("/networks/create", &json!({"Name": "shared", "Driver": "overlay"})))?.ok()?;
     let spec = json!({
         "Name": "talks",
         "TaskTemplate": {"ContainerSpec": {"Image": WEB_1, "StopGracePeriod": 0}, "Networks": [{"Target": "shared"}]},
         "Mode": {"Global": {}},
-        "EndpointSpec": {"Ports": [{"Protocol": "tcp", "TargetPort": 8080, "PublishedPort": PUBLISHED, "PublishMode": "ingress"}]},
+        "EndpointSpec": {"Ports": [{"Protocol": "tcp", "TargetPort": 8080, "PublishedPort": PUBLISHED_PORT, "PublishMode": "ingress"}]},
     });
     one.api(&Request::post("/services/create", &spec))?.ok()?;
-    let tasks = until("three tasks on one network", LATER, || {
+    let tasks = until("three tasks on one network", LONG_TIMEOUT, || {
         let filters = json!({"service": ["talks"], "desired-state": ["running"]}).to_string();
         let tasks = one.api(&Request::get("/tasks").query("filters", &filters))?.json()?;
         let mut tasks = tasks.as_array().context("not a list")?.clone();
@@ -113,12 +113,12 @@ fn networks_do_not_clash(host: &Host, agents: &[AgentProc]) -> Result<BTreeSet<S
     })?;
     for task in &tasks {
         let container = text_at(task, "/Status/ContainerStatus/ContainerID").context("a container")?;
-        until("names are answered", SOON, || host.docker(&["exec", &container, "nslookup", "tasks.talks"])?.ok())?;
+        until("names resolve", TIMEOUT, || host.docker(&["exec", &container, "nslookup", "tasks.talks"])?.ok())?;
     }
-    until("the one that has the mesh opens the port", SOON, || host.http_get((host.ip(), PUBLISHED), "/")?.ok())?;
+    until("the agent with the routing mesh opens the port", TIMEOUT, || host.http_get((host.ip(), PUBLISHED_PORT), "/")?.ok())?;
     let complaining =
         |what: &str| agents.iter().filter(|agent| fs::read_to_string(agent.log()).is_ok_and(|log| log.contains(what))).count();
-    until("two name what they cannot have", SOON, || {
+    until("two agents log the conflicts", TIMEOUT, || {
         let (device, mesh) = (complaining(" on port 4789: "), complaining("another agent of this host carries the routing mesh"));
         ensure!(device >= 2 && mesh == 2, "{device} name the VXLAN port, {mesh} the mesh");
         Ok(())
@@ -126,7 +126,7 @@ fn networks_do_not_clash(host: &Host, agents: &[AgentProc]) -> Result<BTreeSet<S
     let prefixes = prefixes_on(host)?;
     ensure!(prefixes.len() == 3, "{prefixes:?}");
     one.swarm(&["service", "rm", "talks"])?.ok()?;
-    by_node(host, 3)?;
+    containers_by_node(host, 3)?;
     Ok(prefixes)
 }
 
@@ -137,9 +137,9 @@ fn prefixes_on(host: &Host) -> Result<BTreeSet<String>> {
 }
 
 /// Waits for `count` task containers and returns their ids by node.
-fn by_node(host: &Host, count: usize) -> Result<BTreeMap<String, Value>> {
+fn containers_by_node(host: &Host, count: usize) -> Result<BTreeMap<String, Value>> {
     let filters = json!({"label": ["com.docker.swarm.node.id"]}).to_string();
-    until("containers", SOON, || {
+    until("containers", TIMEOUT, || {
         let list = host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
         let list = list.as_array().context("not a list")?;
         let found: BTreeMap<_, _> = list

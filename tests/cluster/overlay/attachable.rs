@@ -5,57 +5,57 @@ use std::net::Ipv4Addr;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{BUSYBOX, Cluster, Request, WEB_1};
-use swarm_tests::{SOON, text_at};
+use swarm_tests::{TIMEOUT, text_at};
 
-use super::{Place, only, spec};
+use super::{Endpoint, one_endpoint, spec};
 
 /// A subnet with one address besides the gateway.
-const TINY: &str = "10.99.0.0/30";
-const TINY_ONLY: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 2);
+const TINY_SUBNET: &str = "10.99.0.0/30";
+const TINY_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 2);
 
 /// Standalone containers and a task resolve and reach each other across hosts.
 pub(super) fn containers_attach(cluster: &Cluster) -> Result<()> {
-    for (name, subnet) in [("open", "10.98.0.0/24"), ("tiny", TINY)] {
+    for (name, subnet) in [("open", "10.98.0.0/24"), ("tiny", TINY_SUBNET)] {
         let ipam = json!({"Config": [{"Subnet": subnet}]});
         let body = json!({"Name": name, "Driver": "overlay", "Attachable": true, "IPAM": ipam});
-        let answer = cluster.api(1, &Request::post("/networks/create", &body))?;
-        ensure!(answer.status == 201, "{answer}");
+        let response = cluster.api(1, &Request::post("/networks/create", &body))?;
+        ensure!(response.status == 201, "{response}");
     }
     swarm_tests::create_service(cluster, 1, &spec("served", 1, &["open"], &[]))?;
     run(cluster, 2, "on-worker", &["--restart", "always", "--network", "open"])?;
     run(cluster, 1, "on-manager", &["--network", "open", "--ip", "10.98.0.77", "--network-alias", "uno"])?;
-    cluster.wait_running("served", 1, SOON)?;
+    cluster.wait_running("served", 1, TIMEOUT)?;
 
-    let (worker, manager) = (place(cluster, 2, "on-worker")?, place(cluster, 1, "on-manager")?);
+    let (worker, manager) = (container_endpoint(cluster, 2, "on-worker")?, container_endpoint(cluster, 1, "on-manager")?);
     ensure!(manager.addresses == [Ipv4Addr::new(10, 98, 0, 77)], "{manager:?}");
-    let task = only(cluster, "served")?;
+    let task = one_endpoint(cluster, "served")?;
     for from in [&worker, &task] {
         for name in ["on-manager", "uno"] {
             ensure!(look_up(cluster, from, name)?.contains("10.98.0.77"), "{name} from {from:?}");
         }
-        let seen = ask(cluster, from, manager.addresses[0], "/cgi-bin/client")?;
-        ensure!(seen == from.addresses[0].to_string(), "{from:?} was seen as {seen}");
+        let observed = http_get(cluster, from, manager.addresses[0], "/cgi-bin/client")?;
+        ensure!(observed == from.addresses[0].to_string(), "{from:?} was seen as {observed}");
     }
-    ask(cluster, &manager, look_up_address(cluster, &manager, "on-worker")?, "/")?;
-    ask(cluster, &manager, look_up_address(cluster, &manager, "served")?, "/")?;
+    http_get(cluster, &manager, look_up_address(cluster, &manager, "on-worker")?, "/")?;
+    http_get(cluster, &manager, look_up_address(cluster, &manager, "served")?, "/")?;
     on_two_networks(cluster, &manager)
 }
 
 /// Creates a container on one network, connects it to another and then starts it, as Compose does.
-fn on_two_networks(cluster: &Cluster, other: &Place) -> Result<()> {
+fn on_two_networks(cluster: &Cluster, other: &Endpoint) -> Result<()> {
     cluster.docker(3, &["create", "--name", "two", "--network", "open", WEB_1])?.ok()?;
     cluster.docker(3, &["network", "connect", "--alias", "zwei", "tiny", "two"])?.ok()?;
     cluster.docker(3, &["start", "two"])?.ok()?;
-    let two = place(cluster, 3, "two")?;
+    let two = container_endpoint(cluster, 3, "two")?;
     ensure!(two.addresses.len() == 2, "{two:?}");
-    for (name, address) in [("on-manager", other.addresses[0]), ("zwei", TINY_ONLY)] {
+    for (name, address) in [("on-manager", other.addresses[0]), ("zwei", TINY_ADDRESS)] {
         ensure!(look_up_address(cluster, &two, name)? == address, "{name} from a container on two networks");
     }
-    ask(cluster, other, look_up_address(cluster, other, "two")?, "/")?;
+    http_get(cluster, other, look_up_address(cluster, other, "two")?, "/")?;
     cluster.docker(3, &["rm", "--force", "two"])?.ok().map(drop)
 }
 
-pub(super) fn the_others_are_refused(cluster: &Cluster) -> Result<()> {
+pub(super) fn invalid_attachments_are_rejected(cluster: &Cluster) -> Result<()> {
     for number in [1, 2] {
         let refused = cluster.docker(number, &["run", "--rm", "--network", "back", BUSYBOX, "true"])?;
         ensure!(refused.stderr.contains("network back not manually attachable"), "{refused}");
@@ -68,12 +68,12 @@ pub(super) fn the_others_are_refused(cluster: &Cluster) -> Result<()> {
 }
 
 /// A network with one address serves containers in turn, whether they exit, are killed or are disconnected.
-pub(super) fn no_address_is_lost(cluster: &Cluster) -> Result<()> {
-    let id = text_at(&cluster.ask(&Request::get("/networks/tiny"))?, "/Id").context("an id")?;
-    let only = &TINY_ONLY.to_string();
+pub(super) fn no_address_leaks(cluster: &Cluster) -> Result<()> {
+    let id = text_at(&cluster.query(&Request::get("/networks/tiny"))?, "/Id").context("an id")?;
+    let only = &TINY_ADDRESS.to_string();
     cluster.docker(3, &["create", "--name", "idle", "--network", &id, BUSYBOX, "sleep", "600"])?.ok()?;
     for network in ["tiny", &id] {
-        cluster.until("the address is free", SOON, || {
+        cluster.until("the address is free", TIMEOUT, || {
             let shown = cluster.docker(3, &["run", "--rm", "--network", network, BUSYBOX, "ip", "-o", "-4", "address"])?.ok()?;
             ensure!(shown.contains(only), "{shown}");
             Ok(())
@@ -82,16 +82,17 @@ pub(super) fn no_address_is_lost(cluster: &Cluster) -> Result<()> {
     // The network of a container that never ran survives a kill of the agent.
     cluster.agent(3).kill()?;
     cluster.agent(3).start_again()?;
-    cluster.until("a container that was made before starts", SOON, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
-    ensure!(place(cluster, 3, "idle")?.addresses == [TINY_ONLY], "another address");
+    cluster.until("a container that was created earlier starts", TIMEOUT, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
+    ensure!(container_endpoint(cluster, 3, "idle")?.addresses == [TINY_ADDRESS], "another address");
     cluster.docker(3, &["kill", "idle"])?.ok()?;
     cluster.docker(3, &["run", "--detach", "--name", "later", BUSYBOX, "sleep", "600"])?.ok()?;
-    cluster
-        .until("a running container is connected", SOON, || cluster.docker(3, &["network", "connect", "tiny", "later"])?.ok().map(drop))?;
+    cluster.until("a running container is connected", TIMEOUT, || {
+        cluster.docker(3, &["network", "connect", "tiny", "later"])?.ok().map(drop)
+    })?;
     let later = cluster.docker(3, &["exec", "later", "ip", "-o", "-4", "address"])?.ok()?;
     ensure!(later.contains(only), "{later}");
     cluster.docker(3, &["network", "disconnect", "tiny", "later"])?.ok()?;
-    cluster.until("the address is free", SOON, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
+    cluster.until("the address is free", TIMEOUT, || cluster.docker(3, &["start", "idle"])?.ok().map(drop))?;
     cluster.docker(3, &["rm", "--force", "idle", "later"])?.ok()?;
     Ok(())
 }
@@ -99,45 +100,45 @@ pub(super) fn no_address_is_lost(cluster: &Cluster) -> Result<()> {
 /// After agents and a dockerd were killed, the names of running and restarted containers resolve to their current addresses.
 pub(super) fn containers_are_still_attached(cluster: &Cluster) -> Result<()> {
     cluster.docker(2, &["restart", "--time", "0", "on-worker"])?.ok()?;
-    let manager = place(cluster, 1, "on-manager")?;
-    cluster.until("the container is found after its restart", SOON, || {
-        let worker = place(cluster, 2, "on-worker")?;
+    let manager = container_endpoint(cluster, 1, "on-manager")?;
+    cluster.until("the container is found after its restart", TIMEOUT, || {
+        let worker = container_endpoint(cluster, 2, "on-worker")?;
         let found = look_up_address(cluster, &manager, "on-worker")?;
         ensure!(worker.addresses == [found], "{worker:?} is not at {found}");
-        ask(cluster, &manager, found, "/").map(drop)
+        http_get(cluster, &manager, found, "/").map(drop)
     })?;
     // A new name takes effect when the container reconnects.
     cluster.docker(2, &["rename", "on-worker", "renamed"])?.ok()?;
     cluster.docker(2, &["network", "disconnect", "open", "renamed"])?.ok()?;
     cluster.docker(2, &["network", "connect", "open", "renamed"])?.ok()?;
-    cluster.until("the container is found by its new name", SOON, || {
-        ensure!(place(cluster, 2, "renamed")?.addresses == [look_up_address(cluster, &manager, "renamed")?], "not yet");
+    cluster.until("the container is found by its new name", TIMEOUT, || {
+        ensure!(container_endpoint(cluster, 2, "renamed")?.addresses == [look_up_address(cluster, &manager, "renamed")?], "not yet");
         Ok(())
     })?;
     cluster.docker(2, &["rm", "--force", "renamed"])?.ok()?;
-    cluster.until("the name is gone with the container", SOON, || {
+    cluster.until("the name is gone with the container", TIMEOUT, || {
         let is_gone = |name: &str| look_up_address(cluster, &manager, name).is_err();
-        ensure!(is_gone("on-worker") && is_gone("renamed"), "it is still answered");
+        ensure!(is_gone("on-worker") && is_gone("renamed"), "the name still resolves");
         Ok(())
     })?;
     cluster.docker(1, &["rm", "--force", "on-manager"])?.ok()?;
     swarm_tests::remove_service(cluster, 1, "served")?;
     for network in ["open", "tiny"] {
-        cluster.until("the network can go", SOON, || cluster.docker(1, &["network", "rm", network])?.ok().map(drop))?;
+        cluster.until("the network can be removed", TIMEOUT, || cluster.docker(1, &["network", "rm", network])?.ok().map(drop))?;
     }
     Ok(())
 }
 
 /// The container keeps running without the cluster network, which is removed from the host.
-pub(super) fn a_host_that_leaves_takes_its_containers_off(cluster: &Cluster) -> Result<()> {
+pub(super) fn leaving_disconnects_containers(cluster: &Cluster) -> Result<()> {
     cluster.docker(1, &["network", "create", "--driver", "overlay", "--attachable", "last"])?.ok()?;
     run(cluster, 3, "stays", &["--network", "last"])?;
     cluster.swarm(3, &["leave"])?.ok()?;
-    cluster.until("the engine has nothing of the cluster", SOON, || {
+    cluster.until("the engine has nothing of the cluster", TIMEOUT, || {
         let host = cluster.host(3);
-        let shadows = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
+        let engine_networks = host.docker(&["network", "ls", "--quiet", "--filter", "label=com.docker.swarm.network"])?.lines()?;
         let namespaces = host.sh("ls /run/netns")?.lines()?;
-        ensure!(shadows.is_empty() && namespaces.is_empty(), "{shadows:?} {namespaces:?}");
+        ensure!(engine_networks.is_empty() && namespaces.is_empty(), "{engine_networks:?} {namespaces:?}");
         Ok(())
     })?;
     let running = cluster.host(3).docker(&["inspect", "--format", "{{.State.Running}}", "stays"])?.ok()?;
@@ -150,24 +151,24 @@ fn run(cluster: &Cluster, host: u8, name: &str, options: &[&str]) -> Result<()> 
     cluster.docker(host, &arguments)?.ok().map(drop)
 }
 
-fn place(cluster: &Cluster, host: u8, name: &str) -> Result<Place> {
+fn container_endpoint(cluster: &Cluster, host: u8, name: &str) -> Result<Endpoint> {
     let shown = cluster.api(host, &Request::get(&format!("/containers/{name}/json")))?.json()?;
     let networks = shown["NetworkSettings"]["Networks"].as_object().context("networks")?;
     let addresses = networks.values().filter_map(|network| network["IPAddress"].as_str()?.parse().ok()).collect();
-    Ok(Place { host, container: text_at(&shown, "/Id").context("an id")?, addresses, ipv6: vec![] })
+    Ok(Endpoint { host, container: text_at(&shown, "/Id").context("an id")?, addresses, ipv6: vec![] })
 }
 
-fn look_up(cluster: &Cluster, from: &Place, name: &str) -> Result<String> {
+fn look_up(cluster: &Cluster, from: &Endpoint, name: &str) -> Result<String> {
     cluster.host(from.host).docker(&["exec", &from.container, "nslookup", name])?.ok()
 }
 
 /// Resolves a name. The DNS server's own address comes first in the output and is skipped.
-fn look_up_address(cluster: &Cluster, from: &Place, name: &str) -> Result<Ipv4Addr> {
-    let answer = look_up(cluster, from, name)?;
-    let (_, found) = answer.split_once(name).with_context(|| answer.clone())?;
-    found.split_whitespace().find_map(|word| word.parse().ok()).with_context(|| answer.clone())
+fn look_up_address(cluster: &Cluster, from: &Endpoint, name: &str) -> Result<Ipv4Addr> {
+    let response = look_up(cluster, from, name)?;
+    let (_, found) = response.split_once(name).with_context(|| response.clone())?;
+    found.split_whitespace().find_map(|word| word.parse().ok()).with_context(|| response.clone())
 }
 
-fn ask(cluster: &Cluster, from: &Place, address: Ipv4Addr, path: &str) -> Result<String> {
-    super::ask(cluster, from, address.into(), path)
+fn http_get(cluster: &Cluster, from: &Endpoint, address: Ipv4Addr, path: &str) -> Result<String> {
+    super::http_get(cluster, from, address.into(), path)
 }

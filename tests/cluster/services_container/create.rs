@@ -5,7 +5,10 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, HEALTH, Request, SLEEP, run};
-use swarm_tests::services::{Live, create, empty, fields, has_texts, live, mount_at, node_of, remove, replaced, service, update, words};
+use swarm_tests::services::{
+    TaskContainer, create, expect_empty, expect_fields, expect_strings, mount_at, node_id_of, remove, service, update, wait_for_container,
+    wait_for_replacement, words,
+};
 use swarm_tests::text_at;
 
 use super::{HOST, MIB, SECOND};
@@ -43,7 +46,7 @@ pub(crate) fn flags(cluster: &Cluster) -> Result<()> {
     command.args(words(&line)).env("FROM_CLIENT", "client").env("CLIENT_BY_FILE", "client too");
     run(command)?.ok()?;
 
-    let all = live(cluster, "all")?;
+    let all = wait_for_container(cluster, "all")?;
     ensure!(all.host == HOST);
     let config = &all.container["Config"];
     let expected = json!({
@@ -65,27 +68,27 @@ pub(crate) fn flags(cluster: &Cluster) -> Result<()> {
         "/Labels/flag": "",
         "/Labels/tier": null,
     });
-    fields(config, &expected)?;
+    expect_fields(config, &expected)?;
     let env = ["FROM_FILE=file", "TWICE=flag", "FROM_CLIENT=client", "CLIENT_BY_FILE=client too", "EMPTY="];
-    has_texts(&config["Env"], &env, &["TWICE=file", "NOWHERE", "NOWHERE="])?;
-    host_config(&all)?;
+    expect_strings(&config["Env"], &env, &["TWICE=file", "NOWHERE", "NOWHERE="])?;
+    check_host_config(&all)?;
 
     let bind = mount_at(&all.container, "/bind")?;
     ensure!(bind["Source"] == shared.to_string());
     let expected = json!({"/Type": "bind", "/RW": false, "/Propagation": "rslave"});
-    fields(bind, &expected)?;
+    expect_fields(bind, &expected)?;
     let expected = json!({"/Type": "volume", "/Name": "data", "/RW": true});
-    fields(mount_at(&all.container, "/data")?, &expected)?;
+    expect_fields(mount_at(&all.container, "/data")?, &expected)?;
     let volume = cluster.host(HOST).docker_api(&Request::get("/volumes/data"))?;
     let expected = json!({"/Labels": {"owner": "test"}, "/Driver": "local"});
-    fields(&volume.json()?, &expected)?;
+    expect_fields(&volume.json()?, &expected)?;
 
-    swarms_labels(cluster, &all)?;
-    processes_see_it(cluster, &all)?;
+    check_swarm_labels(cluster, &all)?;
+    check_inside_container(cluster, &all)?;
     remove(cluster, &["all"])
 }
 
-fn host_config(all: &Live) -> Result<()> {
+fn check_host_config(all: &TaskContainer) -> Result<()> {
     let config = &all.container["HostConfig"];
     let expected = json!({
         "/GroupAdd": ["extra", "3000"],
@@ -112,13 +115,13 @@ fn host_config(all: &Live) -> Result<()> {
         "/Isolation": "default",
         "/PortBindings": {"80/tcp": [{"HostIp": "", "HostPort": "18080"}]},
     });
-    fields(config, &expected)?;
+    expect_fields(config, &expected)?;
     // The cluster handles reservations and restarts, so the engine gets neither.
-    empty(config, &["/MemoryReservation", "/CpuShares", "/RestartPolicy/Name"])
+    expect_empty(config, &["/MemoryReservation", "/CpuShares", "/RestartPolicy/Name"])
 }
 
 /// Checks the labels and the name by which tools find the containers of a service.
-fn swarms_labels(cluster: &Cluster, all: &Live) -> Result<()> {
+fn check_swarm_labels(cluster: &Cluster, all: &TaskContainer) -> Result<()> {
     let id = text_at(&all.task, "/ID").context("a task without id")?;
     let name = format!("all.1.{id}");
     let labels = &all.container["Config"]["Labels"];
@@ -127,7 +130,7 @@ fn swarms_labels(cluster: &Cluster, all: &Live) -> Result<()> {
     ensure!(label("task") == Some(String::new()));
     ensure!(label("task.id") == Some(id));
     ensure!(label("task.name").as_ref() == Some(&name));
-    ensure!(label("node.id") == Some(node_of(cluster, HOST)?));
+    ensure!(label("node.id") == Some(node_id_of(cluster, HOST)?));
     ensure!(label("service.id") == service);
     ensure!(label("service.name").as_deref() == Some("all"));
     ensure!(all.container["Name"] == format!("/{name}"));
@@ -135,8 +138,8 @@ fn swarms_labels(cluster: &Cluster, all: &Live) -> Result<()> {
 }
 
 /// Checks the effect of the flags from inside the container.
-fn processes_see_it(cluster: &Cluster, all: &Live) -> Result<()> {
-    for (script, wanted) in [
+fn check_inside_container(cluster: &Cluster, all: &TaskContainer) -> Result<()> {
+    for (script, expected) in [
         ("id -u", "1000"),
         ("id -G", "1000 2000 3000"),
         ("pwd", "/tmp"),
@@ -154,7 +157,7 @@ fn processes_see_it(cluster: &Cluster, all: &Live) -> Result<()> {
         ("cat /etc/resolv.conf", "search example.test\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions ndots:2"),
     ] {
         let found = all.exec(cluster, &["sh", "-c", script])?;
-        ensure!(found == wanted, "{script} should print {wanted:?}: {found:?}");
+        ensure!(found == expected, "{script} should print {expected:?}: {found:?}");
     }
     for path in ["/bind/x", "/x"] {
         let touched = all.run(cluster, &["touch", path])?;
@@ -179,15 +182,15 @@ pub(crate) fn more_flags(cluster: &Cluster) -> Result<()> {
         "/HostConfig/Init": false,
         "/HostConfig/LogConfig/Type": "none",
     });
-    fields(&live(cluster, "tty")?.container, &expected)?;
-    let plain = live(cluster, "plain")?;
+    expect_fields(&wait_for_container(cluster, "tty")?.container, &expected)?;
+    let plain = wait_for_container(cluster, "plain")?;
     let expected = json!({
         "/Config/Entrypoint": ["web"],
         "/Config/Healthcheck/Test": ["CMD-SHELL", "test ! -e /tmp/sick"],
         "/HostConfig/LogConfig/Type": "json-file",
     });
-    fields(&plain.container, &expected)?;
-    empty(
+    expect_fields(&plain.container, &expected)?;
+    expect_empty(
         &plain.container,
         &[
             "/Config/User",
@@ -207,21 +210,21 @@ pub(crate) fn stop_signal(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name signal --stop-signal SIGUSR1 {SLEEP}"))?;
     let line = format!("--name stubborn --stop-grace-period 2s --entrypoint 'sleep 1000' {SLEEP}");
     create(cluster, &line)?;
-    for (name, code, said) in [("signal", 0, "stopped by USR1"), ("stubborn", 137, "")] {
-        let before = live(cluster, name)?;
+    for (name, code, printed) in [("signal", 0, "stopped by USR1"), ("stubborn", 137, "")] {
+        let before = wait_for_container(cluster, name)?;
         update(cluster, name, "--force")?;
-        replaced(cluster, name, &before)?;
-        let state = ended(cluster, &before)?;
+        wait_for_replacement(cluster, name, &before)?;
+        let state = container_state(cluster, &before)?;
         ensure!(state["ExitCode"] == code, "{name} ended with {state}");
         let log = cluster.host(before.host).docker(&["logs", &before.id()?])?;
         let log = log.ok()?;
-        ensure!(log.ends_with(said), "{log}");
+        ensure!(log.ends_with(printed), "{log}");
     }
     remove(cluster, &["signal", "stubborn"])
 }
 
 /// Returns the state of an exited container.
-fn ended(cluster: &Cluster, before: &Live) -> Result<Value> {
+fn container_state(cluster: &Cluster, before: &TaskContainer) -> Result<Value> {
     let request = Request::get(&format!("/containers/{}/json", before.id()?));
     let container = cluster.host(before.host).docker_api(&request)?.json()?;
     Ok(container["State"].clone())

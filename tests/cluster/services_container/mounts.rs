@@ -3,8 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Request, SLEEP};
-use swarm_tests::services::{create, fields, live, mount_at, remove, replaced, swarm, task_lines, update, waits_because};
-use swarm_tests::{SOON, text_at};
+use swarm_tests::services::{
+    create, expect_fields, format_tasks, mount_at, remove, swarm, update, wait_for_container, wait_for_pending, wait_for_replacement,
+};
+use swarm_tests::{TIMEOUT, text_at};
 
 use super::HOST;
 
@@ -16,49 +18,49 @@ pub(crate) fn mounts(cluster: &Cluster) -> Result<()> {
          --mount source=ram,target=/again,readonly {SLEEP}"
     );
     create(cluster, &line)?;
-    let volumes = live(cluster, "volumes")?;
+    let volumes = wait_for_container(cluster, "volumes")?;
     let nameless = mount_at(&volumes.container, "/nameless")?;
     let nameless = text_at(nameless, "/Name").with_context(|| format!("no name: {nameless}"))?;
     let ram = host.docker_api(&Request::get("/volumes/ram"))?.json()?;
     let expected = json!({"/Driver": "local", "/Options": {"type": "tmpfs", "device": "tmpfs"}});
-    fields(&ram, &expected)?;
+    expect_fields(&ram, &expected)?;
     let expected = json!({"/Name": "ram", "/RW": false});
-    fields(mount_at(&volumes.container, "/again")?, &expected)?;
+    expect_fields(mount_at(&volumes.container, "/again")?, &expected)?;
     remove(cluster, &["volumes"])?;
-    cluster.until("the end of the nameless volume only", SOON, || {
+    cluster.until("the removal of only the anonymous volume", TIMEOUT, || {
         let gone = host.docker_api(&Request::get(&format!("/volumes/{nameless}")))?;
         ensure!(gone.status == 404, "{gone}");
         let kept = host.docker_api(&Request::get("/volumes/ram"))?;
-        ensure!(kept.status == 200, "a named volume is the user's: {kept}");
+        ensure!(kept.status == 200, "the named volume was removed: {kept}");
         Ok(())
     })
 }
 
 /// Volumes are local: a later task sees the data only on the same host.
-pub(crate) fn kept_data(cluster: &Cluster) -> Result<()> {
+pub(crate) fn volumes_keep_data(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name keeper --constraint node.hostname==h2 --mount source=kept,target=/data {SLEEP}"))?;
-    let first = live(cluster, "keeper")?;
+    let first = wait_for_container(cluster, "keeper")?;
     first.exec(cluster, &["sh", "-c", "echo written >/data/file"])?;
     swarm(cluster, "service update --detach --no-resolve-image --force keeper")?.ok()?;
-    let second = replaced(cluster, "keeper", &first)?;
+    let second = wait_for_replacement(cluster, "keeper", &first)?;
     ensure!(second.exec(cluster, &["cat", "/data/file"])? == "written");
     update(cluster, "keeper", "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3")?;
-    let elsewhere = replaced(cluster, "keeper", &second)?;
+    let elsewhere = wait_for_replacement(cluster, "keeper", &second)?;
     ensure!(elsewhere.host == 3 && elsewhere.exec(cluster, &["ls", "/data"])?.is_empty());
     remove(cluster, &["keeper"])
 }
 
 /// A task with an unsupported mount reports the reason.
-pub(crate) fn impossible(cluster: &Cluster) -> Result<()> {
+pub(crate) fn unsupported_mounts(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name driven --mount source=x,target=/x,volume-driver=nobodys {SLEEP}"))?;
-    waits_because(cluster, "driven", 1, "no suitable node (missing plugin on 3 nodes)")?;
+    wait_for_pending(cluster, "driven", 1, "no suitable node (missing plugin on 3 nodes)")?;
     let line = "--name newer --restart-condition none --mount type=bind,source=/not/there,target=/x,bind-create-src";
     create(cluster, &format!("{line} {SLEEP}"))?;
-    cluster.until("a task that says what its engine lacks, or has the folder", SOON, || {
+    cluster.until("a task that runs or reports the missing API version", TIMEOUT, || {
         let tasks = cluster.tasks("newer")?;
         let status = &tasks.first().context("no task")?["Status"];
-        let told = text_at(status, "/Err").unwrap_or_default().contains("creating the source needs Docker API 1.42");
-        ensure!(told || status["State"] == "running", "{status}");
+        let reported = text_at(status, "/Err").unwrap_or_default().contains("creating the source needs Docker API 1.42");
+        ensure!(reported || status["State"] == "running", "{status}");
         Ok(())
     })?;
     remove(cluster, &["driven", "newer"])
@@ -70,14 +72,14 @@ pub(crate) fn missing_sources(cluster: &Cluster) -> Result<()> {
          --mount type=bind,source=/not/there,target=/bind {SLEEP}"
     );
     create(cluster, &line)?;
-    cluster.until("a task that says what is missing", SOON, || {
+    cluster.until("a task that reports the missing source", TIMEOUT, || {
         let tasks = cluster.tasks("missing")?;
         let task = tasks.first().context("no task")?;
         let rejected = task["Status"]["State"] == "rejected";
-        ensure!(rejected, "{}", task_lines(cluster, "missing")?);
+        ensure!(rejected, "{}", format_tasks(cluster, "missing")?);
         let text = text_at(task, "/Status/Err").unwrap_or_default();
-        let why = "invalid bind mount source, source path not found: /not/there";
-        ensure!(text.contains(why), "{text}");
+        let reason = "invalid bind mount source, source path not found: /not/there";
+        ensure!(text.contains(reason), "{text}");
         Ok(())
     })?;
     remove(cluster, &["missing"])

@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Request, SLEEP};
-use swarm_tests::services::{create, has_texts, inspect, mount_at, remove, swarm};
-use swarm_tests::{SOON, text_at};
+use swarm_tests::services::{create, expect_strings, inspect, mount_at, remove, swarm};
+use swarm_tests::{TIMEOUT, text_at};
 
 use super::HOST;
 
@@ -24,7 +24,7 @@ pub(crate) fn replicated(cluster: &Cluster) -> Result<()> {
     let node_id = text_at(&node, "/ID").context("no node id")?;
     let architecture = "/Description/Platform/Architecture";
     let architecture = text_at(&node, architecture).context("no architecture")?;
-    for task in cluster.wait_running("tpl", 2, SOON)? {
+    for task in cluster.wait_running("tpl", 2, TIMEOUT)? {
         let slot = &task["Slot"];
         let task_id = text_at(&task, "/ID").context("no id")?;
         let found = inspect(cluster, &task)?.container;
@@ -37,7 +37,7 @@ pub(crate) fn replicated(cluster: &Cluster) -> Result<()> {
             "PLAIN=a{b}c".to_owned(),
         ];
         let env = env.each_ref().map(String::as_str);
-        has_texts(&found["Config"]["Env"], &env, &[])?;
+        expect_strings(&found["Config"]["Env"], &env, &[])?;
         let mount = mount_at(&found, &format!("/data/{slot}"))?;
         ensure!(mount["Name"] == format!("tpl-{slot}"), "{mount}");
         let volume = Request::get(&format!("/volumes/tpl-{slot}"));
@@ -50,24 +50,24 @@ pub(crate) fn replicated(cluster: &Cluster) -> Result<()> {
 pub(crate) fn global(cluster: &Cluster) -> Result<()> {
     let line = format!("--name tplg --mode global --hostname {{{{.Node.Hostname}}}} --env SLOT={{{{.Task.Slot}}}} {SLEEP}");
     create(cluster, &line)?;
-    for task in cluster.wait_running("tplg", 3, SOON)? {
+    for task in cluster.wait_running("tplg", 3, TIMEOUT)? {
         let found = inspect(cluster, &task)?;
         let node = text_at(&task, "/NodeID").context("no node")?;
         let config = &found.container["Config"];
         ensure!(config["Hostname"] == format!("h{}", found.host));
-        has_texts(&config["Env"], &[&format!("SLOT={node}")], &[])?;
+        expect_strings(&config["Env"], &[&format!("SLOT={node}")], &[])?;
         let id = text_at(&task, "/ID").context("no id")?;
         ensure!(found.container["Name"] == format!("/tplg.{node}.{id}"));
     }
     remove(cluster, &["tplg"])
 }
 
-pub(crate) fn refused(cluster: &Cluster) -> Result<()> {
+pub(crate) fn invalid_templates(cluster: &Cluster) -> Result<()> {
     for flag in ["--env 'A={{.Nothing}}'", "--hostname '{{.Node.Hostname'", "--env 'A={{.Task.Slot | nope}}'"] {
         let line = format!("service create --detach --no-resolve-image --name bad {flag} {SLEEP}");
         let refused = swarm(cluster, &line)?;
-        let told = refused.stderr.starts_with("Error response from daemon: ");
-        ensure!(refused.code() == Some(1) && told, "{refused}");
+        let reported = refused.stderr.starts_with("Error response from daemon: ");
+        ensure!(refused.code() == Some(1) && reported, "{refused}");
     }
     let found = cluster.api(1, &Request::get("/services/bad"))?;
     ensure!(found.status == 404, "a refused service is there: {found}");

@@ -3,7 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, SLEEP};
-use swarm_tests::services::{Live, create, empty, fails, fields, has_texts, live, mount_at, remove, replaced, service, task_lines, update};
+use swarm_tests::services::{
+    TaskContainer, create, expect_empty, expect_failure, expect_fields, expect_strings, format_tasks, mount_at, remove, service, update,
+    wait_for_container, wait_for_replacement,
+};
 
 use super::{MIB, SECOND};
 
@@ -24,15 +27,15 @@ pub(crate) fn adds_and_removes(cluster: &Cluster) -> Result<()> {
          --health-interval 1s {SLEEP} old"
     );
     create(cluster, &line)?;
-    let before = live(cluster, "upd")?;
+    let before = wait_for_container(cluster, "upd")?;
     ensure!(before.container["Config"]["Cmd"] == json!(["old"]));
-    let after = added(cluster, &before)?;
-    removed(cluster, &after)?;
+    let after = add_settings(cluster, &before)?;
+    remove_settings(cluster, &after)?;
     remove(cluster, &["upd"])
 }
 
 /// Applies every flag that adds or changes a setting, and some that remove one.
-fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
+fn add_settings(cluster: &Cluster, before: &TaskContainer) -> Result<TaskContainer> {
     let flags = "--env-add A=new --env-add C=3 --env-rm B
         --label-add a=new --label-add e=3 --label-rm b
         --container-label-add c=new --container-label-add f=3 --container-label-rm d
@@ -51,10 +54,10 @@ fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
         --tty --init --read-only --oom-score-adj 5
         --constraint-add node.role==worker";
     update(cluster, "upd", flags)?;
-    let after = replaced(cluster, "upd", before)?;
+    let after = wait_for_replacement(cluster, "upd", before)?;
     let container = &after.container;
     let env = &container["Config"]["Env"];
-    has_texts(env, &["A=new", "C=3"], &["A=1", "B=2"])?;
+    expect_strings(env, &["A=new", "C=3"], &["A=1", "B=2"])?;
     let expected = json!({
         "/Config/Labels/c": "new",
         "/Config/Labels/d": null,
@@ -87,9 +90,9 @@ fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
         "/HostConfig/ReadonlyRootfs": true,
         "/HostConfig/OomScoreAdj": 5,
     });
-    fields(container, &expected)?;
+    expect_fields(container, &expected)?;
     let options = &container["HostConfig"]["DnsOptions"];
-    has_texts(options, &["attempts:3", "timeout:1"], &["ndots:1"])?;
+    expect_strings(options, &["attempts:3", "timeout:1"], &["ndots:1"])?;
     let ports = &container["HostConfig"]["PortBindings"];
     let ports = ports.as_object().context("no ports")?;
     ensure!(ports.keys().eq(["81/tcp", "83/tcp"]), "{ports:?}");
@@ -104,12 +107,12 @@ fn added(cluster: &Cluster, before: &Live) -> Result<Live> {
         "/TaskTemplate/Resources/Reservations/MemoryBytes": 20 * MIB,
         "/TaskTemplate/Placement/Constraints": ["node.hostname==h2", "node.role==worker"],
     });
-    fields(&service(cluster, "upd")?["Spec"], &expected)?;
+    expect_fields(&service(cluster, "upd")?["Spec"], &expected)?;
     Ok(after)
 }
 
 /// Removes everything that was added.
-fn removed(cluster: &Cluster, before: &Live) -> Result<()> {
+fn remove_settings(cluster: &Cluster, before: &TaskContainer) -> Result<()> {
     let flags = "--env-rm A --env-rm C --label-rm a --label-rm e
         --container-label-rm c --container-label-rm f --mount-rm /one --mount-rm /three
         --group-rm 100 --group-rm 300 --dns-rm 192.0.2.1 --dns-rm 192.0.2.3
@@ -122,9 +125,9 @@ fn removed(cluster: &Cluster, before: &Live) -> Result<()> {
         --read-only=false --oom-score-adj 0 --constraint-rm node.role==worker
         --log-driver json-file";
     update(cluster, "upd", flags)?;
-    let bare = replaced(cluster, "upd", before)?;
-    has_texts(&bare.container["Config"]["Env"], &[], &["A=new", "C=3"])?;
-    empty(
+    let bare = wait_for_replacement(cluster, "upd", before)?;
+    expect_strings(&bare.container["Config"]["Env"], &[], &["A=new", "C=3"])?;
+    expect_empty(
         &bare.container,
         &[
             "/Config/Labels/c",
@@ -158,7 +161,7 @@ fn removed(cluster: &Cluster, before: &Live) -> Result<()> {
         "/Config/Healthcheck/Test": ["NONE"],
         "/HostConfig/LogConfig/Type": "json-file",
     });
-    fields(&bare.container, &expected)?;
+    expect_fields(&bare.container, &expected)?;
     ensure!(bare.container["Config"]["Hostname"] != "second");
     Ok(())
 }
@@ -166,15 +169,15 @@ fn removed(cluster: &Cluster, before: &Live) -> Result<()> {
 /// Service labels do not affect the container, so the task is not replaced.
 pub(crate) fn labels_of_the_service(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name same {SLEEP}"))?;
-    let before = live(cluster, "same")?;
+    let before = wait_for_container(cluster, "same")?;
     update(cluster, "same", "--label-add a=b --env-rm NEVER_SET")?;
     update(cluster, "same", "--label-rm never-set")?;
-    fields(&service(cluster, "same")?, &json!({"/Spec/Labels": {"a": "b"}}))?;
+    expect_fields(&service(cluster, "same")?, &json!({"/Spec/Labels": {"a": "b"}}))?;
     // The forced update is a barrier: any replacement by the earlier updates would have happened before it.
     update(cluster, "same", "--force")?;
-    replaced(cluster, "same", &before)?;
+    wait_for_replacement(cluster, "same", &before)?;
     let tasks = cluster.tasks("same")?.len();
-    ensure!(tasks == 2, "{}", task_lines(cluster, "same")?);
+    ensure!(tasks == 2, "{}", format_tasks(cluster, "same")?);
     remove(cluster, &["same"])
 }
 
@@ -182,12 +185,12 @@ pub(crate) fn labels_of_the_service(cluster: &Cluster) -> Result<()> {
 pub(crate) fn swap(cluster: &Cluster) -> Result<()> {
     let line = format!("--name swaps --constraint node.hostname==h2 --limit-memory 32m {SLEEP}");
     create(cluster, &line)?;
-    let before = live(cluster, "swaps")?;
+    let before = wait_for_container(cluster, "swaps")?;
     update(cluster, "swaps", "--memory-swap 8m --memory-swappiness 20")?;
-    let after = replaced(cluster, "swaps", &before)?;
+    let after = wait_for_replacement(cluster, "swaps", &before)?;
     let expected = json!({"/MemorySwap": 40 * MIB, "/MemorySwappiness": 20});
-    fields(&after.container["HostConfig"], &expected)?;
-    let why = "memory swap provided, but no memory-limit was set";
-    fails(cluster, "service update --detach --limit-memory 0 swaps", 1, why)?;
+    expect_fields(&after.container["HostConfig"], &expected)?;
+    let reason = "memory swap provided, but no memory-limit was set";
+    expect_failure(cluster, "service update --detach --limit-memory 0 swaps", 1, reason)?;
     remove(cluster, &["swaps"])
 }

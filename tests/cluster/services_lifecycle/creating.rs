@@ -8,17 +8,20 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use swarm_testkit::{Cluster, SLEEP};
-use swarm_tests::services::{create, fails, hostnames, lines, live, remove, said, service, shows, swarm, task_lines, update, words};
-use swarm_tests::{SOON, text_at};
+use swarm_tests::services::{
+    create, expect_failure, expect_lines, format_tasks, hostnames, remove, service, swarm, swarm_lines, swarm_stdout, update,
+    wait_for_container, words,
+};
+use swarm_tests::{TIMEOUT, text_at};
 
-use super::is_spread;
+use super::expect_tasks_per_host;
 
-pub(crate) fn images_of_the_host(cluster: &Cluster) -> Result<()> {
+pub(crate) fn local_images(cluster: &Cluster) -> Result<()> {
     let start = Instant::now();
     let line = format!("service create --detach --name local --replicas 3 {SLEEP}");
     let output = swarm(cluster, &line)?;
     let created = start.elapsed();
-    cluster.wait_running("local", 3, SOON)?;
+    cluster.wait_running("local", 3, TIMEOUT)?;
     let run = start.elapsed();
     println!("an image of the host: created after {created:?}, 3 tasks run after {run:?}");
     let warning = format!(
@@ -34,21 +37,21 @@ pub(crate) fn images_of_the_host(cluster: &Cluster) -> Result<()> {
     let line = format!("service create --detach --no-resolve-image --name short {short}");
     let quiet = swarm(cluster, &line)?;
     ensure!(quiet.status.success() && quiet.stderr.is_empty(), "{quiet}");
-    let container = live(cluster, "short")?.container;
+    let container = wait_for_container(cluster, "short")?.container;
     ensure!(container["Config"]["Image"] == SLEEP);
     remove(cluster, &["local", "short"])
 }
 
 pub(crate) fn progress(cluster: &Cluster) -> Result<()> {
     let line = format!("service create --no-resolve-image --name shown --replicas 2 {SLEEP}");
-    let shown = lines(cluster, &line)?;
+    let shown = swarm_lines(cluster, &line)?;
     ensure!(cluster.running_tasks("shown")?.len() == 2, "it ended early");
     let id = text_at(&service(cluster, "shown")?, "/ID").context("no id")?;
     ensure!(shown.first() == Some(&id), "{shown:?}");
     let overall = |done: u8| format!("overall progress: {done} out of 2 tasks");
     ensure!(shown.get(1) == Some(&overall(0)), "{shown:?}");
     let all = shown.iter().position(|line| *line == overall(2));
-    let rest = &shown[all.context("not all tasks are told")? + 1..];
+    let rest = &shown[all.context("the progress never shows all tasks")? + 1..];
     let [waits @ .., last] = rest else { anyhow::bail!("nothing was verified: {shown:?}") };
     let tail = " seconds to verify that tasks are stable...";
     let is_wait = |line: &String| line.starts_with("verify: Waiting ") && line.ends_with(tail);
@@ -61,7 +64,7 @@ pub(crate) fn progress(cluster: &Cluster) -> Result<()> {
 pub(crate) fn quiet(cluster: &Cluster) -> Result<()> {
     let start = Instant::now();
     let line = format!("service create --quiet --no-resolve-image --name quiet {SLEEP}");
-    let id = said(cluster, &line)?;
+    let id = swarm_stdout(cluster, &line)?;
     ensure!(id.len() == 25, "should print the id only: {id}");
     ensure!(cluster.running_tasks("quiet")?.len() == 1, "it ended early");
     ensure!(start.elapsed() >= Duration::from_secs(5), "not verified");
@@ -69,17 +72,17 @@ pub(crate) fn quiet(cluster: &Cluster) -> Result<()> {
 }
 
 /// The progress shows the reason. Interrupting the client does not affect the service.
-pub(crate) fn progress_of_what_cannot_run(cluster: &Cluster) -> Result<()> {
+pub(crate) fn progress_of_a_pending_task(cluster: &Cluster) -> Result<()> {
     let line = format!("service create --no-resolve-image --name stuck --constraint node.hostname==none {SLEEP}");
-    let folder = cluster.host(1).dir();
-    let log = folder.join("stuck.out");
+    let directory = cluster.host(1).dir();
+    let log = directory.join("stuck.out");
     let mut command = cluster.agent(1).swarm_command()?;
-    command.args(words(&line)).stdin(Stdio::null()).stdout(File::create(&log)?).stderr(File::create(folder.join("stuck.err"))?);
+    command.args(words(&line)).stdin(Stdio::null()).stdout(File::create(&log)?).stderr(File::create(directory.join("stuck.err"))?);
     let mut child = command.spawn()?;
-    let why = "1/1: no suitable node (scheduling constraints not satisfied on 3 nodes)";
-    let shown = cluster.until("the reason in the progress", SOON, || {
+    let reason = "1/1: no suitable node (scheduling constraints not satisfied on 3 nodes)";
+    let shown = cluster.until("the reason in the progress", TIMEOUT, || {
         let text = fs::read_to_string(&log)?;
-        ensure!(text.contains(why), "{text}");
+        ensure!(text.contains(reason), "{text}");
         Ok(())
     });
     let mut processes = cluster.host(1).processes().into_iter();
@@ -97,34 +100,34 @@ pub(crate) fn progress_of_what_cannot_run(cluster: &Cluster) -> Result<()> {
 
 pub(crate) fn global(cluster: &Cluster) -> Result<()> {
     let line = format!("service create --no-resolve-image --name each --mode global {SLEEP}");
-    let shown = lines(cluster, &line)?;
+    let shown = swarm_lines(cluster, &line)?;
     let all = "overall progress: 3 out of 3 tasks".to_owned();
     ensure!(shown.contains(&all), "{shown:?}");
-    let tasks = cluster.wait_running("each", 3, SOON)?;
-    is_spread(cluster, "each", &[("h1", 1), ("h2", 1), ("h3", 1)])?;
+    let tasks = cluster.wait_running("each", 3, TIMEOUT)?;
+    expect_tasks_per_host(cluster, "each", &[("h1", 1), ("h2", 1), ("h3", 1)])?;
     let slots = tasks.iter().filter(|task| !task["Slot"].is_null());
-    ensure!(slots.count() == 0, "{}", task_lines(cluster, "each")?);
+    ensure!(slots.count() == 0, "{}", format_tasks(cluster, "each")?);
     let ls = "service ls --filter name=each --format '{{.Mode}} {{.Replicas}}'";
-    shows(cluster, ls, &["global 3/3"])?;
-    let names = lines(cluster, "service ps --format {{.Name}} each")?;
-    let wanted = hostnames(cluster)?.into_keys();
-    let wanted: BTreeSet<_> = wanted.map(|id| format!("each.{id}")).collect();
-    ensure!(BTreeSet::from_iter(names) == wanted);
-    let why = "scale can only be used with replicated or replicated-job mode";
-    fails(cluster, "service scale --detach each=2", 1, why)?;
-    let why = "replicas can only be used with replicated";
-    fails(cluster, "service update --detach --replicas 2 each", 1, why)?;
+    expect_lines(cluster, ls, &["global 3/3"])?;
+    let names = swarm_lines(cluster, "service ps --format {{.Name}} each")?;
+    let expected = hostnames(cluster)?.into_keys();
+    let expected: BTreeSet<_> = expected.map(|id| format!("each.{id}")).collect();
+    ensure!(BTreeSet::from_iter(names) == expected);
+    let reason = "scale can only be used with replicated or replicated-job mode";
+    expect_failure(cluster, "service scale --detach each=2", 1, reason)?;
+    let reason = "replicas can only be used with replicated";
+    expect_failure(cluster, "service update --detach --replicas 2 each", 1, reason)?;
     // A new constraint removes the tasks from the nodes that do not match.
     update(cluster, "each", "--constraint-add node.role==worker")?;
-    cluster.wait_running("each", 2, SOON)?;
-    is_spread(cluster, "each", &[("h2", 1), ("h3", 1)])?;
+    cluster.wait_running("each", 2, TIMEOUT)?;
+    expect_tasks_per_host(cluster, "each", &[("h2", 1), ("h3", 1)])?;
     remove(cluster, &["each"])
 }
 
 /// Creates a service on `h2` and waits for its tasks.
-pub(crate) fn on_h2(cluster: &Cluster, name: &str, replicas: usize, more: &str) -> Result<String> {
+pub(crate) fn create_on_h2(cluster: &Cluster, name: &str, replicas: usize, more: &str) -> Result<String> {
     let line = format!("--name {name} --replicas {replicas} --constraint node.hostname==h2 {more} {SLEEP}");
     let id = create(cluster, &line)?;
-    cluster.wait_running(name, replicas, SOON)?;
+    cluster.wait_running(name, replicas, TIMEOUT)?;
     Ok(id)
 }

@@ -3,10 +3,12 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Cluster, SLEEP, WEB_1};
-use swarm_tests::services::{create, fails, fields, lines, node_of, remove, said, service, shows, swarm, task_lines};
-use swarm_tests::{SOON, says, text_at};
+use swarm_tests::services::{
+    create, expect_failure, expect_fields, expect_lines, format_tasks, node_id_of, remove, service, swarm, swarm_lines, swarm_stdout,
+};
+use swarm_tests::{TIMEOUT, expect_stderr, text_at};
 
-use super::creating::on_h2;
+use super::creating::create_on_h2;
 
 /// Splits a table into cells at the columns where the headings start.
 fn cells(table: &[String], headings: &[&str]) -> Result<Vec<Vec<String>>> {
@@ -35,56 +37,56 @@ fn cells(table: &[String], headings: &[&str]) -> Result<Vec<Vec<String>>> {
 pub(crate) fn table_of_services(cluster: &Cluster) -> Result<()> {
     let ids = [
         create(cluster, &format!("--name a --replicas 0 {WEB_1}"))?,
-        on_h2(cluster, "b9", 2, "")?,
+        create_on_h2(cluster, "b9", 2, "")?,
         create(cluster, &format!("--name b10 --mode global {WEB_1}"))?,
     ];
-    cluster.wait_running("b10", 3, SOON)?;
+    cluster.wait_running("b10", 3, TIMEOUT)?;
     let headings = ["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS"];
-    let rows = cells(&lines(cluster, "service ls")?, &headings)?;
+    let rows = cells(&swarm_lines(cluster, "service ls")?, &headings)?;
     // Natural order: 9 comes before 10.
-    let wanted = [
+    let expected = [
         [&ids[0][..12], "a", "replicated", "0/0", WEB_1, ""],
         [&ids[1][..12], "b9", "replicated", "2/2", SLEEP, ""],
         [&ids[2][..12], "b10", "global", "3/3", WEB_1, ""],
     ];
-    ensure!(rows == wanted, "{rows:?}");
+    ensure!(rows == expected, "{rows:?}");
     remove(cluster, &["a", "b9", "b10"])
 }
 
 pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
-    let id = on_h2(cluster, "slots", 2, "--restart-delay 0s")?;
+    let id = create_on_h2(cluster, "slots", 2, "--restart-delay 0s")?;
     create(cluster, &format!("--name none --replicas 0 {SLEEP}"))?;
     let tasks = cluster.running_tasks("slots")?;
     let first = tasks.iter().find(|task| task["Slot"] == 1);
     let first = first.context("no slot 1")?;
     let container = text_at(first, "/Status/ContainerStatus/ContainerID").context("no container")?;
     cluster.host(2).docker(&["kill", &container])?.ok()?;
-    cluster.until("a successor", SOON, || {
+    cluster.until("a successor", TIMEOUT, || {
         let tasks = cluster.running_tasks("slots")?;
         let is_new = tasks.iter().all(|task| task["ID"] != first["ID"]);
-        ensure!(tasks.len() == 2 && is_new, "{}", task_lines(cluster, "slots")?);
+        ensure!(tasks.len() == 2 && is_new, "{}", format_tasks(cluster, "slots")?);
         Ok(())
     })?;
     let headings = ["ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS"];
-    let rows = cells(&lines(cluster, "service ps slots")?, &headings)?;
+    let rows = cells(&swarm_lines(cluster, "service ps slots")?, &headings)?;
     // A finished task is listed below its replacement.
-    let wanted = [
+    let expected = [
         ["slots.1", "Running", "Running ", ""],
         ["\\_ slots.1", "Shutdown", "Failed ", "\"task: non-zero exit (137)\""],
         ["slots.2", "Running", "Running ", ""],
     ];
-    ensure!(rows.len() == wanted.len(), "{rows:?}");
-    for (row, [name, desired, current, error]) in rows.iter().zip(wanted) {
+    ensure!(rows.len() == expected.len(), "{rows:?}");
+    for (row, [name, desired, current, error]) in rows.iter().zip(expected) {
         let same = row[0].len() == 12 && row[1] == name && row[4] == desired && row[6] == error;
         let there = row[2] == SLEEP && row[3] == "h2" && row[7].is_empty();
         let timed = row[5].starts_with(current) && row[5].ends_with(" ago");
         ensure!(same && there && timed, "{row:?}");
     }
-    let node = node_of(cluster, 2)?;
+    let node = node_id_of(cluster, 2)?;
     let line = "service ps --no-trunc --no-resolve --format '{{.Name}} {{.Node}}' slots";
     let row = |slot: u8| format!("{id}.{slot} {node}");
-    shows(cluster, line, &[&row(1), &row(1), &row(2)])?;
-    let quiet = lines(cluster, "service ps -q slots")?;
+    expect_lines(cluster, line, &[&row(1), &row(1), &row(2)])?;
+    let quiet = swarm_lines(cluster, "service ps -q slots")?;
     let full = quiet.iter().filter(|id| id.len() == 25).count();
     ensure!(quiet.len() == 3 && full == 3, "{quiet:?}");
     // Unknown services are reported after the output for the others.
@@ -92,34 +94,34 @@ pub(crate) fn table_of_tasks(cluster: &Cluster) -> Result<()> {
     ensure!(some.stdout == "slots.1\nslots.1\nslots.2\n", "{some}");
     ensure!(some.code() == Some(1) && some.stderr == "no such service: nothing\n", "{some}");
     let missing = swarm(cluster, "service ps nothing")?;
-    says(&missing, 1, "no such service: nothing")?;
+    expect_stderr(&missing, 1, "no such service: nothing")?;
     remove(cluster, &["slots", "none"])
 }
 
 pub(crate) fn formats(cluster: &Cluster) -> Result<()> {
-    let id = on_h2(cluster, "front", 2, "")?;
+    let id = create_on_h2(cluster, "front", 2, "")?;
     let of_front = "--filter name=front --format";
     let line = format!("service ls {of_front} '{{{{.Name}}}}:\\t{{{{.Replicas}}}} {{{{upper .Mode}}}}'");
-    shows(cluster, &line, &["front:\t2/2 REPLICATED"])?;
+    expect_lines(cluster, &line, &["front:\t2/2 REPLICATED"])?;
     let line = format!("service ls {of_front} 'table {{{{.Name}}}}\\t{{{{.Image}}}}'");
-    shows(cluster, &line, &["NAME      IMAGE", &format!("front     {SLEEP}")])?;
-    shows(cluster, "service ls -q --filter name=front", &[&id[..12]])?;
+    expect_lines(cluster, &line, &["NAME      IMAGE", &format!("front     {SLEEP}")])?;
+    expect_lines(cluster, "service ls -q --filter name=front", &[&id[..12]])?;
     let row = swarm(cluster, &format!("service ls {of_front} json"))?.json()?;
-    let wanted = json!({
+    let expected = json!({
         "ID": id[..12], "Image": SLEEP, "Mode": "replicated", "Name": "front", "Ports": "",
         "Replicas": "2/2",
     });
-    ensure!(row == wanted, "{row}");
+    ensure!(row == expected, "{row}");
     let line = "service ps --format json --filter name=front.1 front";
     let row = swarm(cluster, line)?.json()?;
-    let wanted = json!({
+    let expected = json!({
         "/Name": "front.1", "/Node": "h2", "/DesiredState": "Running", "/Error": "", "/Ports": "",
         "/Image": SLEEP,
     });
-    fields(&row, &wanted)?;
+    expect_fields(&row, &expected)?;
     let broken = "template parsing error: ";
-    fails(cluster, "service ls --format {{.Nope", 1, broken)?;
-    fails(cluster, "service ps --format {{.Nope front", 1, broken)?;
+    expect_failure(cluster, "service ls --format {{.Nope", 1, broken)?;
+    expect_failure(cluster, "service ps --format {{.Nope front", 1, broken)?;
     remove(cluster, &["front"])
 }
 
@@ -127,7 +129,7 @@ pub(crate) fn filters_of_services(cluster: &Cluster) -> Result<()> {
     let id = create(cluster, &format!("--name front --label tier=web --replicas 0 {SLEEP}"))?;
     let line = format!("--name frost --label tier=db --mode global {SLEEP}");
     create(cluster, &line)?;
-    for (filters, wanted) in [
+    for (filters, expected) in [
         ("name=fro", &["front", "frost"][..]),
         ("name=front", &["front"]),
         ("name=ront", &[]),
@@ -139,19 +141,19 @@ pub(crate) fn filters_of_services(cluster: &Cluster) -> Result<()> {
         (&format!("id={}", &id[..8]), &["front"]),
     ] {
         let line = format!("service ls --format {{{{.Name}}}} --filter {filters}");
-        shows(cluster, &line, wanted)?;
+        expect_lines(cluster, &line, expected)?;
     }
     let refused = "Error response from daemon: invalid filter 'nope'";
-    fails(cluster, "service ls --filter nope=1", 1, refused)?;
+    expect_failure(cluster, "service ls --filter nope=1", 1, refused)?;
     let refused = "bad format of filter (expected name=value)";
-    fails(cluster, "service ls --filter name", 125, refused)?;
+    expect_failure(cluster, "service ls --filter name", 125, refused)?;
     remove(cluster, &["front", "frost"])
 }
 
 pub(crate) fn filters_of_tasks(cluster: &Cluster) -> Result<()> {
-    on_h2(cluster, "front", 2, "")?;
-    let second = lines(cluster, "service ps -q front")?.swap_remove(1);
-    for (filter, wanted) in [
+    create_on_h2(cluster, "front", 2, "")?;
+    let second = swarm_lines(cluster, "service ps -q front")?.swap_remove(1);
+    for (filter, expected) in [
         ("node=h2", &["front.1 h2", "front.2 h2"][..]),
         ("node=self", &[]),
         ("name=front.2", &["front.2 h2"]),
@@ -160,7 +162,7 @@ pub(crate) fn filters_of_tasks(cluster: &Cluster) -> Result<()> {
         (&format!("id={second}"), &["front.2 h2"]),
     ] {
         let line = format!("service ps --format '{{{{.Name}}}} {{{{.Node}}}}' --filter {filter} front");
-        shows(cluster, &line, wanted)?;
+        expect_lines(cluster, &line, expected)?;
     }
     remove(cluster, &["front"])
 }
@@ -168,21 +170,21 @@ pub(crate) fn filters_of_tasks(cluster: &Cluster) -> Result<()> {
 pub(crate) fn names(cluster: &Cluster) -> Result<()> {
     let id = create(cluster, &format!("--name known --replicas 0 {SLEEP}"))?;
     for word in ["known", &id, &id[..10]] {
-        shows(cluster, &format!("service inspect --format {{{{.ID}}}} {word}"), &[&id])?;
+        expect_lines(cluster, &format!("service inspect --format {{{{.ID}}}} {word}"), &[&id])?;
         let line = format!("service update --detach --label-add by={word} {word}");
-        shows(cluster, &line, &[word])?;
-        said(cluster, &format!("service ps {word}"))?;
+        expect_lines(cluster, &line, &[word])?;
+        swarm_stdout(cluster, &format!("service ps {word}"))?;
     }
     let line = format!("service create --detach --no-resolve-image --name known {SLEEP}");
     let taken = "Error response from daemon: rpc error: code = AlreadyExists desc = name conflicts \
                  with an existing object: service known already exists";
-    says(&swarm(cluster, &line)?, 1, taken)?;
+    expect_stderr(&swarm(cluster, &line)?, 1, taken)?;
     // A service without a name gets a generated one.
     let unnamed = create(cluster, &format!("--replicas 0 {SLEEP}"))?;
     let name = text_at(&service(cluster, &unnamed)?, "/Spec/Name").context("no name")?;
     let is_plain = |part: &str| part.chars().all(|c| c.is_ascii_lowercase());
-    let said = name.split_once('_').is_some_and(|(a, b)| is_plain(a) && is_plain(b));
-    ensure!(said, "{name}");
+    let is_generated = name.split_once('_').is_some_and(|(a, b)| is_plain(a) && is_plain(b));
+    ensure!(is_generated, "{name}");
     // An unknown service does not prevent the others from being shown or removed.
     let some = swarm(cluster, "service inspect nothing known")?;
     ensure!(some.code() == Some(1) && some.stdout.contains(&id), "{some}");
@@ -200,7 +202,7 @@ pub(crate) fn inspect(cluster: &Cluster) -> Result<()> {
          --restart-max-attempts 4 {SLEEP} an arg"
     );
     let id = create(cluster, &line)?;
-    let text = said(cluster, "service inspect look")?;
+    let text = swarm_stdout(cluster, "service inspect look")?;
     ensure!(text.starts_with("[\n    {\n        \"ID\": "), "{text}");
     let all: Value = serde_json::from_str(&text)?;
     let expected = json!({
@@ -219,10 +221,10 @@ pub(crate) fn inspect(cluster: &Cluster) -> Result<()> {
         "/Spec/UpdateConfig/Order": "stop-first",
         "/Spec/EndpointSpec/Mode": "vip",
     });
-    fields(&all[0], &expected)?;
+    expect_fields(&all[0], &expected)?;
     ensure!(all[0]["ID"] == id.as_str());
     ensure!(all[0]["Version"]["Index"].as_u64() > Some(0));
-    let pretty = said(cluster, "service inspect --pretty look")?;
+    let pretty = swarm_stdout(cluster, "service inspect --pretty look")?;
     for line in [
         &format!("ID:\t\t{id}"),
         "Name:\t\tlook",
@@ -243,8 +245,8 @@ pub(crate) fn inspect(cluster: &Cluster) -> Result<()> {
         ensure!(shown, "{line:?} is missing:\n{pretty}");
     }
     let both = swarm(cluster, "service inspect --pretty --format {{.ID}} look")?;
-    says(&both, 1, "--format is incompatible with human friendly format")?;
+    expect_stderr(&both, 1, "--format is incompatible with human friendly format")?;
     let line = "service inspect --format '{{json .Spec.Labels}}' look";
-    shows(cluster, line, &["{\"a\":\"b\"}"])?;
+    expect_lines(cluster, line, &["{\"a\":\"b\"}"])?;
     remove(cluster, &["look"])
 }

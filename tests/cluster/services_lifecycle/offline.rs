@@ -6,20 +6,20 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{AgentOptions, AgentProc, BUSYBOX, Bed, Host, until};
-use swarm_tests::SOON;
+use swarm_testkit::{AgentOptions, AgentProcess, BUSYBOX, Host, Testbed, until};
+use swarm_tests::TIMEOUT;
 use swarm_tests::services::words;
 
 /// Engines use plain HTTP for a registry on the loopback address.
 const IMAGE: &str = "127.0.0.1:5000/offline:1";
 
 /// An empty web server on the host's loopback address that logs each request.
-struct FalseRegistry {
+struct FakeRegistry {
     server: Child,
     log: PathBuf,
 }
 
-impl FalseRegistry {
+impl FakeRegistry {
     fn start(host: &Host) -> Result<Self> {
         let log = host.dir().join("registry.requests");
         let nothing = host.dir().join("nothing");
@@ -32,16 +32,16 @@ impl FalseRegistry {
             .stdout(Stdio::null())
             .stderr(File::create(&log)?)
             .spawn()?;
-        until("the false registry", SOON, || host.connect(([127, 0, 0, 1], 5000), Duration::from_secs(1)))?;
+        until("the fake registry", TIMEOUT, || host.connect(([127, 0, 0, 1], 5000), Duration::from_secs(1)))?;
         Ok(Self { server, log })
     }
 
-    fn was_asked(&self) -> Result<bool> {
+    fn was_contacted(&self) -> Result<bool> {
         Ok(fs::read_to_string(&self.log)?.contains("/v2/"))
     }
 }
 
-impl Drop for FalseRegistry {
+impl Drop for FakeRegistry {
     fn drop(&mut self) {
         // Errors do not matter, because the server exits with the testbed.
         drop(self.server.kill());
@@ -49,42 +49,42 @@ impl Drop for FalseRegistry {
     }
 }
 
-fn said(agent: &AgentProc, line: &str) -> Result<String> {
+fn swarm_stdout(agent: &AgentProcess, line: &str) -> Result<String> {
     let words = words(line);
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     agent.swarm(&words)?.ok()
 }
 
-pub(crate) fn offline_images_are_preferred_when_told_so() -> Result<()> {
-    let bed = Bed::up(2)?;
+pub(crate) fn offline_images_can_be_preferred() -> Result<()> {
+    let testbed = Testbed::up(2)?;
     let env = vec![("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE".to_owned(), "1".to_owned())];
-    let told = AgentOptions { env, ..AgentOptions::default() };
-    for (number, options, asks) in [(1, told, false), (2, AgentOptions::default(), true)] {
-        let host = bed.host(number);
-        let agent = AgentProc::start(host, options)?;
+    let prefer_offline = AgentOptions { env, ..AgentOptions::default() };
+    for (number, options, pulls) in [(1, prefer_offline, false), (2, AgentOptions::default(), true)] {
+        let host = testbed.host(number);
+        let agent = AgentProcess::start(host, options)?;
         host.docker(&["tag", BUSYBOX, IMAGE])?.ok()?;
-        let registry = FalseRegistry::start(host)?;
-        said(&agent, &format!("init --advertise-addr {}", host.ip()))?;
+        let registry = FakeRegistry::start(host)?;
+        swarm_stdout(&agent, &format!("init --advertise-addr {}", host.ip()))?;
         let create = "service create --detach --no-resolve-image";
-        said(&agent, &format!("{create} --name off {IMAGE} sleep 1000"))?;
+        swarm_stdout(&agent, &format!("{create} --name off {IMAGE} sleep 1000"))?;
         let ps = "service ps --no-trunc --format '{{.CurrentState}} {{.Error}}'";
-        until("a running task", SOON, || {
-            let states = said(&agent, &format!("{ps} off"))?;
+        until("a running task", TIMEOUT, || {
+            let states = swarm_stdout(&agent, &format!("{ps} off"))?;
             ensure!(states.starts_with("Running"), "{states}");
             Ok(())
         })?;
         let log = fs::read_to_string(&registry.log)?;
-        ensure!(registry.was_asked()? == asks, "h{number}: {log}");
+        ensure!(registry.was_contacted()? == pulls, "h{number}: {log}");
 
         // A missing image is always pulled. The task is rejected with the reason.
-        said(&agent, &format!("{create} --name nowhere 127.0.0.1:5000/no:1"))?;
-        until("the reason", SOON, || {
-            let states = said(&agent, &format!("{ps} nowhere"))?;
-            let why = "No such image: 127.0.0.1:5000/no:1";
-            ensure!(states.contains("Rejected") && states.contains(why), "{states}");
+        swarm_stdout(&agent, &format!("{create} --name nowhere 127.0.0.1:5000/no:1"))?;
+        until("the reason", TIMEOUT, || {
+            let states = swarm_stdout(&agent, &format!("{ps} nowhere"))?;
+            let reason = "No such image: 127.0.0.1:5000/no:1";
+            ensure!(states.contains("Rejected") && states.contains(reason), "{states}");
             Ok(())
         })?;
-        ensure!(registry.was_asked()?);
+        ensure!(registry.was_contacted()?);
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ fn main() -> Result<()> {
         None => SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
     };
     println!("seed {seed}");
-    let span = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes is no time")?;
+    let span = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes is not a valid duration")?;
     chaos::run(span, seed, |what| println!("{what}")).with_context(|| format!("seed {seed}"))?;
     println!("every acknowledged write is there, and the containers are as desired");
     Ok(())

@@ -7,9 +7,9 @@ use swarm_testkit::{Cluster, Process};
 
 /// SplitMix64. Its output depends only on the seed, not on the version of a library.
 #[derive(Debug)]
-pub struct Dice(u64);
+pub struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -25,17 +25,17 @@ impl Dice {
     }
 
     pub fn choose<T: Copy>(&mut self, items: &[T]) -> T {
-        items[usize::try_from(self.below(items.len() as u64)).expect("is below a length")]
+        items[usize::try_from(self.below(items.len() as u64)).expect("the index is below the length")]
     }
 
     /// Returns a duration between two bounds in milliseconds.
-    pub fn span(&mut self, (least, most): (u64, u64)) -> Duration {
-        Duration::from_millis(least + self.below(most - least + 1))
+    pub fn duration(&mut self, (min, max): (u64, u64)) -> Duration {
+        Duration::from_millis(min + self.below(max - min + 1))
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FaultKind {
     /// SIGKILL to the manager. The agent restarts it.
     ManagerKilled,
     /// SIGKILL to the agent, which is restarted when the fault ends. Its containers and manager keep running.
@@ -45,7 +45,7 @@ pub(super) enum Kind {
     /// SIGSTOP to the manager.
     ManagerStopped,
     /// The host is disconnected from the switch.
-    Cut,
+    Partition,
     /// SIGTERM to the agent, as in an upgrade. The agent is restarted when the fault ends.
     AgentTerminated,
     /// SIGTERM to the manager. The agent restarts it.
@@ -59,7 +59,8 @@ pub(super) enum Kind {
 }
 
 /// The faults that only hosts with a manager can have.
-const OF_MANAGERS: [Kind; 4] = [Kind::ManagerKilled, Kind::ManagerTerminated, Kind::BothKilled, Kind::ManagerStopped];
+const MANAGER_FAULTS: [FaultKind; 4] =
+    [FaultKind::ManagerKilled, FaultKind::ManagerTerminated, FaultKind::BothKilled, FaultKind::ManagerStopped];
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 /// A wrong time zone, shortly before the certificates expire, after they expire, and decades before they are valid.
@@ -68,22 +69,22 @@ const CLOCK_OFFSETS: [i64; 5] = [-2 * HOUR, 2 * HOUR, 80 * DAY, 365 * DAY, -50 *
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fault {
     host: u8,
-    kind: Kind,
+    kind: FaultKind,
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.kind {
-            Kind::ManagerKilled => "manager killed",
-            Kind::AgentKilled => "agent killed",
-            Kind::BothKilled => "agent and manager killed",
-            Kind::ManagerStopped => "manager stopped",
-            Kind::Cut => "cut off",
-            Kind::AgentTerminated => "agent terminated",
-            Kind::ManagerTerminated => "manager terminated",
-            Kind::DiskFull => "disk full",
-            Kind::DiskSlow(delay) => &format!("syncs take {delay:?}"),
-            Kind::ClockWrong(seconds) => &format!("clock off by {seconds} s"),
+            FaultKind::ManagerKilled => "manager killed",
+            FaultKind::AgentKilled => "agent killed",
+            FaultKind::BothKilled => "agent and manager killed",
+            FaultKind::ManagerStopped => "manager stopped",
+            FaultKind::Partition => "cut off",
+            FaultKind::AgentTerminated => "agent terminated",
+            FaultKind::ManagerTerminated => "manager terminated",
+            FaultKind::DiskFull => "disk full",
+            FaultKind::DiskSlow(delay) => &format!("syncs take {delay:?}"),
+            FaultKind::ClockWrong(seconds) => &format!("clock off by {seconds} s"),
         };
         write!(f, "h{}: {what}", self.host)
     }
@@ -91,56 +92,56 @@ impl fmt::Display for Fault {
 
 impl Fault {
     /// Draws a fault that applies to this host.
-    pub(super) fn draw(dice: &mut Dice, host: u8, managers: u8) -> Self {
-        let (slow, wrong) = (Kind::DiskSlow(dice.span((130, 2_000))), Kind::ClockWrong(dice.choose(&CLOCK_OFFSETS)));
-        let mut kinds = vec![Kind::AgentKilled, Kind::AgentTerminated, Kind::Cut, Kind::DiskFull, slow, wrong];
+    pub(super) fn draw(rng: &mut SeededRng, host: u8, managers: u8) -> Self {
+        let (slow, wrong) = (FaultKind::DiskSlow(rng.duration((130, 2_000))), FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS)));
+        let mut kinds = vec![FaultKind::AgentKilled, FaultKind::AgentTerminated, FaultKind::Partition, FaultKind::DiskFull, slow, wrong];
         if host <= managers {
-            kinds.extend(OF_MANAGERS);
+            kinds.extend(MANAGER_FAULTS);
         }
-        Self { host, kind: dice.choose(&kinds) }
+        Self { host, kind: rng.choose(&kinds) }
     }
 
     /// Injects the fault. Returns the paused process, if any.
-    pub(super) fn begin(self, cluster: &Cluster) -> Result<Option<Process>> {
+    pub(super) fn inject(self, cluster: &Cluster) -> Result<Option<Process>> {
         let agent = cluster.agent(self.host);
         // There may be no manager yet after the last fault.
         let manager = agent.manager();
         match self.kind {
-            Kind::ManagerKilled => manager.map_or(Ok(()), |manager| manager.kill())?,
-            Kind::AgentKilled => agent.kill()?,
-            Kind::BothKilled => {
+            FaultKind::ManagerKilled => manager.map_or(Ok(()), |manager| manager.kill())?,
+            FaultKind::AgentKilled => agent.kill()?,
+            FaultKind::BothKilled => {
                 agent.kill()?;
                 // The agent may have started a manager in the meantime.
                 agent.manager().map_or(Ok(()), |manager| manager.kill())?;
             }
-            Kind::ManagerStopped => {
+            FaultKind::ManagerStopped => {
                 if let Some(manager) = manager {
                     manager.signal(Signal::SIGSTOP)?;
                     return Ok(Some(manager));
                 }
             }
-            Kind::Cut => cluster.host(self.host).cut()?,
-            Kind::AgentTerminated => agent.stop()?,
-            Kind::ManagerTerminated => manager.map_or(Ok(()), |manager| manager.signal(Signal::SIGTERM))?,
+            FaultKind::Partition => cluster.host(self.host).disconnect()?,
+            FaultKind::AgentTerminated => agent.stop()?,
+            FaultKind::ManagerTerminated => manager.map_or(Ok(()), |manager| manager.signal(Signal::SIGTERM))?,
             // `cat` fails when the disk is full.
-            Kind::DiskFull => self.in_state_dir(cluster, "! cat /dev/zero >filler")?,
-            Kind::DiskSlow(delay) => cluster.faults(self.host).set_sync_delay(delay)?,
-            Kind::ClockWrong(seconds) => cluster.faults(self.host).set_clock_offset(seconds)?,
+            FaultKind::DiskFull => self.in_state_dir(cluster, "! cat /dev/zero >filler")?,
+            FaultKind::DiskSlow(delay) => cluster.faults(self.host).set_sync_delay(delay)?,
+            FaultKind::ClockWrong(seconds) => cluster.faults(self.host).set_clock_offset(seconds)?,
         }
         Ok(None)
     }
 
-    /// Undoes the fault. `stopped` is the result of [`Fault::begin`].
-    pub(super) fn end(self, cluster: &Cluster, stopped: Option<Process>) -> Result<()> {
+    /// Undoes the fault. `stopped` is the result of [`Fault::inject`].
+    pub(super) fn undo(self, cluster: &Cluster, stopped: Option<Process>) -> Result<()> {
         match self.kind {
-            Kind::ManagerKilled | Kind::ManagerTerminated => Ok(()),
-            Kind::AgentKilled | Kind::BothKilled | Kind::AgentTerminated => cluster.agent(self.host).start_again(),
+            FaultKind::ManagerKilled | FaultKind::ManagerTerminated => Ok(()),
+            FaultKind::AgentKilled | FaultKind::BothKilled | FaultKind::AgentTerminated => cluster.agent(self.host).start_again(),
             // The agent may have killed the unresponsive manager.
-            Kind::ManagerStopped => stopped.filter(Process::alive).map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
-            Kind::Cut => cluster.host(self.host).heal(),
-            Kind::DiskFull => self.in_state_dir(cluster, "rm filler"),
-            Kind::DiskSlow(_) => cluster.faults(self.host).set_sync_delay(Duration::ZERO),
-            Kind::ClockWrong(_) => cluster.faults(self.host).set_clock_offset(0),
+            FaultKind::ManagerStopped => stopped.filter(Process::alive).map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
+            FaultKind::Partition => cluster.host(self.host).reconnect(),
+            FaultKind::DiskFull => self.in_state_dir(cluster, "rm filler"),
+            FaultKind::DiskSlow(_) => cluster.faults(self.host).set_sync_delay(Duration::ZERO),
+            FaultKind::ClockWrong(_) => cluster.faults(self.host).set_clock_offset(0),
         }
     }
 
@@ -157,12 +158,12 @@ mod tests {
     #[test]
     fn a_seed_repeats_and_workers_have_no_manager_to_kill() {
         let draw = |seed| {
-            let mut dice = Dice::new(seed);
-            (0..50).map(|n| Fault::draw(&mut dice, 1 + n % 5, 3)).collect::<Vec<_>>()
+            let mut rng = SeededRng::new(seed);
+            (0..50).map(|n| Fault::draw(&mut rng, 1 + n % 5, 3)).collect::<Vec<_>>()
         };
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
         let of_workers = draw(7).into_iter().filter(|fault| fault.host > 3).map(|fault| fault.kind);
-        assert!(of_workers.into_iter().all(|kind| !OF_MANAGERS.contains(&kind)));
+        assert!(of_workers.into_iter().all(|kind| !MANAGER_FAULTS.contains(&kind)));
     }
 }

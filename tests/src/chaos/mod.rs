@@ -13,12 +13,12 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use swarm_testkit::{AgentOptions, Bed, Cluster, Request, SLEEP};
+use swarm_testkit::{AgentOptions, Cluster, Request, SLEEP, Testbed};
 
 use crate::task_containers;
-pub use faults::Dice;
 use faults::Fault;
-use writer::Written;
+pub use faults::SeededRng;
+use writer::WriteRecorder;
 
 /// The first hosts are the managers.
 const MANAGERS: u8 = 3;
@@ -27,35 +27,35 @@ const HOSTS: u8 = MANAGERS + WORKERS;
 const REPLICAS: usize = 10;
 const SERVICE: &str = "chaos";
 /// How long the cluster may take to recover after the last fault.
-const HEALED_WITHIN: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The minimum and maximum duration of a fault, and of the pause between two faults.
-const LASTS_MS: (u64, u64) = (1_000, 10_000);
+const FAULT_DURATION_MS: (u64, u64) = (1_000, 10_000);
 const PAUSE_MS: (u64, u64) = (500, 4_000);
 
-/// Injects faults for `span`, then checks that the cluster recovers and has lost nothing. `progress` receives status lines.
-pub fn run(span: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
-    let cluster = form_cluster(span)?;
+/// Injects faults for `duration`, then checks that the cluster recovers and has lost nothing. `progress` receives status lines.
+pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
+    let cluster = form_cluster(duration)?;
     let spec = json!({
         "Name": SERVICE,
         "TaskTemplate": {"ContainerSpec": {"Image": SLEEP, "StopGracePeriod": 0}},
         "Mode": {"Replicated": {"Replicas": REPLICAS}},
     });
     cluster.api(1, &Request::post("/services/create", &spec))?.ok()?;
-    cluster.wait_running(SERVICE, REPLICAS, HEALED_WITHIN)?;
-    progress(&format!("writing through {MANAGERS} managers until {span:?} are over"));
-    let (over, written) = (AtomicBool::new(false), Written::default());
+    cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
+    progress(&format!("writing through {MANAGERS} managers until {duration:?} are over"));
+    let (stop, recorder) = (AtomicBool::new(false), WriteRecorder::default());
     let broken = thread::scope(|scope| {
         for through in 1..=MANAGERS {
-            let (cluster, written, over) = (&cluster, &written, &over);
-            scope.spawn(move || written.write(cluster, through, over));
+            let (cluster, recorder, stop) = (&cluster, &recorder, &stop);
+            scope.spawn(move || recorder.write(cluster, through, stop));
         }
-        let broken = break_things(&cluster, span, seed, &progress);
-        over.store(true, Ordering::Relaxed);
+        let broken = inject_faults(&cluster, duration, seed, &progress);
+        stop.store(true, Ordering::Relaxed);
         broken
     });
     let checked = broken.and_then(|faults| {
-        let acknowledged = written.acknowledged();
-        let (count, unknown, gap) = (acknowledged.len(), written.unknown(), written.longest_gap());
+        let acknowledged = recorder.acknowledged();
+        let (count, unknown, gap) = (acknowledged.len(), recorder.unknown(), recorder.longest_gap());
         progress(&format!("{faults} faults; {count} writes acknowledged, {unknown} not; the longest time without one was {gap:.1?}"));
         ensure!(count > 0, "nothing was written");
         check(&cluster, &acknowledged, &progress)
@@ -64,50 +64,50 @@ pub fn run(span: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
 }
 
 /// Creates hosts that each have their state directory on a separate tmpfs, which a fault can fill.
-fn form_cluster(span: Duration) -> Result<Cluster> {
-    let bed = Bed::up(HOSTS)?;
+fn form_cluster(duration: Duration) -> Result<Cluster> {
+    let testbed = Testbed::up(HOSTS)?;
     // The size is several times the data that the writers add.
-    let disk_mb = 512 + span.as_secs() / 2;
-    for host in bed.hosts() {
+    let disk_mb = 512 + duration.as_secs() / 2;
+    for host in testbed.hosts() {
         let dir = host.dir().join(AgentOptions::default().name);
         host.sh(&format!("mkdir -p '{0}' && mount -t tmpfs -o mode=700,size={disk_mb}m state '{0}'", dir.display()))?.ok()?;
     }
-    Cluster::with_faults(bed)?.form(MANAGERS, WORKERS)
+    Cluster::with_faults(testbed)?.form(MANAGERS, WORKERS)
 }
 
-/// Injects faults for `span` and returns their number. On success all of them have been undone.
-fn break_things(cluster: &Cluster, span: Duration, seed: u64, progress: &impl Fn(&str)) -> Result<usize> {
-    let mut dice = Dice::new(seed);
-    let begun = Instant::now();
+/// Injects faults for `duration` and returns their number. On success all of them have been undone.
+fn inject_faults(cluster: &Cluster, duration: Duration, seed: u64, progress: &impl Fn(&str)) -> Result<usize> {
+    let mut rng = SeededRng::new(seed);
+    let started_at = Instant::now();
     let mut count = 0;
-    while begun.elapsed() < span {
+    while started_at.elapsed() < duration {
         // One round in four hits two hosts. Two failed managers cost the quorum, and writes stop until one is back.
         let mut hosts: Vec<u8> = (1..=HOSTS).collect();
         let mut broken = Vec::new();
-        for _ in 0..=usize::from(dice.below(4) == 0) {
-            let place = usize::try_from(dice.below(hosts.len() as u64))?;
-            let fault = Fault::draw(&mut dice, hosts.swap_remove(place), MANAGERS);
-            progress(&format!("{:>6.1?} {fault}", begun.elapsed()));
-            broken.push((fault, fault.begin(cluster).with_context(|| fault.to_string())?));
+        for _ in 0..=usize::from(rng.below(4) == 0) {
+            let index = usize::try_from(rng.below(hosts.len() as u64))?;
+            let fault = Fault::draw(&mut rng, hosts.swap_remove(index), MANAGERS);
+            progress(&format!("{:>6.1?} {fault}", started_at.elapsed()));
+            broken.push((fault, fault.inject(cluster).with_context(|| fault.to_string())?));
         }
         count += broken.len();
-        thread::sleep(dice.span(LASTS_MS));
+        thread::sleep(rng.duration(FAULT_DURATION_MS));
         for (fault, stopped) in broken {
-            fault.end(cluster, stopped).with_context(|| format!("the end of: {fault}"))?;
+            fault.undo(cluster, stopped).with_context(|| format!("could not undo {fault}"))?;
         }
-        thread::sleep(dice.span(PAUSE_MS));
+        thread::sleep(rng.duration(PAUSE_MS));
     }
     Ok(count)
 }
 
 fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -> Result<()> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     cluster.wait_ready(MANAGERS, WORKERS)?;
     for number in 1..=MANAGERS {
-        let listed = cluster.until("an answer of every manager", HEALED_WITHIN, || {
-            let answer = cluster.api(number, &Request::get("/configs"))?;
-            ensure!(answer.status == 200, "{answer}");
-            answer.json()
+        let listed = cluster.until("a response from every manager", RECOVERY_TIMEOUT, || {
+            let response = cluster.api(number, &Request::get("/configs"))?;
+            ensure!(response.status == 200, "{response}");
+            response.json()
         })?;
         let configs = listed.as_array().into_iter().flatten().filter_map(|o| o["Spec"]["Name"].as_str().zip(o["Spec"]["Data"].as_str()));
         let names: BTreeSet<&str> = configs.filter(|(name, data)| writer::is_intact(name, data)).map(|(name, _)| name).collect();
@@ -115,8 +115,8 @@ fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -
         ensure!(lost.is_empty(), "manager {number} lacks {} acknowledged writes: {lost:?}", lost.len());
         progress(&format!("manager {number} has all {} acknowledged writes", acknowledged.len()));
     }
-    let tasks = cluster.wait_running(SERVICE, REPLICAS, HEALED_WITHIN)?;
-    progress(&format!("whole again {:.1?} after the last fault", begun.elapsed()));
+    let tasks = cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
+    progress(&format!("recovered {:.1?} after the last fault", started_at.elapsed()));
     // Each task runs in the container that the cluster reports, and no other task container runs.
     let known: BTreeSet<&str> = tasks.iter().filter_map(|t| t["Status"]["ContainerStatus"]["ContainerID"].as_str()).collect();
     let mut found = BTreeSet::new();

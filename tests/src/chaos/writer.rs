@@ -27,23 +27,23 @@ pub(super) fn is_intact(name: &str, data: &str) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Written {
+pub(super) struct WriteRecorder {
     acknowledged: Mutex<Vec<(Instant, String)>>,
     unknown: AtomicUsize,
 }
 
-impl Written {
-    /// Writes through one manager until `over` is set.
-    pub(super) fn write(&self, cluster: &Cluster, through: u8, over: &AtomicBool) {
+impl WriteRecorder {
+    /// Writes through one manager until `stop` is set.
+    pub(super) fn write(&self, cluster: &Cluster, through: u8, stop: &AtomicBool) {
         for number in 0_u64.. {
-            if over.load(Ordering::Relaxed) {
+            if stop.load(Ordering::Relaxed) {
                 return;
             }
             let name = format!("w{through}-{number}");
             let body = json!({"Name": name, "Data": content(number)});
-            let answer = cluster.api(through, &Request::post("/configs/create", &body));
-            if answer.is_ok_and(|answer| answer.status == 201) {
-                self.acknowledged.lock().expect("no writer panics").push((Instant::now(), name));
+            let response = cluster.api(through, &Request::post("/configs/create", &body));
+            if response.is_ok_and(|response| response.status == 201) {
+                self.acknowledged.lock().expect("the lock is not poisoned").push((Instant::now(), name));
             } else {
                 self.unknown.fetch_add(1, Ordering::Relaxed);
             }
@@ -53,7 +53,7 @@ impl Written {
 
     /// Returns the names of the configs whose creation returned 201.
     pub(super) fn acknowledged(&self) -> Vec<String> {
-        self.acknowledged.lock().expect("no writer panics").iter().map(|(_, name)| name.clone()).collect()
+        self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(_, name)| name.clone()).collect()
     }
 
     /// Counts the writes that were rejected or got no response. They may or may not be stored.
@@ -63,7 +63,7 @@ impl Written {
 
     /// The longest time between two acknowledged writes.
     pub(super) fn longest_gap(&self) -> Duration {
-        let mut times: Vec<_> = self.acknowledged.lock().expect("no writer panics").iter().map(|(at, _)| *at).collect();
+        let mut times: Vec<_> = self.acknowledged.lock().expect("the lock is not poisoned").iter().map(|(at, _)| *at).collect();
         times.sort();
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }

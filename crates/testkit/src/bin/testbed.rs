@@ -4,15 +4,15 @@ use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use swarm_testkit::{Bed, Cluster, KeptBed, bin_dir, sweep_leftovers};
+use swarm_testkit::{Cluster, PersistentTestbed, Testbed, bin_dir, sweep_leftovers};
 
 const USAGE: &str = "usage: testbed up [HOSTS] | shell [hN] | list | down | clean
 
-up [HOSTS]   make hosts (3 unless told otherwise), each with its own dockerd, and an agent on each when
-             the programs are built; they stay until `down`
-shell [hN]   a root shell on a host (h1 unless told otherwise); `swarm` and `docker` there talk to its agent
-list         what beds there are
-down         remove the beds made by `up`
+up [HOSTS]   create hosts (default 3), each with its own dockerd, and an agent on each when
+             the binaries are built; they stay until `down`
+shell [hN]   a root shell on a host (default h1); `swarm` and `docker` there talk to its agent
+list         list the testbeds
+down         remove the testbeds created by `up`
 clean        remove what crashed test runs left behind";
 
 fn main() -> ExitCode {
@@ -41,22 +41,22 @@ fn main() -> ExitCode {
 }
 
 fn up(hosts: &str) -> Result<()> {
-    let hosts = hosts.parse().with_context(|| format!("{hosts:?} is no number of hosts"))?;
-    let bed = Bed::up_kept(hosts)?;
-    let name = bed.name().to_owned();
-    println!("{name}: {hosts} hosts, logs and data in {}", bed.dir().display());
-    for host in bed.hosts() {
+    let hosts = hosts.parse().with_context(|| format!("{hosts:?} is not a number of hosts"))?;
+    let testbed = Testbed::up_persistent(hosts)?;
+    let name = testbed.name().to_owned();
+    println!("{name}: {hosts} hosts, logs and data in {}", testbed.dir().display());
+    for host in testbed.hosts() {
         println!("  {}  {}  dockerd at {}", host.hostname(), host.ip(), host.docker_url());
     }
     if bin_dir().is_ok() {
-        let first = bed.host(1).ip();
-        let cluster = Cluster::on(bed).context("the hosts are up (`testbed down` removes them)")?;
-        cluster.keep();
+        let first = testbed.host(1).ip();
+        let cluster = Cluster::on(testbed).context("the hosts are up (`testbed down` removes them)")?;
+        cluster.persist();
         println!("\nEvery host has an agent. On h1 (`testbed shell h1`):");
         println!("  swarm init --advertise-addr {first}");
-        println!("and on the others what it says, with `--advertise-addr` of their own.");
+        println!("Then run the printed join command on the other hosts, each with its own `--advertise-addr`.");
     } else {
-        println!("\nNo agents: the programs are not built.");
+        println!("\nNo agents: the binaries are not built.");
     }
     println!("`testbed down` removes all of it.");
     Ok(())
@@ -64,11 +64,11 @@ fn up(hosts: &str) -> Result<()> {
 
 fn shell(host: &str) -> Result<()> {
     let number = host.trim_start_matches('h');
-    let number = number.parse().with_context(|| format!("{host:?} is no host"))?;
-    let beds = KeptBed::all()?;
-    let bed = beds.last().context("there is no bed: `testbed up` makes one")?;
-    let mut command = bed.command(number, "bash")?;
-    let socket = bed.dir().join(format!("h{number}/run/swarm.sock"));
+    let number = number.parse().with_context(|| format!("{host:?} is not a host name"))?;
+    let testbeds = PersistentTestbed::all()?;
+    let testbed = testbeds.last().context("there is no testbed: `testbed up` creates one")?;
+    let mut command = testbed.command(number, "bash")?;
+    let socket = testbed.dir().join(format!("h{number}/run/swarm.sock"));
     if socket.exists() {
         command.env("DOCKER_HOST", format!("unix://{}", socket.display()));
     }
@@ -81,17 +81,17 @@ fn shell(host: &str) -> Result<()> {
 }
 
 fn list() -> Result<()> {
-    for bed in KeptBed::all()? {
-        println!("{}  {}", bed.name(), bed.dir().display());
+    for testbed in PersistentTestbed::all()? {
+        println!("{}  {}", testbed.name(), testbed.dir().display());
     }
     Ok(())
 }
 
 fn down() -> Result<()> {
     let mut failed = 0;
-    for bed in KeptBed::all()? {
-        let name = bed.name().to_owned();
-        match bed.remove() {
+    for testbed in PersistentTestbed::all()? {
+        let name = testbed.name().to_owned();
+        match testbed.remove() {
             Ok(()) => println!("{name} removed"),
             Err(error) => {
                 eprintln!("{name}: {error:#}");
@@ -100,7 +100,7 @@ fn down() -> Result<()> {
         }
     }
     if failed > 0 {
-        bail!("{failed} beds could not be removed");
+        bail!("{failed} testbeds could not be removed");
     }
     Ok(())
 }
