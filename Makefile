@@ -1,31 +1,31 @@
-# Every recipe is one line; what there is to know is in scripts/ and in crates/xtask.
+# Every recipe is one line; the logic is in scripts/ and in crates/xtask.
 .PHONY: help setup build test unit sim bench chaos demo demo-down man check fix
 
-help: ## Tell what there is
+help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 12
 
-setup: ## Install what is missing on Debian (needs root or sudo)
+setup: ## Install missing Debian packages (needs root or sudo)
 	@sh scripts/setup.sh
 
-build: ## Build the programs, into target/debug
+build: ## Build the binaries into target/debug
 	@cargo build --workspace --locked
 
-test: setup ## Set up, build and run all tests, those on real clusters too; ONLY=drain for some, REPEAT=20 for many times
+test: setup ## Set up, build and run all tests, including cluster tests; ONLY=drain filters, REPEAT=20 repeats
 	@ONLY="$(ONLY)" REPEAT="$(REPEAT)" sh scripts/test.sh
 
 unit: ## Run the tests that need neither root nor daemons; ONLY and REPEAT as above
 	@ONLY="$(ONLY)" REPEAT="$(REPEAT)" sh scripts/test.sh unit
 
-sim: ## Simulate worlds: make sim SEED=7 for one, make sim SEEDS=0..1000 for many
+sim: ## Run the simulation: SEED=7 for one seed, SEEDS=0..1000 for many
 	@cargo run --quiet --locked --package swarm-simulation -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),0))
 
-bench: setup ## Measure beside Docker Swarm and etcd; ROW=writes for one row, ROW=list names them
+bench: setup ## Compare with Docker Swarm and etcd; ROW=writes runs one benchmark, ROW=list lists them
 	@sh scripts/bench.sh $(ROW)
 
-chaos: setup ## Break five hosts at random under writers and check that nothing is lost; MINUTES=15 SEED=…
+chaos: setup ## Inject random faults into five hosts under write load and check that nothing is lost; MINUTES=15 SEED=…
 	@sh scripts/chaos.sh "$(MINUTES)" "$(SEED)"
 
-demo: setup ## Start a swarm on this machine and ask a service through its mesh
+demo: setup ## Start a swarm on this machine and call a service through the routing mesh
 	@sh scripts/demo.sh
 
 demo-down: ## Remove everything that `make demo` started
@@ -37,5 +37,5 @@ man: ## Write manual pages to target/man and completions to target/completions
 check: ## Format, lints, arrows between crates, advisories and licences of dependencies, tidiness; needs cargo-deny
 	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask -- arrows && cargo deny --locked check bans licenses && cargo run --quiet --package xtask -- tidy
 
-fix: ## Format and apply what clippy can put right
+fix: ## Format and apply clippy's fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

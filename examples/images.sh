@@ -1,19 +1,18 @@
 #!/bin/sh
-# Makes the images of the examples out of Debian packages, without any registry, and gives them to the engine
-# behind DOCKER_HOST.
+# Builds the example images from Debian packages, without a registry, and loads them into the engine at DOCKER_HOST.
 #
-#     sh examples/images.sh vote etcd       makes what is missing and loads it
-#     sh examples/images.sh --make vote     only makes it: an archive for `docker load` in target/examples
+#     sh examples/images.sh vote etcd       builds missing images and loads them
+#     sh examples/images.sh --make vote     only builds an archive for `docker load` in target/examples
 #
-# An image is a folder below images/: `packages` to unpack with all they depend on, `files` to lay over them,
-# `config.json` for the engine, and maybe `finish.sh` for what maintainer scripts would have done. Nothing is
-# installed and no maintainer script runs, so no root is needed. An archive is made again only when its folder changed.
+# Each directory in images/ defines an image. `packages` are unpacked with their dependencies, `files` are copied over them, and
+# `config.json` is the image configuration. An optional `finish.sh` replaces the maintainer scripts. Nothing is installed, so root
+# is not needed. An archive is rebuilt only when its directory or this script changes.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${CARGO_TARGET_DIR:-$here/../target}/examples
 PATH=$PATH:/usr/sbin:/sbin
 
-# What packages depend on for the sake of their maintainer scripts and of an installed system only.
+# Only maintainer scripts and installed systems need these dependencies.
 unused='adduser debconf passwd init-system-helpers usrmerge dpkg lsb-base sysvinit-utils ucf sensible-utils perl perl-base
 perl-modules-5.36 libperl5.36 libnumber-compare-perl libtext-glob-perl libfile-find-rule-perl libdbi-perl libconfig-inifiles-perl
 systemd util-linux util-linux-extra mount dmsetup libdevmapper1.02.1 libcryptsetup12 libsystemd-shared libsemanage2 libsepol2
@@ -24,7 +23,7 @@ fail() {
 	exit 1
 }
 
-# apt with a folder of its own, that takes nothing as installed. Works for any user.
+# Runs apt with a private state directory in which nothing is installed. Works for any user.
 apt() {
 	mkdir -p "$cache/apt/archives/partial" "$cache/apt/lists/partial"
 	: >"$cache/apt/status"
@@ -33,17 +32,17 @@ apt() {
 		-o Debug::NoLocking=1 -o APT::Install-Recommends=false --yes "$@" </dev/null
 }
 
-# Brings the packages and what they need. The machine's own lists will do unless they are missing or too old.
+# Downloads packages with their dependencies. Uses the machine's package lists unless they are missing or outdated.
 download() {
 	apt --download-only install "$@" >"$cache/apt.log" 2>&1 && return
 	touch "$cache/apt/own-lists"
 	{ apt update && apt --download-only install "$@"; } >"$cache/apt.log" 2>&1 || {
 		tail -n 20 "$cache/apt.log" >&2
-		fail "apt could not bring $*"
+		fail "apt could not download $*"
 	}
 }
 
-# The files of the packages that are to be unpacked, in a fixed order.
+# Lists the .deb files to unpack, in a fixed order.
 archives() {
 	apt -s install "$@" | sed -n 's/^Inst \([^ ]*\) (\([^ ]*\) .*/\1 \2/p' | sort | while read -r package version; do
 		case " $(echo "$unused" | tr '\n' ' ') " in
@@ -58,7 +57,7 @@ unpack() {
 	shift
 	mkdir -p "$root/usr/bin" "$root/usr/sbin" "$root/usr/lib" "$root/usr/lib64" "$root/etc" "$root/proc" "$root/sys" "$root/dev" \
 		"$root/tmp" "$root/run" "$root/root" "$root/var/log" "$root/var/lib"
-	for folder in bin sbin lib lib64; do ln -s "usr/$folder" "$root/$folder"; done
+	for directory in bin sbin lib lib64; do ln -s "usr/$directory" "$root/$directory"; done
 	ln -s /run "$root/var/run"
 	chmod 1777 "$root/tmp"
 	packages=$(archives "$@")
@@ -69,10 +68,10 @@ unpack() {
 			--exclude './usr/share/lintian' --exclude './usr/share/bash-completion' --exclude './lib/systemd' \
 			--exclude './usr/share/icons' --exclude './usr/lib/x86_64-linux-gnu/gconv'
 	done
-	# The small programs of which no package with larger ones was unpacked.
+	# busybox provides the commands that no other package has.
 	if [ -x "$root/bin/busybox" ]; then
 		"$root/bin/busybox" --list | while read -r applet; do
-			for folder in bin sbin; do [ ! -e "$root/usr/$folder/$applet" ] || continue 2; done
+			for directory in bin sbin; do [ ! -e "$root/usr/$directory/$applet" ] || continue 2; done
 			ln -s busybox "$root/usr/bin/$applet"
 		done
 	fi
@@ -81,7 +80,7 @@ unpack() {
 	echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 }
 
-# Everything that an image is made from, as one word.
+# Hashes all inputs of an image.
 key_of() {
 	{ cat "$here/images.sh" && cd "$here/images/$1" && find . -type f -print | sort | while read -r file; do
 		echo "$file"
@@ -89,7 +88,7 @@ key_of() {
 	done; } | sha256sum | cut -d ' ' -f 1
 }
 
-# Writes what `docker load` takes.
+# Writes an archive for `docker load`.
 write_archive() {
 	name=$1
 	root=$2
@@ -111,7 +110,7 @@ make_image() {
 	[ -f "$here/images/$name/packages" ] || fail "there is no image $name"
 	key=$(key_of "$name")
 	if [ -f "$cache/$name.tar" ] && [ "$(cat "$cache/$name.key" 2>/dev/null)" = "$key" ]; then return; fi
-	echo "images: making swarm-example/$name:1"
+	echo "images: building swarm-example/$name:1"
 	mkdir -p "$cache"
 	packages=$(tr '\n' ' ' <"$here/images/$name/packages")
 	work=$(mktemp -d "$cache/work.XXXXXX")

@@ -2,7 +2,7 @@
 # docker CLI 20.10.24 (Debian 12): `docker info` decodes `Swarm.Warnings` of GET /info and does not print it. It prints only the
 # top-level `Warnings`, so a daemon has to put a warning about its swarm into both lists.
 #
-# Seen: `docker info` prints "WARNING: of the engine" alone; `--format '{{.Swarm.Warnings}}'` prints "[WARNING: of the swarm]".
+# Observed: `docker info` prints only "WARNING: of the engine". `--format '{{.Swarm.Warnings}}'` prints "[WARNING: of the swarm]".
 set -eu
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds everything for release and measures the rows of the design's table beside Docker Swarm and etcd.
+# Builds release binaries and runs the benchmarks against Docker Swarm and etcd.
 # usage: bench.sh [ROW]...
 set -eu
 
@@ -14,9 +14,9 @@ fi
 
 cargo build --release --locked --workspace
 
-# A connection and a file per hollow node and side.
+# Each hollow node needs file descriptors on both ends of its connection.
 ulimit -n "$(ulimit -H -n)"
-# Absolute, since it is used from inside the hosts.
+# The path is absolute, because it is used inside the hosts.
 target=$(cd "${CARGO_TARGET_DIR:-target}/release" && pwd)
-# So long as it measures it may not hang: half an hour is more than all rows take.
+# The timeout stops a hung run. All benchmarks together take less than half an hour.
 SWARM_BIN_DIR=$target exec timeout 1800 "$target/bench" --results benchmarks/RESULTS.md "$@"

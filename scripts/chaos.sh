@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds, and breaks five hosts at random under writers. usage: chaos.sh [MINUTES [SEED]]
+# Builds, then injects random faults into five hosts under write load. usage: chaos.sh [MINUTES [SEED]]
 set -eu
 cd "$(dirname "$0")/.."
 

@@ -1,13 +1,13 @@
 #!/bin/sh
-# Starts a swarm of this one machine and a service behind its routing mesh, and asks it from a client that is another
-# machine as far as the network goes. Safe to run twice; `make demo-down` removes it.
+# Starts a single-node swarm with a service behind the routing mesh, and sends it requests from a separate network namespace. The
+# script is idempotent. `make demo-down` removes the demo.
 set -eu
 . "$(dirname "$0")/demo_lib.sh"
 
-# Built by whoever calls, before becoming root.
+# The build runs as the calling user, before the script becomes root.
 if [ "${SWARM_DEMO_BUILT:-}" != yes ]; then
 	say "building"
-	# The first build is quicker without notes for the next one.
+	# The first build is faster without incremental compilation.
 	[ -d "${CARGO_TARGET_DIR:-$root/target}/debug/incremental" ] || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
 	(cd "$root" && cargo build --quiet --locked --package swarm-cli --package swarm-agent --package swarm-manager)
 	if [ "$(id -u)" -ne 0 ]; then
@@ -16,7 +16,7 @@ if [ "${SWARM_DEMO_BUILT:-}" != yes ]; then
 fi
 mkdir -p "$demo_dir"
 
-# An engine that runs is used; else one is started that lives in the demo's folder.
+# Uses a running dockerd, or starts one with its data in the demo directory.
 if [ ! -f "$demo_dir/engine" ] && docker --host unix:///var/run/docker.sock version >/dev/null 2>&1; then
 	echo unix:///var/run/docker.sock >"$demo_dir/engine"
 	say "using the dockerd that runs here"
@@ -26,7 +26,7 @@ if [ ! -f "$demo_dir/engine" ] || [ "$(cat "$demo_dir/engine")" = "$own_engine" 
 	echo "$own_engine" >"$demo_dir/engine"
 	if ! running_pid "$demo_dir/dockerd.pid" "$demo_dir/docker" >/dev/null; then
 		say "starting dockerd"
-		# What dockerd changes and does not put back; another one that is here keeps what it made.
+		# Saves the settings that dockerd changes and never restores, unless another dockerd has already changed them.
 		if [ ! -e /sys/class/net/docker0 ] && [ ! -f "$demo_dir/network-before" ]; then
 			policy=$(iptables -S FORWARD | sed -n 's/^-P FORWARD //p')
 			echo "$(cat /proc/sys/net/ipv4/ip_forward) $policy" >"$demo_dir/network-before"
@@ -34,12 +34,12 @@ if [ ! -f "$demo_dir/engine" ] || [ "$(cat "$demo_dir/engine")" = "$own_engine" 
 		start_process dockerd dockerd --host "$own_engine" --data-root "$demo_dir/docker" \
 			--exec-root "$demo_dir/docker-run" --pidfile "$demo_dir/docker-run.pid"
 	fi
-	wait_for "an answer from dockerd" 60 engine version
+	wait_for "a response from dockerd" 60 engine version
 fi
 
-# The image, without any registry: busybox with a page to serve.
+# Builds the image without a registry: busybox and one page.
 if ! engine image inspect "$image" >/dev/null 2>&1; then
-	say "making the image $image"
+	say "building the image $image"
 	files=$(mktemp -d)
 	trap 'rm -rf "$files"' EXIT
 	mkdir -p "$files/bin" "$files/tmp" "$files/www/cgi-bin"
@@ -66,16 +66,16 @@ if ! running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null; then
 	start_process agent "$bin/swarm-agent" --state-dir "$demo_dir/agent" --host "$DOCKER_HOST" \
 		--docker-host "$(cat "$demo_dir/engine")" --manager-bin "$bin/swarm-manager"
 fi
-answers() {
+agent_responds() {
 	running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null &&
 		curl --silent --fail --unix-socket "$demo_dir/swarm.sock" http://localhost/_ping
 }
-wait_for "an answer from swarm-agent" 30 answers || {
+wait_for "a response from swarm-agent" 30 agent_responds || {
 	tail -n 20 "$demo_dir/agent.log" >&2
 	exit 1
 }
 
-# This machine alone: nothing is opened to the network but the service's port.
+# The manager listens only on loopback. Only the service's port is open to the network.
 if ! "$bin/swarm" node ls >/dev/null 2>&1; then
 	say "swarm init"
 	"$bin/swarm" init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:2377
@@ -87,12 +87,12 @@ if ! "$bin/swarm" service inspect web >/dev/null 2>&1; then
 		--publish "$port:8080" "$image"
 fi
 
-# Another machine: a network namespace with an address of its own (of a network set aside for examples) and a cable.
+# The external client is a network namespace with its own address, connected by a veth pair.
 if ! ip -n "$client" route get "$machine_address" 2>/dev/null | grep -q " dev eth0 src $client_address "; then
-	say "plugging a client with the address $client_address"
-	unplug_client
+	say "creating a client with the address $client_address"
+	remove_client
 	used=$(ip -4 route show root "$client_network"; ip -4 route show match "$client_network" | sed '/^default/d')
-	[ -z "$used" ] || fail "the addresses $client_network are in use here, which the demo gives to its client: $used"
+	[ -z "$used" ] || fail "the demo's client needs $client_network, which is already in use: $used"
 	ip netns add "$client"
 	ip link add "$client" type veth peer name eth0 netns "$client"
 	ip addr add "$machine_address/30" dev "$client"
@@ -101,14 +101,14 @@ if ! ip -n "$client" route get "$machine_address" 2>/dev/null | grep -q " dev et
 	ip -n "$client" link set eth0 up
 fi
 
-ask() { ip netns exec "$client" curl --silent --fail --max-time 2 "http://$machine_address:$port/"; }
-answers_of_all() { [ "$(for _ in 1 2 3 4 5 6; do ask; done | sort -u | wc -l)" -eq 3 ]; }
-say "waiting for the answers of three tasks to $client_address, a client at http://$machine_address:$port/"
-wait_for "answers of the service" 60 answers_of_all || {
+request() { ip netns exec "$client" curl --silent --fail --max-time 2 "http://$machine_address:$port/"; }
+all_tasks_respond() { [ "$(for _ in 1 2 3 4 5 6; do request; done | sort -u | wc -l)" -eq 3 ]; }
+say "waiting for responses from three tasks to $client_address, a client at http://$machine_address:$port/"
+wait_for "responses from the service" 60 all_tasks_respond || {
 	"$bin/swarm" service ps --no-trunc web >&2
 	exit 1
 }
-for _ in 1 2 3; do ask; done
+for _ in 1 2 3; do request; done
 say "and to this machine, at http://localhost:$port/"
 curl --silent --fail --max-time 2 "http://localhost:$port/"
 

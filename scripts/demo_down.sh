@@ -1,11 +1,11 @@
 #!/bin/sh
-# Removes what `make demo` started: services, swarm, agent, and dockerd when the demo started it. Safe to
-# run twice, and after a demo that failed half way.
+# Removes the demo's services, swarm and agent, and dockerd if the demo started it. The script is idempotent and also cleans up
+# after a failed demo.
 set -eu
 . "$(dirname "$0")/demo_lib.sh"
 become_root
 
-unplug_client
+remove_client
 if [ ! -d "$demo_dir" ]; then
 	say "nothing to remove"
 	exit 0
@@ -13,7 +13,7 @@ fi
 
 own_engine=unix://$demo_dir/docker.sock
 engine_is_up() { [ -f "$demo_dir/engine" ] && engine version >/dev/null 2>&1; }
-# The containers of this demo's tasks. An engine that was here before may hold others.
+# Lists the containers of the demo's tasks. An existing engine may run others.
 demo_containers() {
 	for id in $(engine ps --all --quiet --filter label=com.docker.swarm.node.id); do
 		name=$(engine inspect --format '{{index .Config.Labels "com.docker.swarm.node.id"}}' "$id")
@@ -26,7 +26,7 @@ restore_network() {
 	[ -f "$demo_dir/network-before" ] || return 0
 	read -r forwarding policy <"$demo_dir/network-before"
 	for table in filter nat; do
-		# Rules first: a chain that is named by one cannot be deleted.
+		# Rules go first, because a chain cannot be deleted while a rule refers to it.
 		iptables-save -t "$table" | sed -n '/DOCKER\|docker0/s/^-A //p' | while read -r rule; do
 			# shellcheck disable=SC2086 # A rule is several arguments, none of them quoted.
 			iptables -t "$table" -D $rule
@@ -40,7 +40,7 @@ restore_network() {
 	ip link del docker0 2>/dev/null || true
 }
 
-# What all names of an agent's things in the kernel begin with: see Prefix in crates/dataplane.
+# Computes the prefix of an agent's kernel objects, as crates/dataplane does.
 prefix_of() {
 	hash=2166136261
 	rest=$1
@@ -52,7 +52,7 @@ prefix_of() {
 	printf 'sw%06x' $((hash & 16777215))
 }
 
-# What an agent that was killed has left of its networks.
+# Removes the networks that a killed agent left behind.
 remove_networks() {
 	prefix=$(prefix_of "$demo_dir/agent")
 	for pinned in /run/netns/"$prefix"-*; do
@@ -63,8 +63,8 @@ remove_networks() {
 	done
 	for device in "${prefix}up" "${prefix}in"; do
 		ip link del "$device" 2>/dev/null || true
-		for way in -i -o; do
-			iptables -w -D FORWARD "$way" "$device" -j ACCEPT 2>/dev/null || true
+		for direction in -i -o; do
+			iptables -w -D FORWARD "$direction" "$device" -j ACCEPT 2>/dev/null || true
 		done
 	done
 	nft delete table ip "$prefix" 2>/dev/null || true
@@ -90,14 +90,14 @@ if running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null; then
 		fi
 		say "leaving the swarm"
 		"$bin/swarm" leave --force >/dev/null || true
-		# What a broken demo could not remove in order.
+		# Removes the containers that a broken demo left behind.
 		if engine_is_up; then
 			for id in $(demo_containers); do engine rm --force "$id" >/dev/null; done
 		fi
 	fi
 	stop_process "$demo_dir/agent.pid" "$demo_dir/agent" swarm-agent
 fi
-# The manager outlives its agent by design; one that is still there was not stopped by leaving.
+# The manager outlives its agent by design, so it still runs if leaving failed.
 for cmdline in /proc/[0-9]*/cmdline; do
 	if { tr '\0' '\n' <"$cmdline"; } 2>/dev/null | grep -q "^$demo_dir/agent"; then
 		pid=${cmdline#/proc/}
@@ -112,7 +112,7 @@ fi
 if [ -f "$demo_dir/engine" ] && [ "$(cat "$demo_dir/engine")" = "$own_engine" ]; then
 	stop_process "$demo_dir/dockerd.pid" "$demo_dir/docker" dockerd
 	restore_network
-	# Those of a dockerd that was killed.
+	# A killed dockerd leaves its mounts behind.
 	sed -n "s|^[^ ]* \($demo_dir/[^ ]*\) .*|\1|p" /proc/mounts | sort -r | while read -r mounted; do
 		umount --lazy "$mounted"
 	done

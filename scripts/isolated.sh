@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs a command as root in namespaces for processes, mounts and names of network namespaces. However the command ends, all that it
-# started ends with it. usage: isolated.sh COMMAND [ARGUMENT]...
+# Runs a command as root in new PID and mount namespaces, with a private /run/netns. All its descendants die when it exits.
+# usage: isolated.sh COMMAND [ARGUMENT]...
 set -eu
 if [ "${SWARM_ISOLATED:-}" != yes ]; then
 	as_root=

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Writes what a package installs for people at a terminal: manual pages and completions, made from the command tree.
+# Generates the manual pages and shell completions from the command tree.
 set -eu
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}

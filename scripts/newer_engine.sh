@@ -1,17 +1,17 @@
 #!/bin/sh
-# Puts the programs of the newest engine that Debian has into a folder, without installing anything: for tests of newer engines.
-# usage: newer_engine.sh FOLDER
+# Unpacks the binaries of Debian's newest engine into a directory for tests. Installs nothing.
+# usage: newer_engine.sh DIRECTORY
 set -eu
 
 to=$1
 [ -x "$to/dockerd" ] && exit 0
-# What a killed run left goes first.
+# A killed run may have left the work directory behind.
 work=$to.work
 rm -rf "$work"
 mkdir -p "$work"
 trap 'rm -rf "$work"' EXIT
 
-# From where this machine has its own packages.
+# Uses the same mirror as the machine.
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Component: main' | head -n 1)
 mkdir -p "$work/state/lists/partial" "$work/cache/archives/partial" "$work/root"
 echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >"$work/sources.list"
@@ -33,11 +33,11 @@ for package in "$work"/*.deb; do
 	dpkg-deb -x "$package" "$work/root"
 done
 cd "$work/root/usr"
-# Those that need newer libraries than this machine has are of no use.
+# Fails if the binaries need newer libraries than the machine has.
 sbin/dockerd --version >/dev/null
 bin/containerd --version >/dev/null
 mkdir -p "$to"
-# Last the one that tells that all are there. The rest of what they need the machine has.
+# dockerd comes last, because its presence marks the directory as complete. The machine provides the other dependencies.
 cp bin/containerd bin/containerd-shim-runc-v2 sbin/docker-proxy "$to"
 cp sbin/dockerd "$to/dockerd.new"
 mv "$to/dockerd.new" "$to/dockerd"

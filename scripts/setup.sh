@@ -1,8 +1,8 @@
 #!/bin/sh
-# Installs what building, testing and the demo need on Debian, only what is missing. Safe to run twice.
+# Installs the missing Debian packages for the build, the tests and the demo. The script is idempotent.
 set -eu
 
-# What is called, and the package that brings it.
+# Each line has a command and the package that provides it.
 needed="
 cc gcc
 ld binutils
@@ -41,13 +41,13 @@ done <<EOF
 $needed
 EOF
 
-# Debian has a busybox without the programs that the test images are made of, and linked to libraries.
+# Debian's plain busybox is dynamically linked and lacks applets that the test images need.
 if command -v busybox >/dev/null 2>&1 && ! busybox --list 2>/dev/null | grep -qx httpd; then
 	need busybox-static
 fi
-# A test makes an environment for a client library with Debian's own Python.
+# The docker-py test creates a virtual environment with Debian's Python.
 /usr/bin/python3 -c "import ensurepip, venv" 2>/dev/null || need python3-venv
-# The headers that C parts of crates are built with.
+# Crates with C code need the libc headers.
 [ -e /usr/include/stdio.h ] || need libc6-dev
 
 command -v cargo >/dev/null 2>&1 || {
@@ -62,7 +62,7 @@ fi
 
 if [ -n "$packages" ]; then
 	command -v apt-get >/dev/null 2>&1 || {
-		echo "setup: no apt-get here: install by hand what Debian has as$packages" >&2
+		echo "setup: apt-get is missing: install the equivalents of these Debian packages:$packages" >&2
 		exit 1
 	}
 	echo "setup: installing$packages"
@@ -78,4 +78,4 @@ fi
 if [ ! -e /sys/fs/cgroup/cgroup.controllers ] && [ ! -e /sys/fs/cgroup/pids/tasks ]; then
 	$as_root cgroupfs-mount
 fi
-echo "setup: everything is there"
+echo "setup: all dependencies are installed"

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Boots Debian with a real systemd in a container, installs the units of packaging/ and checks that only leaving the swarm stops the
-# manager. Needs root, debootstrap, systemd-container, and the programs of `make build`. Takes some minutes.
+# manager. Needs root, debootstrap, systemd-container, and the binaries of `make build`. Takes some minutes.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -51,7 +51,7 @@ expect() {
 	echo "ok: $what"
 }
 
-expect "the agent and dockerd answer" inside docker --host unix:///run/swarm/swarm.sock version
+expect "the agent and dockerd respond" inside docker --host unix:///run/swarm/swarm.sock version
 inside swarm init --advertise-addr 127.0.0.1 >/dev/null
 first=$(manager_pid)
 expect "the manager is a unit" [ "$first" -ne 0 ]

@@ -10,10 +10,10 @@ rounds=$(seq "${REPEAT:-1}")
 results=target/test-results
 mkdir -p "$results"
 
-# Incremental compilation costs time, and saves some only where somebody compiles again and again.
+# Incremental compilation pays off only in a tree that is rebuilt often.
 ls target/debug/incremental/* >/dev/null 2>&1 || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
 
-# Runs a command, shows what it prints, and keeps that and its exit code under a name.
+# Runs a command, prints its output, and saves the output and the exit code under a name.
 run() {
 	name=$1
 	shift
@@ -37,10 +37,10 @@ unit() {
 }
 
 everything() {
-	# Checks on hosts mostly wait for daemons, so they run beside everything else.
+	# Checks on hosts mostly wait for daemons, so they run in parallel with the other tests.
 	run hosts sh scripts/isolated.sh target/debug/cluster-tests "$only" &
 	if [ "${nextest:-}" ]; then
-		# One thread more than processors is for the simulation, see .config/nextest.toml.
+		# The extra thread is for the simulation; see .config/nextest.toml.
 		run crates sh scripts/isolated.sh cargo nextest run --workspace --locked --no-tests pass \
 			--test-threads "$(($(nproc) + 1))" "$only"
 	else
@@ -50,16 +50,16 @@ everything() {
 }
 
 build() {
-	# With tests and the whole workspace each time: with other features, shared crates would be compiled twice.
+	# Always builds the whole workspace with tests. Different features would compile shared crates twice.
 	cargo build --profile test --workspace --locked --bins --tests || return
 	[ ! "$only" ] || return 0
 	cargo build --profile test --workspace --locked --bin swarm-manager --test worlds --config .config/optimized.toml || return
-	# The next build puts the unoptimized programs back, hence the copy.
+	# The binaries are copied, because the next build restores the unoptimized ones.
 	export SWARM_BIN_DIR="$PWD/target/optimized"
 	install -D -t "$SWARM_BIN_DIR" target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager target/debug/swarm-simulation
 }
 
-# Lists what failed with the command that repeats it. Succeeds if nothing did.
+# Lists each failure with the command that repeats it. Succeeds if there is none.
 summarize() {
 	failed=0
 	for name in "$@"; do
@@ -81,7 +81,7 @@ if [ "${1:-}" = unit ]; then
 	exit "$status"
 fi
 
-# Images of the examples are made of Debian packages, which processors need not wait for.
+# The example images wait for package downloads, so they are built in the background.
 sh examples/images.sh --make $(ls examples/images) &
 images=$!
 build || {
@@ -89,11 +89,11 @@ build || {
 	exit 1
 }
 wait "$images" || {
-	echo "test: the images of the examples were not made, see above" >&2
+	echo "test: the images of the examples could not be built, see above" >&2
 	exit 1
 }
 
-# Ends the checks on hosts if they still run, and removes what is left of the hosts. unshare ignores the signals that ask it to end.
+# Kills any running checks on hosts and removes their testbeds. unshare ignores SIGTERM and SIGINT.
 clean_up() {
 	pkill -KILL --pgroup 0 unshare || true
 	sh scripts/isolated.sh "$PWD/target/debug/testbed" clean

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Boots Debian's kernel in an emulated machine and runs the tests of encrypted networks there: with the kernel's own WireGuard,
-# which the machine at hand may not have, and with a program on one side. Needs root for apt-get, qemu-system-x86,
-# busybox-static, iproute2 and nftables. Takes minutes, since the processor is emulated.
+# Runs the tests of encrypted networks on Debian's kernel in QEMU, because the local kernel may lack WireGuard. Tests kernel
+# WireGuard on both sides, and against userspace WireGuard. Needs root for apt-get, qemu-system-x86, busybox-static, iproute2 and
+# nftables. Takes minutes, because the CPU is emulated.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -21,7 +21,7 @@ trap 'rm -rf "$dir"' EXIT
 trap 'exit 1' HUP INT TERM
 root=$dir/root
 
-# The cloud kernel is the small one; the package without a version only names the present one.
+# The cloud kernel is the smallest. The metapackage only depends on the current version.
 image=$(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: \(linux-image-[0-9].*\)/\1/p' | head -n 1)
 (cd "$dir" && apt-get -qq -o APT::Sandbox::User=root download "$image")
 dpkg-deb --extract "$dir/$image"_*.deb "$dir/image"
@@ -36,20 +36,20 @@ done
 cp "$dir/image/$modules"/modules.* "$root/$modules/"
 busybox depmod -b "$root" "$version"
 
-# A program, and every library it names.
-bring() {
+# Copies a binary and its shared libraries.
+copy_binary() {
 	cp -L "$1" "$root/bin/$2"
 	ldd "$1" | sed -n 's/.*[[:space:]]\(\/[^ ]*\) (0x.*/\1/p' | while read -r library; do
 		mkdir -p "$root$(dirname "$library")"
 		cp -nL "$library" "$root$library"
 	done
 }
-bring "$program" encrypted
-bring "$(command -v ip)" ip
-bring "$(command -v nft)" nft
+copy_binary "$program" encrypted
+copy_binary "$(command -v ip)" ip
+copy_binary "$(command -v nft)" nft
 cp "$(command -v busybox)" "$root/bin/busybox"
 
-# What the kernel calls for a module that it lacks. A test that wants a kernel without WireGuard hides it.
+# The kernel calls this to load a module. A test can hide WireGuard with /run/no-wireguard.
 cat >"$root/sbin/modprobe" <<'END'
 #!/bin/busybox sh
 case $* in
@@ -68,10 +68,10 @@ mount -t devtmpfs dev /dev
 mount -t tmpfs run /run
 mount -t tmpfs tmp /tmp
 ip link set lo up
-# The kernel would ask for each by itself, and for each anew that it does not find.
+# Preloading is faster: the kernel would request each module separately, and a missing one repeatedly.
 busybox modprobe -a tun veth vxlan nf_conntrack_netlink nft_chain_nat nft_numgen nft_masq nft_ct
 echo "kernel \$(uname -r)"
-# This one first, while WireGuard is not loaded.
+# The mixed test runs first, before WireGuard is loaded.
 encrypted --ignored --nocapture the_kernel_and_a_process 2>&1 && encrypted --test-threads 1 --nocapture encrypted:: 2>&1
 echo "status \$?"
 poweroff -f

@@ -1,4 +1,4 @@
-# A member. Each service that extends it adds its name, its addresses, its place and its volume.
+# The common part of all members. Each service that extends it adds its name, addresses, placement and volume.
 services:
   member:
     image: swarm-example/etcd:1

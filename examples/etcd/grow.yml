@@ -1,4 +1,4 @@
-# A fourth member, for a cluster that was told of it by `etcdctl member add`.
+# A fourth member. Register it with `etcdctl member add` first.
 services:
   etcd4:
     extends: {file: base.yml, service: member}

@@ -1,5 +1,5 @@
-# Three members that know each other from the start. Their names are those of the services: a service's name leads to its
-# virtual address, which stays the same wherever the task is.
+# A static cluster of three members, named after their services. A service name resolves to a VIP, which stays the same when the
+# task is replaced.
 services:
   etcd1:
     extends: {file: base.yml, service: member}

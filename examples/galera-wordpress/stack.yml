@@ -1,5 +1,5 @@
 services:
-  # What the members of the database find each other through.
+  # The database members discover each other through etcd.
   etcd:
     image: swarm-example/etcd:1
     networks: [database]
@@ -14,7 +14,7 @@ services:
         constraints: ["node.hostname==h1"]
       update_config: {order: stop-first}
 
-  # Three members, one on each host with its data in a volume there. The name leads to members that are in sync.
+  # Each host runs one member with a local volume. Only synced members receive connections.
   db:
     image: swarm-example/galera:1
     networks: [database]

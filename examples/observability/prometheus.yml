@@ -9,7 +9,7 @@ alerting:
     - static_configs:
         - targets: ["alerts:9093"]
 
-# `tasks.NAME` is the address of each task of a service: who comes and goes is known without a list.
+# `tasks.NAME` resolves to all tasks of a service, so the targets follow the hosts automatically.
 scrape_configs:
   - job_name: hosts
     dns_sd_configs:

@@ -1,5 +1,5 @@
 services:
-  # One on each host, new ones included: what its processors, memory, disks and devices do.
+  # Exports CPU, memory, disk and device metrics on every host, including new ones.
   hosts:
     image: swarm-example/node-exporter:1
     command:
@@ -15,7 +15,7 @@ services:
       resources:
         limits: {memory: 64M}
 
-  # Asks them all, keeps the answers for two weeks, and knows when something is wrong.
+  # Scrapes the exporters, keeps the data for two weeks and evaluates the alert rules.
   prometheus:
     image: swarm-example/prometheus:1
     command:
@@ -38,10 +38,10 @@ services:
     deploy:
       placement:
         constraints: ["node.labels.metrics==yes"]
-      # Two at a time would spoil each other's data.
+      # Two instances on one volume would corrupt the data.
       update_config: {order: stop-first}
 
-  # Tells people, once and not a hundred times.
+  # Deduplicates alerts and sends notifications.
   alerts:
     image: swarm-example/prometheus:1
     command: [prometheus-alertmanager, --config.file=/etc/alertmanager.yml, --storage.path=/data, --cluster.listen-address=]

@@ -1,4 +1,4 @@
-# What the packages' maintainer scripts would have done; in the root folder of the image.
+# Replaces the packages' maintainer scripts. Runs in the image's root directory.
 echo 'mysql:x:101:101:mysql:/var/lib/mysql:/bin/sh' >>etc/passwd
 echo 'mysql:x:101:' >>etc/group
 rm -f usr/bin/awk
@@ -21,18 +21,18 @@ innodb_flush_log_at_trx_commit = 2
 innodb_buffer_pool_size = 64M
 innodb_log_file_size = 16M
 performance_schema = off
-# Switched on for members only, not while a new data folder is made.
+# The entrypoint enables replication after it has initialized the data directory.
 wsrep_on = off
 wsrep_cluster_address = gcomm://
 wsrep_provider = /usr/lib/galera/libgalera_smm.so
 wsrep_provider_options = "gcache.size=32M"
 wsrep_sst_method = rsync
-# A read sees what was written at another member before.
+# A read sees earlier writes on other members.
 wsrep_sync_wait = 1
 [client]
 socket = /run/mysqld/mysqld.sock
 CNF
-# Of the programs beside the server those that it, its scripts and people with a shell in it call.
+# Keeps only the tools that the server, its scripts and an operator need.
 (cd usr/bin && ls mariadb* mysql* aria_* myisam* innochecksum 2>/dev/null) | while read -r program; do
 	case $program in
 	mariadb | mariadb-admin | mariadb-dump | mariadb-install-db | mysql | mysqladmin | mysqldump) ;;

@@ -1,2 +1,2 @@
-# In the root folder of the image: without the tables that its pages do not use, and the tools.
+# Removes unused time zone tables and tools. Runs in the image's root directory.
 rm -rf usr/share/javascript/moment-timezone/*/ usr/share/nodejs usr/bin/promtool usr/bin/amtool

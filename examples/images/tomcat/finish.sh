@@ -1,4 +1,4 @@
-# What the packages' maintainer scripts would have done; in the root folder of the image.
+# Replaces the packages' maintainer scripts. Runs in the image's root directory.
 base=var/lib/tomcat10
 rm -rf $base/conf $base/logs $base/work
 mkdir -p $base/conf $base/logs $base/work $base/webapps/ROOT
@@ -7,5 +7,5 @@ cat >$base/webapps/ROOT/index.jsp <<'JSP'
 <%@ page contentType="text/plain" %><% System.out.println("asked by " + request.getRemoteAddr());
 %>Tomcat in container <%= System.getenv("HOSTNAME") %>
 JSP
-# A jar that packages link to from elsewhere has to be found by Java's own link.
+# Gives the JVM a path that does not depend on the architecture.
 ln -sfn "$(basename usr/lib/jvm/java-17-openjdk-*)" usr/lib/jvm/java

@@ -18,7 +18,7 @@ SECOND = 10**9
 
 
 def until(what, probe, seconds=60):
-    """Waits for a condition and gives what it says."""
+    """Waits for a condition and returns its value."""
     end = time.monotonic() + seconds
     while True:
         found = probe()
@@ -39,7 +39,7 @@ def refused(status, text, call):
 
 
 def running(service):
-    """The tasks of a service that run and are meant to."""
+    """The tasks of a service whose observed and desired states are running."""
     tasks = service.tasks({"desired-state": "running"})
     return [task for task in tasks if task["Status"]["State"] == "running"]
 
@@ -96,7 +96,7 @@ def payloads(first):
 
 
 def services(first, secret, config):
-    """Everything that docker-py can say of a service, then its life."""
+    """Creates a service with all options of docker-py, then updates and removes it."""
     network = first.networks.create("net", driver="overlay", attachable=True, scope="swarm", labels={"a": "b"})
     assert [n.name for n in first.networks.list(names=["net"])] == ["net"] and network.attrs["Scope"] == "swarm"
     service = first.services.create(
@@ -142,7 +142,7 @@ def services(first, secret, config):
     until("the end of the update", updated)
     specs = [task["Spec"]["ContainerSpec"] for task in running(service)]
     assert [(s["Image"], s["Env"]) for s in specs] == [(WEB_2, ["COLOUR=blue"])] * 3, specs
-    # What the update did not name stayed.
+    # Fields that the update omitted are unchanged.
     assert service.attrs["Spec"]["Labels"] == {"tier": "front"} and specs[0]["Secrets"][0]["SecretName"] == "key", service.attrs
     assert service.force_update() is not None
 
@@ -157,7 +157,7 @@ def services(first, secret, config):
 
 
 def logs(first):
-    """What tasks wrote, and what they write while somebody listens."""
+    """Reads and follows the logs of tasks."""
     script = "echo said; echo cried >&2; exec sleep infinity"
     service = first.services.create(SHELL, name="talk", args=["sh", "-c", script], env=["COLOUR=red"], stop_grace_period=0)
     until("both lines", lambda: sorted(service.logs(stdout=True, stderr=True)) == [b"cried\n", b"said\n"])
@@ -191,7 +191,7 @@ def others(first):
 
 
 def main():
-    """All of it, while the events of the cluster are listened to."""
+    """Runs all checks while it records the cluster's events."""
     first, second = (docker.DockerClient(base_url=url) for url in sys.argv[1:3])
     assert first.ping()
     swarm(first, second, sys.argv[3:5])

@@ -1,4 +1,4 @@
-"""A certificate authority for tests that speaks cfssl's JSON, over HTTPS, with those who show a certificate.
+"""A certificate authority for tests that speaks cfssl's JSON over HTTPS and requires client certificates.
 
 Arguments: a folder with ca.pem, ca.key, server.pem, server.key and clients.pem, an address and a port. Prints what it signs
 and for whom.
@@ -22,7 +22,7 @@ keyUsage = keyCertSign,cRLSign
 
 
 def sign(request):
-    """The certificate that a request asks for, PEM."""
+    """Returns the requested certificate as PEM."""
     parts = [part for name in request["subject"].get("names") or [] for part in (f"/O={name['O']}", f"/OU={name['OU']}")]
     subject = "".join(parts) + "/CN=" + request["subject"]["CN"]
     extensions = AUTHORITY if request.get("profile") == "CA" else NODE
@@ -37,7 +37,7 @@ def sign(request):
 
 
 class Authority(http.server.BaseHTTPRequestHandler):
-    """Answers `POST /api/v1/cfssl/sign`."""
+    """Handles `POST /api/v1/cfssl/sign`."""
 
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -52,7 +52,7 @@ class Authority(http.server.BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_):
-        """What matters is printed above."""
+        """Suppresses the default request log."""
 
 
 server = http.server.ThreadingHTTPServer((ADDRESS, int(PORT)), Authority)

@@ -1,7 +1,7 @@
-# Removes everything that a test bed left on the machine. Argument: the bed's folder.
+# Removes everything that a testbed left on the machine. Argument: the testbed's directory.
 #
-# Safe to run twice and on half-made beds. Processes are known by the SWARM_BED variable that every
-# process started for the bed carries; containers carry none, but end with their host's first process.
+# The script is idempotent and handles partly created testbeds. It finds processes by their SWARM_BED variable. Containers lack
+# the variable, but die with their host's init process.
 set -u
 bed_dir=$1
 [ -f "$bed_dir/name" ] || exit 0
@@ -12,8 +12,8 @@ bed_processes() {
 		sed -n 's|^/proc/\([0-9]*\)/environ$|\1|p'
 }
 
-# First the first processes of the hosts: all else in a host ends with them, and what waits for it out
-# here gets to collect it. Their number may by now be that of a stranger, hence the look at the variable.
+# Kills the init processes first. The rest of each host dies with them, and their parents outside can reap them. The check of the
+# variable guards against a reused PID.
 for file in "$bed_dir"/h*/init.pid; do
 	[ -f "$file" ] || continue
 	pid=$(cat "$file")
@@ -22,8 +22,7 @@ for file in "$bed_dir"/h*/init.pid; do
 	fi
 done
 
-# Then what is left, in rounds: a process found in one may have started another meanwhile. The first
-# rounds only wait for what is ending by itself.
+# Kills the remaining processes in rounds, because they may still fork. The first rounds only wait for exiting processes.
 round=0
 while [ "$round" -lt 200 ]; do
 	pids=$(bed_processes)

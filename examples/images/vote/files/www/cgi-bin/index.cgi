@@ -1,5 +1,5 @@
 #!/bin/sh
-# The server writes addresses as IPv6 has them.
+# The server reports IPv4 clients as IPv4-mapped IPv6 addresses.
 client=${REMOTE_ADDR#[}
 client=${client%]}
 printf 'Content-Type: text/plain\r\n\r\n'

@@ -1,5 +1,5 @@
 <?php
-// Where the database is and what every replica has to agree on, out of the service's environment and secrets.
+// Reads the database settings and the values that all replicas share from the environment and secrets.
 define('DB_HOST', getenv('DB_HOST'));
 define('DB_NAME', getenv('DB_NAME'));
 define('DB_USER', getenv('DB_USER'));
@@ -9,12 +9,12 @@ foreach (['AUTH_KEY', 'SECURE_AUTH_KEY', 'LOGGED_IN_KEY', 'NONCE_KEY',
           'AUTH_SALT', 'SECURE_AUTH_SALT', 'LOGGED_IN_SALT', 'NONCE_SALT'] as $name) {
     define($name, hash_hmac('sha256', $name, $salt));
 }
-// Reached by the name of any host, so links begin with the one that was asked.
+// Clients may use any host's name, so links use the Host header of the request.
 if (isset($_SERVER['HTTP_HOST'])) {
     define('WP_HOME', 'http://' . $_SERVER['HTTP_HOST']);
     define('WP_SITEURL', WP_HOME);
 }
-// A replica keeps nothing and changes nothing of itself.
+// Replicas are stateless and do not update themselves.
 define('WP_CONTENT_DIR', '/usr/share/wordpress/wp-content');
 define('DISALLOW_FILE_MODS', true);
 define('AUTOMATIC_UPDATER_DISABLED', true);
