@@ -10,5 +10,5 @@ pub mod hollow;
 pub mod load;
 pub mod managers;
 pub mod report;
-pub mod rows;
+pub mod suite;
 pub mod usage;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use swarm_benchmarks::{
     report,
-    rows::{LONG_ROWS, Options, ROWS, Row},
+    suite::{LONG_ROWS, Options, ROWS, Row},
 };
 
 /// Compares this project with Docker Swarm and etcd.
