@@ -49,8 +49,8 @@ impl Api {
 
     /// Posts JSON and returns the response body. Fails on an error status.
     pub async fn post(&mut self, path: &str, body: &Value) -> Result<Bytes> {
-        let (status, answer) = self.send(Method::POST, path, serde_json::to_vec(body)?).await?;
-        ensure!(status.is_success(), "POST {path}: {status} {}", String::from_utf8_lossy(&answer));
-        Ok(answer)
+        let (status, response) = self.send(Method::POST, path, serde_json::to_vec(body)?).await?;
+        ensure!(status.is_success(), "POST {path}: {status} {}", String::from_utf8_lossy(&response));
+        Ok(response)
     }
 }

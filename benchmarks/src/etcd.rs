@@ -19,8 +19,8 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 const MEMBERS: usize = 3;
-const READY_DEADLINE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running cluster. Dropping it kills the members and removes their state.
 #[derive(Debug)]
@@ -72,13 +72,13 @@ impl Etcd {
     }
 
     async fn wait_ready(&self) -> Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             let tried = async { Connection::open(self.clients[0]).await?.put(b"ready", b"").await };
             match tried.await {
                 Ok(()) => return Ok(()),
-                Err(error) if begun.elapsed() > READY_DEADLINE => return Err(error.context("etcd takes no write")),
-                Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+                Err(error) if started_at.elapsed() > READY_TIMEOUT => return Err(error.context("etcd accepts no write")),
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -92,7 +92,7 @@ impl Etcd {
     pub async fn leader(&self) -> Result<SocketAddr> {
         for client in &self.clients {
             let status = Connection::open(*client).await?.status().await?;
-            if status.leads {
+            if status.is_leader {
                 return Ok(*client);
             }
         }
@@ -118,7 +118,7 @@ pub struct Connection {
 }
 
 struct Status {
-    leads: bool,
+    is_leader: bool,
 }
 
 impl Connection {
@@ -140,11 +140,11 @@ impl Connection {
     }
 
     async fn status(&mut self) -> Result<Status> {
-        let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
+        let response = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
         // StatusResponse: 1 is the header, whose field 2 is the member's id; 4 is the leader's id.
-        let header = fields(&answer)?.into_iter().find(|(n, _)| *n == 1).context("no header")?.1;
+        let header = fields(&response)?.into_iter().find(|(n, _)| *n == 1).context("no header")?.1;
         let member = number(&fields(&header.bytes)?, 2).context("no member id")?;
-        Ok(Status { leads: number(&fields(&answer)?, 4) == Some(member) })
+        Ok(Status { is_leader: number(&fields(&response)?, 4) == Some(member) })
     }
 
     async fn call(&mut self, path: &str, message: &[u8]) -> Result<Bytes> {
@@ -162,7 +162,7 @@ impl Connection {
         let early = response.headers().get("grpc-status").cloned();
         let collected = response.into_body().collect().await?;
         let status = early.or_else(|| collected.trailers().and_then(|t| t.get("grpc-status")).cloned());
-        ensure!(status.as_ref().is_some_and(|s| s == "0"), "etcd answered {status:?}");
+        ensure!(status.as_ref().is_some_and(|s| s == "0"), "etcd responded with {status:?}");
         let bytes = collected.to_bytes();
         Ok(if bytes.len() >= 5 { bytes.slice(5..) } else { Bytes::new() })
     }
@@ -188,8 +188,8 @@ struct Field {
     bytes: Bytes,
 }
 
-fn number(fields: &[(u64, Field)], wanted: u64) -> Option<u64> {
-    fields.iter().find(|(n, _)| *n == wanted).map(|(_, f)| f.number)
+fn number(fields: &[(u64, Field)], tag: u64) -> Option<u64> {
+    fields.iter().find(|(n, _)| *n == tag).map(|(_, f)| f.number)
 }
 
 /// Decodes a protobuf message that has only varint and length-delimited fields.
@@ -202,7 +202,7 @@ fn fields(message: &[u8]) -> Result<Vec<(u64, Field)>> {
             0 => Field { number: take_varint(&mut rest)?, ..Field::default() },
             2 => {
                 let length = usize::try_from(take_varint(&mut rest)?)?;
-                let (bytes, after) = rest.split_at_checked(length).context("a field is cut short")?;
+                let (bytes, after) = rest.split_at_checked(length).context("a field is truncated")?;
                 rest = after;
                 Field { bytes: Bytes::copy_from_slice(bytes), ..Field::default() }
             }
@@ -216,7 +216,7 @@ fn fields(message: &[u8]) -> Result<Vec<(u64, Field)>> {
 fn take_varint(rest: &mut &[u8]) -> Result<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (byte, after) = rest.split_first().context("a number is cut short")?;
+        let (byte, after) = rest.split_first().context("a number is truncated")?;
         *rest = after;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
@@ -236,7 +236,7 @@ mod tests {
         put_bytes(&mut message, 1, b"key");
         put_varint(&mut message, 4 << 3);
         put_varint(&mut message, u64::MAX);
-        let read = fields(&message).expect("is whole");
+        let read = fields(&message).expect("the message is complete");
         assert_eq!(read[0].1.bytes, "key");
         assert_eq!(number(&read, 4), Some(u64::MAX));
         assert!(fields(&message[..3]).is_err());

@@ -4,11 +4,13 @@
 //! of the product.
 
 pub mod api;
+pub mod benchmark;
 pub mod docker_swarm;
 pub mod etcd;
 pub mod hollow;
 pub mod load;
 pub mod managers;
+mod queries;
 pub mod report;
 pub mod suite;
 pub mod usage;

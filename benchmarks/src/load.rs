@@ -25,33 +25,33 @@ pub enum Target {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Load {
+pub struct LoadReport {
     /// The latency of each acknowledged write, in ascending order.
-    took: Vec<Duration>,
+    latencies: Vec<Duration>,
     /// From the first write to the last response.
-    whole: Duration,
+    duration: Duration,
     /// The CPU time of the servers during the run. The caller fills it in.
     pub cpu: Duration,
 }
 
-impl Load {
+impl LoadReport {
     /// Acknowledged writes per second.
     #[must_use]
     pub fn rate(&self) -> f64 {
-        self.took.len() as f64 / self.whole.as_secs_f64()
+        self.latencies.len() as f64 / self.duration.as_secs_f64()
     }
 
     /// The CPU time of the servers per write.
     #[must_use]
-    pub fn cpu_each(&self) -> Duration {
-        self.cpu.div_f64(self.took.len().max(1) as f64)
+    pub fn cpu_per_write(&self) -> Duration {
+        self.cpu.div_f64(self.latencies.len().max(1) as f64)
     }
 
     /// Returns a latency quantile (0 to 1) in milliseconds.
     #[must_use]
-    pub fn quantile_ms(&self, part: f64) -> f64 {
-        let place = ((self.took.len() as f64 * part) as usize).min(self.took.len().saturating_sub(1));
-        self.took.get(place).map_or(0.0, |t| t.as_secs_f64() * 1000.0)
+    pub fn quantile_ms(&self, quantile: f64) -> f64 {
+        let index = ((self.latencies.len() as f64 * quantile) as usize).min(self.latencies.len().saturating_sub(1));
+        self.latencies.get(index).map_or(0.0, |t| t.as_secs_f64() * 1000.0)
     }
 }
 
@@ -65,8 +65,8 @@ impl Client {
         match self {
             Self::Configs(api) => {
                 let body = json!({"Name": name, "Data": value_base64}).to_string().into_bytes();
-                let (status, answer) = api.send(Method::POST, "/configs/create", body).await?;
-                ensure!(status == StatusCode::CREATED, "{status} {}", String::from_utf8_lossy(&answer));
+                let (status, response) = api.send(Method::POST, "/configs/create", body).await?;
+                ensure!(status == StatusCode::CREATED, "{status} {}", String::from_utf8_lossy(&response));
                 Ok(())
             }
             Self::Etcd(connection) => connection.put(name.as_bytes(), value).await,
@@ -75,7 +75,7 @@ impl Client {
 }
 
 /// Runs `clients` writers for `span`. `tag` makes the names unique. Fails if any write is rejected.
-pub async fn run(target: &Target, clients: usize, span: Duration, tag: &str) -> Result<Load> {
+pub async fn run(target: &Target, clients: usize, span: Duration, tag: &str) -> Result<LoadReport> {
     let mut connected = Vec::new();
     let mut shared = Vec::new();
     for number in 0..clients {
@@ -89,7 +89,7 @@ pub async fn run(target: &Target, clients: usize, span: Duration, tag: &str) -> 
             }
         });
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut loops = tokio::task::JoinSet::new();
     for (number, mut client) in connected.into_iter().enumerate() {
         let tag = format!("{tag}-{number}");
@@ -97,20 +97,20 @@ pub async fn run(target: &Target, clients: usize, span: Duration, tag: &str) -> 
             let mut value = vec![0; VALUE_BYTES];
             rand::fill(&mut value[..]);
             let encoded = base64::engine::general_purpose::STANDARD.encode(&value);
-            let mut took = Vec::new();
-            while begun.elapsed() < span {
+            let mut latencies = Vec::new();
+            while started_at.elapsed() < span {
                 let sent = Instant::now();
-                client.write(&format!("{tag}-{}", took.len()), &value, &encoded).await?;
-                took.push(sent.elapsed());
+                client.write(&format!("{tag}-{}", latencies.len()), &value, &encoded).await?;
+                latencies.push(sent.elapsed());
             }
-            anyhow::Ok(took)
+            anyhow::Ok(latencies)
         });
     }
-    let mut load = Load::default();
+    let mut load = LoadReport::default();
     while let Some(ended) = loops.join_next().await {
-        load.took.extend(ended??);
+        load.latencies.extend(ended??);
     }
-    load.whole = begun.elapsed();
-    load.took.sort();
+    load.duration = started_at.elapsed();
+    load.latencies.sort();
     Ok(load)
 }

@@ -19,11 +19,11 @@ use swarm_types::{Availability, NodeId};
 use tempfile::TempDir;
 
 /// How long a manager may take to become ready.
-const READY_DEADLINE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Listening ports, below the ephemeral range.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
 const TRIES_MAX: usize = 100;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A group of managers. Dropping it kills them and removes their state.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub struct Manager {
 }
 
 /// Certificate, key and roots of a node.
-pub struct Admitted {
+pub struct NodeIdentity {
     pub issued: Issued,
     pub credentials: Credentials,
     pub roots: RootBundle,
@@ -76,10 +76,10 @@ impl Managers {
                 arguments.extend(["--init".to_owned(), path.display().to_string()]);
             }
             Some(first) => {
-                let admitted = admit(first.addr, &first.join_token("Manager").await?).await?;
+                let identity = admit(first.addr, &first.join_token("Manager").await?).await?;
                 let certificates = CertStore::new(&dir);
-                certificates.save_roots(&admitted.roots)?;
-                certificates.save(&admitted.credentials)?;
+                certificates.save_roots(&identity.roots)?;
+                certificates.save(&identity.credentials)?;
                 arguments.extend(["--join".to_owned(), first.addr.to_string()]);
             }
         }
@@ -94,16 +94,16 @@ impl Managers {
         &self.members
     }
 
-    /// Waits up to [`READY_DEADLINE`] for a leader and returns it.
+    /// Waits up to [`READY_TIMEOUT`] for a leader and returns it.
     pub async fn leader(&self) -> Result<&Manager> {
-        let begun = Instant::now();
-        while begun.elapsed() < READY_DEADLINE {
+        let started_at = Instant::now();
+        while started_at.elapsed() < READY_TIMEOUT {
             for member in &self.members {
                 if member.status().await.is_ok_and(|s| s["leader"] == true) {
                     return Ok(member);
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         bail!("no manager leads")
     }
@@ -138,17 +138,17 @@ impl Manager {
     }
 
     async fn wait_ready(&mut self) -> Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
-                bail!("the manager ended with {status}:\n{}", self.log());
+                bail!("the manager exited with {status}:\n{}", self.log());
             }
             // The status request fails until the manager listens.
             if self.status().await.is_ok_and(|s| s["state"] == "ready" && s["has_leader"] == true) {
                 return Ok(());
             }
-            ensure!(begun.elapsed() < READY_DEADLINE, "the manager is not ready:\n{}", self.log());
-            tokio::time::sleep(LOOK_EVERY).await;
+            ensure!(started_at.elapsed() < READY_TIMEOUT, "the manager is not ready:\n{}", self.log());
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -188,19 +188,19 @@ fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
 }
 
 /// Requests a certificate from the manager at `addr`, as a joining agent does.
-pub async fn admit(addr: SocketAddr, token: &str) -> Result<Admitted> {
+pub async fn admit(addr: SocketAddr, token: &str) -> Result<NodeIdentity> {
     let pem = ca_calls::fetch_roots(&addr.to_string()).await?;
     let roots = RootBundle::from_pem(std::str::from_utf8(&pem)?)?;
     admit_with(addr, token, &roots).await
 }
 
 /// Like [`admit`], but does not fetch the root certificates.
-pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Result<Admitted> {
+pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Result<NodeIdentity> {
     let key = NodeKey::generate()?;
     let request = IssueRequest { csr: key.csr_pem()?, token: token.to_owned(), availability: Availability::Active };
     let (issued, _) = ca_calls::issue(&addr.to_string(), roots, &request).await?;
     let credentials = Credentials::new(&issued.certificate, key)?;
-    Ok(Admitted { issued, credentials, roots: roots.clone() })
+    Ok(NodeIdentity { issued, credentials, roots: roots.clone() })
 }
 
 /// Returns an unused loopback address. Its port is not ephemeral, so no outgoing connection can take it before the caller listens.

@@ -5,8 +5,8 @@ use std::{fmt::Write as _, fs, path::Path, process::Command};
 
 /// One figure of ours and the figures that it is compared with. The strings include their units.
 #[derive(Debug, Clone, Default)]
-pub struct Line {
-    pub what: String,
+pub struct Measurement {
+    pub label: String,
     pub docker: Option<String>,
     pub etcd: Option<String>,
     pub ours: String,
@@ -19,7 +19,7 @@ pub struct Line {
 
 /// Formats the results of one benchmark as a Markdown table.
 #[must_use]
-pub fn table(lines: &[Line]) -> String {
+pub fn table(lines: &[Measurement]) -> String {
     let mut text = "| what | Docker Swarm | etcd | ours | ratio | target | reached |\n|---|---|---|---|---|---|---|\n".to_owned();
     for line in lines {
         let reached = match line.reached {
@@ -32,7 +32,7 @@ pub fn table(lines: &[Line]) -> String {
         let _ = writeln!(
             text,
             "| {} | {} | {} | {} | {} | {} | {reached} |",
-            line.what,
+            line.label,
             other(&line.docker),
             other(&line.etcd),
             line.ours,
@@ -74,16 +74,16 @@ fn first_line(program: &str, arguments: &[&str]) -> String {
 /// Replaces or appends the section `name` in the results file.
 pub fn save(path: &Path, name: &str, section: &str) -> Result<()> {
     let old = fs::read_to_string(path)?;
-    fs::write(path, replaced(&old, name, section))?;
+    fs::write(path, replace_section(&old, name, section))?;
     Ok(())
 }
 
-fn replaced(old: &str, name: &str, section: &str) -> String {
+fn replace_section(old: &str, name: &str, section: &str) -> String {
     let mark = "\n## ";
     let mut parts: Vec<String> = old.trim_end().split(mark).map(|p| p.trim_end().to_owned()).collect();
     let new = format!("{name}\n\n{}", section.trim_end());
     match parts.iter().skip(1).position(|p| p.lines().next() == Some(name)) {
-        Some(place) => parts[place + 1] = new,
+        Some(index) => parts[index + 1] = new,
         None => parts.push(new),
     }
     parts.join(&format!("\n{mark}")) + "\n"
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn only_the_section_of_that_name_is_replaced() {
         let old = "# Results\n\ntext\n\n## a\n\nold\n\n## b\n\nkept\n";
-        assert_eq!(replaced(old, "a", "new\n"), "# Results\n\ntext\n\n## a\n\nnew\n\n## b\n\nkept\n");
-        assert_eq!(replaced(old, "c", "more\n"), format!("{old}\n## c\n\nmore\n"));
+        assert_eq!(replace_section(old, "a", "new\n"), "# Results\n\ntext\n\n## a\n\nnew\n\n## b\n\nkept\n");
+        assert_eq!(replace_section(old, "c", "more\n"), format!("{old}\n## c\n\nmore\n"));
     }
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use std::{fs, time::Duration};
 
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// Current resident memory in bytes.
     pub rss: u64,
     /// Peak resident memory in bytes.
@@ -13,7 +13,7 @@ pub struct Usage {
     pub cpu: Duration,
 }
 
-impl Usage {
+impl ResourceUsage {
     pub fn of(pid: u32) -> Result<Self> {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("no process {pid}"))?;
         let kib =

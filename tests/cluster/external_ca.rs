@@ -89,7 +89,7 @@ impl ExternalCa {
         command
             .args(&words[1..])
             .stdin(Stdio::null())
-            .stdout(File::create(directory.join("said"))?)
+            .stdout(File::create(directory.join("stdout"))?)
             .stderr(File::create(directory.join("log"))?);
         let running = command.spawn().with_context(|| words[0].clone())?;
         let url = format!("https://{}:{PORT}/api/v1/cfssl/sign", host.ip());
@@ -104,7 +104,7 @@ impl ExternalCa {
     }
 
     fn stdout(&self) -> Result<String> {
-        Ok(fs::read_to_string(self.directory.join("said"))?)
+        Ok(fs::read_to_string(self.directory.join("stdout"))?)
     }
 }
 

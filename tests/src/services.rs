@@ -140,9 +140,9 @@ pub fn expect_fields(value: &Value, expected: &Value) -> Result<()> {
     let expected = expected.as_object().context("not an object")?;
     let wrong: Vec<_> = expected
         .iter()
-        .map(|(pointer, wanted)| (pointer, wanted, value.pointer(pointer).unwrap_or(&null)))
-        .filter(|(_, wanted, found)| wanted != found)
-        .map(|(pointer, wanted, found)| format!("{pointer} should be {wanted}, is {found}"))
+        .map(|(pointer, expected_value)| (pointer, expected_value, value.pointer(pointer).unwrap_or(&null)))
+        .filter(|(_, expected_value, found)| expected_value != found)
+        .map(|(pointer, expected_value, found)| format!("{pointer} should be {expected_value}, is {found}"))
         .collect();
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
     Ok(())
@@ -168,11 +168,11 @@ pub fn expect_empty(value: &Value, pointers: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a JSON list contains all strings of `expected` and none of `unwanted`.
-pub fn expect_strings(list: &Value, expected: &[&str], unwanted: &[&str]) -> Result<()> {
+/// Checks that a JSON list contains all strings of `expected` and none of `absent`.
+pub fn expect_strings(list: &Value, expected: &[&str], absent: &[&str]) -> Result<()> {
     let found: BTreeSet<&str> = list.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let missing: Vec<_> = expected.iter().filter(|text| !found.contains(*text)).collect();
-    let left: Vec<_> = unwanted.iter().filter(|text| found.contains(*text)).collect();
+    let left: Vec<_> = absent.iter().filter(|text| found.contains(*text)).collect();
     ensure!(missing.is_empty() && left.is_empty(), "missing: {missing:?}, should not be there: {left:?}, in {found:?}");
     Ok(())
 }

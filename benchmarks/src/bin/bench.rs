@@ -5,15 +5,16 @@ use clap::Parser;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use swarm_benchmarks::{
+    benchmark::{Benchmark, Options},
     report,
-    suite::{LONG_ROWS, Options, ROWS, Row},
+    suite::{BENCHMARKS, LONG_BENCHMARKS},
 };
 
 /// Compares this project with Docker Swarm and etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Benchmarks to run; the default is all but the long ones. `list` prints their names.
-    rows: Vec<String>,
+    names: Vec<String>,
     /// Runs fewer rounds, skips Docker Swarm and saves no results.
     #[arg(long)]
     quick: bool,
@@ -24,20 +25,20 @@ struct Arguments {
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    if arguments.rows == ["list"] {
-        ROWS.iter().chain(LONG_ROWS).for_each(|row| println!("{:<12}{}", row.name, row.title));
+    if arguments.names == ["list"] {
+        BENCHMARKS.iter().chain(LONG_BENCHMARKS).for_each(|benchmark| println!("{:<12}{}", benchmark.name, benchmark.title));
         return Ok(ExitCode::SUCCESS);
     }
     let mut failed = false;
-    for row in chosen(&arguments.rows)? {
+    for benchmark in select_benchmarks(&arguments.names)? {
         let machine = report::machine();
-        println!("## {}\n", row.title);
-        match (row.run)(Options { quick: arguments.quick }) {
+        println!("## {}\n", benchmark.title);
+        match (benchmark.run)(Options { quick: arguments.quick }) {
             Ok(lines) => {
                 let table = report::table(&lines);
                 println!("{table}");
                 if let (Some(path), false) = (&arguments.results, arguments.quick) {
-                    report::save(path, row.title, &format!("`make bench ROW={}` — {machine}\n\n{table}", row.name))?;
+                    report::save(path, benchmark.title, &format!("`make bench ROW={}` — {machine}\n\n{table}", benchmark.name))?;
                 }
             }
             Err(error) => {
@@ -49,13 +50,16 @@ fn main() -> Result<ExitCode> {
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn chosen(names: &[String]) -> Result<Vec<Row>> {
+fn select_benchmarks(names: &[String]) -> Result<Vec<Benchmark>> {
     if names.is_empty() {
-        return Ok(ROWS.to_vec());
+        return Ok(BENCHMARKS.to_vec());
     }
-    let find = |name: &String| match ROWS.iter().chain(LONG_ROWS).find(|row| row.name == name) {
-        Some(row) => Ok(*row),
-        None => bail!("there is no row {name}: {}", ROWS.iter().chain(LONG_ROWS).map(|row| row.name).collect::<Vec<_>>().join(", ")),
+    let find = |name: &String| match BENCHMARKS.iter().chain(LONG_BENCHMARKS).find(|benchmark| benchmark.name == name) {
+        Some(benchmark) => Ok(*benchmark),
+        None => bail!(
+            "there is no benchmark {name}: {}",
+            BENCHMARKS.iter().chain(LONG_BENCHMARKS).map(|benchmark| benchmark.name).collect::<Vec<_>>().join(", ")
+        ),
     };
     names.iter().map(find).collect()
 }

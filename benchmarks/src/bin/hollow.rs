@@ -14,17 +14,17 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     for pair in runs {
         let (nodes, tasks) = pair.split_once(':').context("a run is NODES:TASKS")?;
-        let outcome = runtime.block_on(hollow::run(nodes.parse()?, tasks.parse()?, |what| eprintln!("{what}")))?;
+        let report = runtime.block_on(hollow::run(nodes.parse()?, tasks.parse()?, |what| eprintln!("{what}")))?;
         println!(
             "{nodes} nodes, {tasks} tasks: joined {:.1?}, running {:.1?}, gone {:.1?}; largest manager {}, managers' CPU {:.1?}, \
              nodes' CPU {:.1?}, managers idle {:.2} cores",
-            outcome.joined,
-            outcome.running,
-            outcome.gone,
-            mb(outcome.rss_max),
-            outcome.cpu,
-            outcome.cpu_nodes,
-            outcome.cpu_idle
+            report.join_time,
+            report.running,
+            report.removal_time,
+            mb(report.rss_max),
+            report.cpu,
+            report.cpu_nodes,
+            report.cpu_idle
         );
     }
     Ok(())

@@ -15,37 +15,39 @@ const BLOCK_BYTES: usize = 128 << 10;
 const MESSAGE_BYTES: usize = 128;
 /// The first byte of a connection selects its mode.
 const SINK: u8 = b's';
-const ASK: u8 = b'a';
-const TALK: u8 = b't';
-const DEADLINE: Duration = Duration::from_secs(5);
+const ECHO_ONCE: u8 = b'a';
+const ECHO: u8 = b't';
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
-    what: What,
+    mode: Mode,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Mode {
     /// Serves all kinds of clients on every address until it is killed. Prints a line when it listens.
     Serve { port: u16 },
     /// Sends at full speed for MILLIS milliseconds. Prints the bytes per second that the server received.
     Send { to: SocketAddr, millis: u64 },
     /// Sends each request on a new connection. Prints requests per second.
-    Ask { to: SocketAddr, millis: u64, clients: usize },
+    Connections { to: SocketAddr, millis: u64, clients: usize },
     /// Sends requests over one connection per client. Prints requests per second.
-    Talk { to: SocketAddr, millis: u64, clients: usize },
+    Requests { to: SocketAddr, millis: u64, clients: usize },
     /// Resolves a name with the engine's resolver. Prints the median latency in microseconds.
     Resolve { name: String, count: usize },
 }
 
 fn main() -> Result<()> {
-    match Arguments::parse().what {
-        What::Serve { port } => serve(port),
-        What::Send { to, millis } => send(to, Duration::from_millis(millis)),
-        What::Ask { to, millis, clients } => count(clients, Duration::from_millis(millis), |until| ask(to, until)),
-        What::Talk { to, millis, clients } => count(clients, Duration::from_millis(millis), |until| talk(to, until)),
-        What::Resolve { name, count } => resolve(&name, count),
+    match Arguments::parse().mode {
+        Mode::Serve { port } => serve(port),
+        Mode::Send { to, millis } => send(to, Duration::from_millis(millis)),
+        Mode::Connections { to, millis, clients } => {
+            print_rate(clients, Duration::from_millis(millis), |until| count_connections(to, until))
+        }
+        Mode::Requests { to, millis, clients } => print_rate(clients, Duration::from_millis(millis), |until| count_requests(to, until)),
+        Mode::Resolve { name, count } => resolve(&name, count),
     }
 }
 
@@ -55,20 +57,20 @@ fn serve(port: u16) -> Result<()> {
     for stream in listener.incoming() {
         let stream = stream?;
         // A broken connection does not affect other clients.
-        thread::spawn(move || drop(answer(stream)));
+        thread::spawn(move || drop(serve_connection(stream)));
     }
     Ok(())
 }
 
-fn answer(mut stream: TcpStream) -> Result<()> {
+fn serve_connection(mut stream: TcpStream) -> Result<()> {
     let mut kind = [0];
     stream.read_exact(&mut kind)?;
-    if kind[0] == ASK {
+    if kind[0] == ECHO_ONCE {
         let mut message = [0; MESSAGE_BYTES];
         stream.read_exact(&mut message)?;
         return Ok(stream.write_all(&message)?);
     }
-    if kind[0] == TALK {
+    if kind[0] == ECHO {
         stream.set_nodelay(true)?;
         let mut message = [0; MESSAGE_BYTES];
         loop {
@@ -88,9 +90,9 @@ fn answer(mut stream: TcpStream) -> Result<()> {
 }
 
 fn connect(to: SocketAddr, kind: u8) -> Result<TcpStream> {
-    let mut stream = TcpStream::connect_timeout(&to, DEADLINE).with_context(|| format!("could not connect to {to}"))?;
-    stream.set_read_timeout(Some(DEADLINE))?;
-    stream.set_write_timeout(Some(DEADLINE))?;
+    let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).with_context(|| format!("could not connect to {to}"))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     stream.set_nodelay(true)?;
     stream.write_all(&[kind])?;
     Ok(stream)
@@ -99,46 +101,46 @@ fn connect(to: SocketAddr, kind: u8) -> Result<TcpStream> {
 fn send(to: SocketAddr, span: Duration) -> Result<()> {
     let mut stream = connect(to, SINK)?;
     let block = vec![0; BLOCK_BYTES];
-    let begun = Instant::now();
-    while begun.elapsed() < span {
+    let started_at = Instant::now();
+    while started_at.elapsed() < span {
         stream.write_all(&block)?;
     }
     stream.shutdown(Shutdown::Write)?;
     let mut count = [0; 8];
     stream.read_exact(&mut count)?;
-    println!("{:.0}", u64::from_be_bytes(count) as f64 / begun.elapsed().as_secs_f64());
+    println!("{:.0}", u64::from_be_bytes(count) as f64 / started_at.elapsed().as_secs_f64());
     Ok(())
 }
 
 /// Prints the completed requests per second of all clients together.
-fn count(clients: usize, span: Duration, client: impl Fn(Instant) -> Result<u64> + Sync) -> Result<()> {
-    let begun = Instant::now();
+fn print_rate(clients: usize, span: Duration, client: impl Fn(Instant) -> Result<u64> + Sync) -> Result<()> {
+    let started_at = Instant::now();
     let count = thread::scope(|scope| {
-        let clients: Vec<_> = (0..clients).map(|_| scope.spawn(|| client(begun + span))).collect();
+        let clients: Vec<_> = (0..clients).map(|_| scope.spawn(|| client(started_at + span))).collect();
         clients.into_iter().map(|c| c.join().expect("no client panics")).sum::<Result<u64>>()
     })?;
-    println!("{:.0}", count as f64 / begun.elapsed().as_secs_f64());
+    println!("{:.0}", count as f64 / started_at.elapsed().as_secs_f64());
     Ok(())
 }
 
-fn ask(to: SocketAddr, until: Instant) -> Result<u64> {
+fn count_connections(to: SocketAddr, until: Instant) -> Result<u64> {
     let mut count = 0;
     let mut message = [7; MESSAGE_BYTES];
     while Instant::now() < until {
-        let mut stream = connect(to, ASK)?;
+        let mut stream = connect(to, ECHO_ONCE)?;
         stream.write_all(&message)?;
         stream.read_exact(&mut message)?;
         // The server closes first, so that no client port stays in TIME_WAIT.
-        ensure!(stream.read(&mut [0])? == 0, "more than was asked for");
+        ensure!(stream.read(&mut [0])? == 0, "the response is too long");
         count += 1;
     }
     Ok(count)
 }
 
-fn talk(to: SocketAddr, until: Instant) -> Result<u64> {
+fn count_requests(to: SocketAddr, until: Instant) -> Result<u64> {
     let mut count = 0;
     let mut message = [7; MESSAGE_BYTES];
-    let mut stream = connect(to, TALK)?;
+    let mut stream = connect(to, ECHO)?;
     while Instant::now() < until {
         stream.write_all(&message)?;
         stream.read_exact(&mut message)?;
@@ -148,7 +150,7 @@ fn talk(to: SocketAddr, until: Instant) -> Result<u64> {
 }
 
 /// Encodes a DNS query for the A records of `name`, with recursion desired (RFC 1035, 4.1).
-fn question(id: u16, name: &str) -> Vec<u8> {
+fn encode_query(id: u16, name: &str) -> Vec<u8> {
     let mut message = id.to_be_bytes().to_vec();
     message.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
     for label in name.split('.') {
@@ -163,16 +165,16 @@ fn resolve(name: &str, count: usize) -> Result<()> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     // Docker's resolver in every container.
     socket.connect((Ipv4Addr::new(127, 0, 0, 11), 53))?;
-    socket.set_read_timeout(Some(DEADLINE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let mut took = Vec::new();
     let mut answer = [0; 512];
     for number in 0..count {
-        let asked = question(number as u16, name);
-        let begun = Instant::now();
-        socket.send(&asked)?;
+        let query = encode_query(number as u16, name);
+        let started_at = Instant::now();
+        socket.send(&query)?;
         let length = socket.recv(&mut answer)?;
-        took.push(begun.elapsed());
-        let is_good = length > asked.len() && answer[..2] == asked[..2] && answer[3] & 15 == 0 && answer[7] > 0;
+        took.push(started_at.elapsed());
+        let is_good = length > query.len() && answer[..2] == query[..2] && answer[3] & 15 == 0 && answer[7] > 0;
         ensure!(is_good, "no address of {name}: {:?}", &answer[..length]);
     }
     took.sort();

@@ -1,4 +1,4 @@
-//! Measures the scheduler: `place [TASKS] [NODES] [SERVICES]`.
+//! Measures the scheduler: `index [TASKS] [NODES] [SERVICES]`.
 //!
 //! Plans until every task has a node, and applies each batch as the leader would. Prints the CPU time for planning (including
 //! `Planner::observe`) and for applying. CPU time does not depend on other load on the machine.
@@ -68,15 +68,15 @@ fn main() {
 /// Measures the time to plan the replacement of one failed task.
 fn fail_one(state: &mut State, planner: &mut Planner, now: Timestamp, ids: &mut dyn IdSource) -> Duration {
     let task = state.tasks().find(|t| t.node_id.is_some() && !t.status.state.is_terminal()).expect("tasks were placed").clone();
-    let node = task.node_id.expect("it was found by this");
+    let node = task.node_id.expect("the task was selected for having a node");
     let status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
     let changes = record_statuses(state, node, &[(task.id, status)], now).changes;
     let applied = state.apply(state.applied() + 1, vec![Batch { by: Actor::Agent, guards: vec![], changes }]);
-    let start = Instant::now(); // Too short for the clock of the other figures.
+    let start = Instant::now(); // The CPU clock is too coarse for this.
     planner.observe(&applied.events, state);
     let plan = planner.plan(state, now, ids);
     let took = start.elapsed();
-    assert_eq!(plan.changes.len(), 2, "one task ends, another one comes");
+    assert_eq!(plan.changes.len(), 2, "one task stops and one is created");
     let applied = state.apply(state.applied() + 1, plan.into_batch().into_iter().collect());
     planner.observe(&applied.events, state);
     took
@@ -84,7 +84,7 @@ fn fail_one(state: &mut State, planner: &mut Planner, now: Timestamp, ids: &mut 
 
 /// Returns the CPU time of this thread.
 fn cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells the time each thread ran");
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux reports each thread's CPU time");
     Duration::from_nanos(stat.split(' ').next().and_then(|nanos| nanos.parse().ok()).expect("it begins with a number"))
 }
 

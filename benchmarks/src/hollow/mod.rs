@@ -5,9 +5,9 @@
 
 mod run;
 
-pub use run::{Outcome, run};
+pub use run::{RunReport, run};
 
-use crate::managers::{Admitted, Managers, admit_with};
+use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};
 use std::{sync::Arc, time::Duration};
 use swarm_agent::{
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 /// The number of nodes that request their certificates concurrently.
 const JOINING_MAX: usize = 32;
 /// How long all nodes may take to join and open their sessions.
-const JOIN_DEADLINE: Duration = Duration::from_secs(300);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The resources that each node reports.
 const NANO_CPUS: i64 = 8_000_000_000;
 const MEMORY_BYTES: i64 = 16 << 30;
@@ -54,29 +54,29 @@ impl HollowNodes {
         let leader = managers.leader().await?.addr();
         let first = crate::managers::admit(leader, &token).await?;
         let roots = first.roots.clone();
-        let places = Arc::new(Semaphore::new(JOINING_MAX));
+        let permits = Arc::new(Semaphore::new(JOINING_MAX));
         let mut joining = JoinSet::new();
         for _ in 1..count {
-            let (token, roots, places) = (token.clone(), roots.clone(), Arc::clone(&places));
+            let (token, roots, permits) = (token.clone(), roots.clone(), Arc::clone(&permits));
             joining.spawn(async move {
-                let _place = places.acquire_owned().await?;
+                let _permit = permits.acquire_owned().await?;
                 admit_with(leader, &token, &roots).await
             });
         }
         let mut nodes = vec![Node::start(first, 0).await?];
-        while let Some(admitted) = joining.join_next().await {
+        while let Some(identity) = joining.join_next().await {
             let number = nodes.len();
-            nodes.push(Node::start(admitted??, number).await?);
+            nodes.push(Node::start(identity??, number).await?);
         }
         let joined = Self { nodes };
-        tokio::time::timeout(JOIN_DEADLINE, joined.until_open()).await.context("not all nodes got a session in time")??;
+        tokio::time::timeout(JOIN_TIMEOUT, joined.until_open()).await.context("not all nodes got a session in time")??;
         Ok(joined)
     }
 
     /// Waits until every node has an open session.
     async fn until_open(&self) -> Result<()> {
         for node in &self.nodes {
-            node.state.clone().wait_for(|s| s.manager.is_some()).await.context("a session ended for good")?;
+            node.state.clone().wait_for(|s| s.manager.is_some()).await.context("a session stopped permanently")?;
         }
         Ok(())
     }
@@ -100,8 +100,8 @@ impl HollowNodes {
 }
 
 impl Node {
-    async fn start(admitted: Admitted, number: usize) -> Result<Self> {
-        let Admitted { issued, credentials, roots } = admitted;
+    async fn start(identity: NodeIdentity, number: usize) -> Result<Self> {
+        let NodeIdentity { issued, credentials, roots } = identity;
         ensure!(!issued.managers.is_empty(), "the cluster named no manager");
         let node_id = issued.node_id;
         let hostname = format!("hollow-{number}");

@@ -1,7 +1,7 @@
 //! Measures one run: the nodes join, a service is created, all its tasks are reported running, and the service is removed.
 
 use super::HollowNodes;
-use crate::{api::Api, managers::Managers, usage::Usage};
+use crate::{api::Api, managers::Managers, usage::ResourceUsage};
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use serde_json::{Value, json};
@@ -10,22 +10,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for starting or removing all tasks.
-const DEADLINE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the CPU use of the idle cluster is measured.
 const IDLE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone)]
-pub struct Outcome {
+pub struct RunReport {
     pub nodes: usize,
     pub tasks: usize,
     /// Until every node had joined and opened its session.
-    pub joined: Duration,
+    pub join_time: Duration,
     /// From the creation of the service until all tasks were reported running.
     pub running: Duration,
     /// From the removal of the service until no task was left.
-    pub gone: Duration,
+    pub removal_time: Duration,
     /// The peak resident memory of the largest manager, in bytes.
     pub rss_max: u64,
     /// The CPU time of all managers while the tasks started.
@@ -37,40 +37,40 @@ pub struct Outcome {
 }
 
 /// Runs `tasks` tasks on `nodes` hollow nodes with three managers. `progress` receives status lines.
-pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<Outcome> {
+pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<RunReport> {
     let managers = Managers::start(3).await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let hollow = HollowNodes::join(&managers, nodes).await?;
-    let joined = begun.elapsed();
-    progress(&format!("{nodes} nodes have sessions after {joined:.1?}"));
+    let join_time = started_at.elapsed();
+    progress(&format!("{nodes} nodes have sessions after {join_time:.1?}"));
     let leader = managers.leader().await?.socket();
     let service = json!({
         "Name": "hollow",
         "TaskTemplate": {"ContainerSpec": {"Image": "hollow"}},
         "Mode": {"Replicated": {"Replicas": tasks}},
     });
-    let (cpu_before, own_before) = (cpu(&managers)?, Usage::of(std::process::id())?.cpu);
-    let begun = Instant::now();
+    let (cpu_before, own_before) = (cpu(&managers)?, ResourceUsage::of(std::process::id())?.cpu);
+    let started_at = Instant::now();
     Api::connect(&leader).await?.post("/services/create", &service).await?;
     until(&leader, &progress, |running, _| running == tasks).await.context("not all tasks run")?;
-    let running = begun.elapsed();
-    let (cpu_after, own_after) = (cpu(&managers)?, Usage::of(std::process::id())?.cpu);
+    let running = started_at.elapsed();
+    let (cpu_after, own_after) = (cpu(&managers)?, ResourceUsage::of(std::process::id())?.cpu);
     progress(&format!("{tasks} tasks run after {running:.1?}"));
     tokio::time::sleep(IDLE).await;
     let cpu_idle = (cpu(&managers)? - cpu_after).as_secs_f64() / IDLE.as_secs_f64();
     ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     Api::connect(&leader).await?.send(Method::DELETE, "/services/hollow", Vec::new()).await?;
     until_empty(&leader).await?;
-    let gone = begun.elapsed();
-    progress(&format!("they are gone after {gone:.1?}"));
-    let rss = managers.members().iter().map(|m| Ok(Usage::of(m.pid())?.rss_max)).collect::<Result<Vec<_>>>()?;
-    Ok(Outcome {
+    let removal_time = started_at.elapsed();
+    progress(&format!("all tasks are removed after {removal_time:.1?}"));
+    let rss = managers.members().iter().map(|m| Ok(ResourceUsage::of(m.pid())?.rss_max)).collect::<Result<Vec<_>>>()?;
+    Ok(RunReport {
         nodes,
         tasks,
-        joined,
+        join_time,
         running,
-        gone,
+        removal_time,
         rss_max: rss.into_iter().max().unwrap_or(0),
         cpu: cpu_after - cpu_before,
         cpu_nodes: own_after - own_before,
@@ -79,14 +79,14 @@ pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<
 }
 
 fn cpu(managers: &Managers) -> Result<Duration> {
-    managers.members().iter().map(|m| Ok(Usage::of(m.pid())?.cpu)).sum()
+    managers.members().iter().map(|m| Ok(ResourceUsage::of(m.pid())?.cpu)).sum()
 }
 
 /// Waits until `done` accepts the numbers of running and desired tasks.
 async fn until(socket: &Path, progress: &impl Fn(&str), done: impl Fn(usize, usize) -> bool) -> Result<()> {
     let mut api = Api::connect(socket).await?;
-    let begun = Instant::now();
-    let mut told = Instant::now();
+    let started_at = Instant::now();
+    let mut reported_at = Instant::now();
     loop {
         let services = api.get("/v1.41/services?status=true").await?;
         let status = &services[0]["ServiceStatus"];
@@ -95,27 +95,27 @@ async fn until(socket: &Path, progress: &impl Fn(&str), done: impl Fn(usize, usi
         if done(running, desired) {
             return Ok(());
         }
-        ensure!(begun.elapsed() < DEADLINE, "{running} of {desired} tasks run after {DEADLINE:?}");
-        if told.elapsed() > Duration::from_secs(2) {
-            progress(&format!("{running} tasks run after {:.1?}", begun.elapsed()));
-            told = Instant::now();
+        ensure!(started_at.elapsed() < TIMEOUT, "{running} of {desired} tasks run after {TIMEOUT:?}");
+        if reported_at.elapsed() > Duration::from_secs(2) {
+            progress(&format!("{running} tasks run after {:.1?}", started_at.elapsed()));
+            reported_at = Instant::now();
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn until_empty(socket: &Path) -> Result<()> {
     let mut api = Api::connect(socket).await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let tasks = api.get("/tasks").await?;
         let left = tasks.as_array().map_or(0, Vec::len);
         if left == 0 {
             return Ok(());
         }
-        ensure!(begun.elapsed() < DEADLINE, "{left} tasks are left, as {}", tasks.get(0).unwrap_or(&Value::Null));
+        ensure!(started_at.elapsed() < TIMEOUT, "{left} tasks are left, as {}", tasks.get(0).unwrap_or(&Value::Null));
         // Listing so many tasks loads the manager. The pause keeps that load out of the measurement.
-        tokio::time::sleep(LOOK_EVERY.max(asked.elapsed() * 10)).await;
+        tokio::time::sleep(POLL_INTERVAL.max(requested_at.elapsed() * 10)).await;
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! Each figure is the median of [`ROUNDS`] rounds. The three are measured in turn, so that other load affects them equally.
 
-use super::{Options, Row, median, millis};
-use crate::{docker_swarm, report::Line};
+use crate::benchmark::{Benchmark, Options, median, millis};
+use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -12,9 +12,9 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, Host, Request, SLEEP, until};
+use swarm_testkit::{Cluster, Host, Request, SLEEP};
 
-pub(super) const ROW: Row = Row { name: "create", title: "Replicas on three hosts, create → all running", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "create", title: "Replicas on three hosts, create → all running", run };
 
 const HOSTS: u8 = 3;
 const COUNTS: [usize; 3] = [1, 10, 30];
@@ -25,11 +25,11 @@ const RATIO_MAX: f64 = 1.15;
 /// The numbers of concurrent requests per host that are tried on the engines alone. The fastest counts.
 const ALONE_CONCURRENCY: [usize; 3] = [1, 4, 10];
 /// Polling takes CPU time from the containers, so the interval grows from this minimum to a fraction of the elapsed time.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
-const LOOK_EVERY_PART: u32 = 50;
-const DEADLINE: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_DIVISOR: u32 = 50;
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, HOSTS - 1)?;
     if !options.quick {
         docker_swarm::form(&cluster, 1)?;
@@ -39,7 +39,7 @@ fn run(options: Options) -> Result<Vec<Line>> {
         let (mut alone, mut theirs, mut ours) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
             let tries = ALONE_CONCURRENCY.iter().map(|c| engines_alone(&cluster, count, *c));
-            alone.push(tries.collect::<Result<Vec<_>>>()?.into_iter().min().context("no try")?);
+            alone.push(tries.collect::<Result<Vec<_>>>()?.into_iter().min().context("nothing was measured")?);
             if !options.quick {
                 theirs.push(service(count, |request| cluster.host(1).docker_api(request), &cluster)?);
             }
@@ -47,14 +47,14 @@ fn run(options: Options) -> Result<Vec<Line>> {
         }
         let (alone, ours) = (median(&alone), median(&ours));
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
-        lines.push(Line {
-            what: format!("{count} replicas (engines alone: {})", millis(alone)),
+        lines.push(Measurement {
+            label: format!("{count} replicas (engines alone: {})", millis(alone)),
             docker: (!options.quick).then(|| millis(median(&theirs))),
             ours: millis(ours),
             ratio: format!("{ratio:.2} × engines alone"),
             target: if count == 30 { format!("≤ {RATIO_MAX} × engines alone") } else { String::new() },
             reached: (count == 30).then_some(ratio <= RATIO_MAX),
-            ..Line::default()
+            ..Measurement::default()
         });
     }
     Ok(lines)
@@ -67,7 +67,7 @@ fn service(count: usize, api: impl Fn(&Request) -> Result<swarm_testkit::Respons
         "TaskTemplate": {"ContainerSpec": {"Image": SLEEP, "StopGracePeriod": 0}},
         "Mode": {"Replicated": {"Replicas": count}},
     });
-    let begun = Instant::now();
+    let started_at = Instant::now();
     api(&Request::post("/services/create", &spec))?.ok()?;
     let filters = json!({"service": ["bench"], "desired-state": ["running"]}).to_string();
     loop {
@@ -76,33 +76,23 @@ fn service(count: usize, api: impl Fn(&Request) -> Result<swarm_testkit::Respons
         if tasks.as_array().map_or(0, |t| t.iter().filter(running).count()) == count {
             break;
         }
-        ensure!(begun.elapsed() < DEADLINE, "not running in time: {tasks}");
-        thread::sleep(LOOK_EVERY.max(begun.elapsed() / LOOK_EVERY_PART));
+        ensure!(started_at.elapsed() < TIMEOUT, "not running in time: {tasks}");
+        thread::sleep(POLL_INTERVAL.max(started_at.elapsed() / POLL_DIVISOR));
     }
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     api(&Request::new("DELETE", "/services/bench"))?.ok()?;
-    wait_empty(cluster)?;
+    queries::wait_for_no_containers(cluster, TIMEOUT)?;
     Ok(took)
-}
-
-fn wait_empty(cluster: &Cluster) -> Result<()> {
-    until("the containers to be gone", DEADLINE, || {
-        for host in cluster.testbed().hosts() {
-            let left = host.docker_api(&Request::get("/containers/json?all=1"))?.json()?;
-            ensure!(left.as_array().is_some_and(Vec::is_empty), "{} has {left}", host.hostname());
-        }
-        Ok(())
-    })
 }
 
 /// Creates and starts the containers through the engines' API, spread over the hosts.
 fn engines_alone(cluster: &Cluster, count: usize, concurrency: usize) -> Result<Duration> {
     let next = AtomicUsize::new(0);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     thread::scope(|scope| {
         let mut workers = Vec::new();
-        for (place, host) in cluster.testbed().hosts().iter().enumerate() {
-            let share = count / usize::from(HOSTS) + usize::from(place < count % usize::from(HOSTS));
+        for (index, host) in cluster.testbed().hosts().iter().enumerate() {
+            let share = count / usize::from(HOSTS) + usize::from(index < count % usize::from(HOSTS));
             for _ in 0..concurrency.min(share) {
                 let next = &next;
                 let quota = share.div_ceil(concurrency.min(share));
@@ -111,7 +101,7 @@ fn engines_alone(cluster: &Cluster, count: usize, concurrency: usize) -> Result<
         }
         workers.into_iter().try_for_each(|w| w.join().expect("no worker panics"))
     })?;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     for host in cluster.testbed().hosts() {
         let all = host.docker_api(&Request::get("/containers/json?all=1"))?.json()?;
         for container in all.as_array().into_iter().flatten() {
@@ -126,8 +116,8 @@ fn run_one(host: &Host, next: &AtomicUsize, count: usize) -> Result<()> {
     if next.fetch_add(1, Ordering::Relaxed) >= count {
         return Ok(());
     }
-    let made = host.docker_api(&Request::post("/containers/create", &json!({"Image": SLEEP})))?.json()?;
-    let id = made["Id"].as_str().context("no id")?;
+    let created = host.docker_api(&Request::post("/containers/create", &json!({"Image": SLEEP})))?.json()?;
+    let id = created["Id"].as_str().context("no id")?;
     host.docker_api(&Request::new("POST", &format!("/containers/{id}/start")))?.ok()?;
     Ok(())
 }

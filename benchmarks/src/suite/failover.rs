@@ -1,7 +1,7 @@
 //! Measures the time from killing the leader's processes until another manager accepts a write.
 
-use super::{Options, Row, median, seconds, times, worst};
-use crate::{docker_swarm, report::Line};
+use crate::benchmark::{Benchmark, Options, median, ratio_to_docker, seconds, worst};
+use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 use std::{
@@ -10,7 +10,8 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, until};
 
-pub(super) const ROW: Row = Row { name: "failover", title: "Leader killed (kill -9) → next write accepted, three managers", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "failover", title: "Leader killed (kill -9) → next write accepted, three managers", run };
 
 const HOSTS: u8 = 3;
 const ROUNDS: usize = 10;
@@ -21,63 +22,57 @@ const MEDIAN_MAX: Duration = Duration::from_millis(1000);
 const WORST_MAX: Duration = Duration::from_millis(1500);
 /// The pause between two write attempts.
 const PAUSE: Duration = Duration::from_millis(10);
-const DEADLINE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(HOSTS, 0)?;
-    let ours = (0..if options.quick { ROUNDS_QUICK } else { ROUNDS }).map(|n| ours(&cluster, n)).collect::<Result<Vec<_>>>()?;
+    let ours = (0..if options.quick { ROUNDS_QUICK } else { ROUNDS }).map(|n| fail_over_ours(&cluster, n)).collect::<Result<Vec<_>>>()?;
     let theirs = if options.quick {
         None
     } else {
         docker_swarm::form(&cluster, HOSTS)?;
-        Some((0..ROUNDS_DOCKER).map(|n| theirs(&cluster, n)).collect::<Result<Vec<_>>>()?)
+        Some((0..ROUNDS_DOCKER).map(|n| fail_over_docker(&cluster, n)).collect::<Result<Vec<_>>>()?)
     };
     let text = |all: &[Duration]| format!("median {}, worst {} of {}", seconds(median(all)), seconds(worst(all)), all.len());
-    Ok(vec![Line {
-        what: "next write".to_owned(),
+    Ok(vec![Measurement {
+        label: "next write".to_owned(),
         docker: theirs.as_ref().map(|t| text(t)),
         ours: text(&ours),
-        ratio: times(median(&ours), theirs.as_ref().map(|t| median(t))),
+        ratio: ratio_to_docker(median(&ours), theirs.as_ref().map(|t| median(t))),
         target: format!("median ≤ {}, worst ≤ {}", seconds(MEDIAN_MAX), seconds(WORST_MAX)),
         reached: Some(median(&ours) <= MEDIAN_MAX && worst(&ours) <= WORST_MAX),
-        ..Line::default()
+        ..Measurement::default()
     }])
 }
 
-fn ours(cluster: &Cluster, round: usize) -> Result<Duration> {
-    let leads = until("a leader of ours", DEADLINE, || {
-        let number = (1..=HOSTS).find(|n| leads_ours(cluster, *n).unwrap_or(false));
+fn fail_over_ours(cluster: &Cluster, round: usize) -> Result<Duration> {
+    let leader = until("a leader of ours", TIMEOUT, || {
+        let number = (1..=HOSTS).find(|n| queries::is_leader(|request| cluster.api(*n, request)).unwrap_or(false));
         number.context("no manager leads")
     })?;
-    let agent = cluster.agent(leads);
+    let agent = cluster.agent(leader);
     let manager = agent.manager().context("the leader has no manager")?;
     // The agent dies first, so that it cannot restart the manager.
     agent.kill()?;
     manager.kill()?;
-    let other = leads % HOSTS + 1;
+    let other = leader % HOSTS + 1;
     let took = next_write(&format!("ours-{round}"), |request| cluster.api(other, request))?;
     agent.start_again()?;
     cluster.wait_ready(HOSTS, 0)?;
     Ok(took)
 }
 
-fn leads_ours(cluster: &Cluster, number: u8) -> Result<bool> {
-    let own = cluster.api(number, &Request::get("/info"))?.json()?["Swarm"]["NodeID"].clone();
-    let nodes = cluster.api(number, &Request::get("/nodes"))?.json()?;
-    Ok(nodes.as_array().is_some_and(|n| n.iter().any(|n| n["ID"] == own && n["ManagerStatus"]["Leader"] == true)))
-}
-
-fn theirs(cluster: &Cluster, round: usize) -> Result<Duration> {
-    let leads = until("a leader of Docker's", DEADLINE, || {
-        let number = (1..=HOSTS).find(|n| docker_swarm::leads(cluster.host(*n)).unwrap_or(false));
+fn fail_over_docker(cluster: &Cluster, round: usize) -> Result<Duration> {
+    let leader = until("a leader of Docker's", TIMEOUT, || {
+        let number = (1..=HOSTS).find(|n| queries::is_leader(|request| cluster.host(*n).docker_api(request)).unwrap_or(false));
         number.context("no engine leads")
     })?;
-    let host = cluster.host(leads);
+    let host = cluster.host(leader);
     host.kill_dockerd()?;
-    let other = cluster.host(leads % HOSTS + 1);
+    let other = cluster.host(leader % HOSTS + 1);
     let took = next_write(&format!("theirs-{round}"), |request| other.docker_api(request))?;
     host.start_dockerd()?;
-    until("Docker's managers to be reachable", DEADLINE, || {
+    until("Docker's managers to be reachable", TIMEOUT, || {
         let nodes = other.docker_api(&Request::get("/nodes"))?.json()?;
         let good = |n: &&serde_json::Value| n["ManagerStatus"]["Reachability"] == "reachable" && n["Status"]["State"] == "ready";
         let good = nodes.as_array().map_or(0, |n| n.iter().filter(good).count());
@@ -94,11 +89,11 @@ fn next_write(name: &str, api: impl Fn(&Request) -> Result<Response>) -> Result<
         "TaskTemplate": {"ContainerSpec": {"Image": "none"}},
         "Mode": {"Replicated": {"Replicas": 0}},
     });
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         match api(&Request::post("/services/create", &spec)) {
-            Ok(answer) if answer.status == 201 || answer.status == 409 => return Ok(begun.elapsed()),
-            other if begun.elapsed() > DEADLINE => bail!("no write was accepted: {other:?}"),
+            Ok(response) if response.status == 201 || response.status == 409 => return Ok(started_at.elapsed()),
+            other if started_at.elapsed() > TIMEOUT => bail!("no write was accepted: {other:?}"),
             // There is no leader yet, or the connection broke.
             _ => thread::sleep(PAUSE),
         }

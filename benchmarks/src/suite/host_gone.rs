@@ -1,27 +1,27 @@
 //! Measures the time from losing a worker's host until all tasks run on other hosts. Both swarms lose the same host.
 
-use super::{Options, Row, seconds, times};
-use crate::{docker_swarm, report::Line};
+use crate::benchmark::{Benchmark, Options, ratio_to_docker, seconds};
+use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
     thread,
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, Request, Response, SLEEP, until};
+use swarm_testkit::{Cluster, Request, Response, SLEEP};
 
-pub(super) const ROW: Row = Row { name: "host-gone", title: "Worker host gone → its tasks run elsewhere", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "host-gone", title: "Worker host gone → its tasks run elsewhere", run };
 
 const WORKERS: u8 = 3;
 const REPLICAS: usize = 8;
 const KILLED_MAX: Duration = Duration::from_secs(6);
 const SILENT_MAX: Duration = Duration::from_secs(12);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-const DEADLINE: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 type Api<'a> = &'a dyn Fn(&Request) -> Result<Response>;
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, WORKERS)?;
     let ours = |request: &Request| cluster.api(1, request);
     let theirs = |request: &Request| cluster.host(1).docker_api(request);
@@ -37,60 +37,48 @@ fn run(options: Options) -> Result<Vec<Line>> {
             "Mode": {"Replicated": {"Replicas": REPLICAS}},
         });
         api(&Request::post("/services/create", &spec))?.ok()?;
-        until("the tasks", DEADLINE, || {
-            let count = running(*api)?.len();
-            ensure!(count == REPLICAS, "{count} run");
-            Ok(())
-        })?;
+        queries::wait_for_tasks(*api, REPLICAS, TIMEOUT)?;
     }
-    let killed = lose(&cluster, &sides, WORKERS + 1, |c, n| c.host(n).kill_all())?;
-    let silent = lose(&cluster, &sides, WORKERS, |c, n| c.host(n).disconnect())?;
+    let killed = fail_host(&cluster, &sides, WORKERS + 1, |c, n| c.host(n).kill_all())?;
+    let silent = fail_host(&cluster, &sides, WORKERS, |c, n| c.host(n).disconnect())?;
     Ok(vec![line("all its processes killed, connections closed", &killed, KILLED_MAX), line("cut off, silent", &silent, SILENT_MAX)])
 }
 
 /// Fails a host and returns how long each swarm takes to run all tasks elsewhere.
-fn lose(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl Fn(&Cluster, u8) -> Result<()>) -> Result<Vec<Duration>> {
+fn fail_host(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl Fn(&Cluster, u8) -> Result<()>) -> Result<Vec<Duration>> {
     let hostname = cluster.host(number).hostname().to_owned();
     let lost = sides.iter().map(|api| node_of(*api, &hostname)).collect::<Result<Vec<_>>>()?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     take_away(cluster, number)?;
     let mut took: Vec<Option<Duration>> = vec![None; sides.len()];
     while took.iter().any(Option::is_none) {
-        for (place, api) in sides.iter().enumerate().filter(|(place, _)| took[*place].is_none()).collect::<Vec<_>>() {
-            let nodes = running(*api)?;
-            if nodes.len() == REPLICAS && !nodes.contains(&lost[place]) {
-                took[place] = Some(begun.elapsed());
+        for (index, api) in sides.iter().enumerate().filter(|(index, _)| took[*index].is_none()).collect::<Vec<_>>() {
+            let nodes = queries::running_task_nodes(*api)?;
+            if nodes.len() == REPLICAS && !nodes.contains(&lost[index]) {
+                took[index] = Some(started_at.elapsed());
             }
         }
-        ensure!(begun.elapsed() < DEADLINE, "the tasks do not come back: {took:?}");
-        thread::sleep(LOOK_EVERY);
+        ensure!(started_at.elapsed() < TIMEOUT, "the tasks do not come back: {took:?}");
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(took.into_iter().flatten().collect())
-}
-
-/// Returns the node of each task whose observed and desired states are running.
-fn running(api: Api<'_>) -> Result<Vec<Value>> {
-    let filters = json!({"service": ["bench"], "desired-state": ["running"]}).to_string();
-    let tasks = api(&Request::get("/tasks").query("filters", &filters))?.json()?;
-    let tasks = tasks.as_array().context("no list")?;
-    Ok(tasks.iter().filter(|t| t["Status"]["State"] == "running").map(|t| t["NodeID"].clone()).collect())
 }
 
 fn node_of(api: Api<'_>, hostname: &str) -> Result<Value> {
     let nodes = api(&Request::get("/nodes"))?.json()?;
     let found = nodes.as_array().and_then(|n| n.iter().find(|n| n["Description"]["Hostname"] == hostname));
-    Ok(found.context("the host is no node")?["ID"].clone())
+    Ok(found.context("the host is not a node")?["ID"].clone())
 }
 
-fn line(what: &str, took: &[Duration], target: Duration) -> Line {
+fn line(label: &str, took: &[Duration], target: Duration) -> Measurement {
     let theirs = took.get(1).copied();
-    Line {
-        what: what.to_owned(),
+    Measurement {
+        label: label.to_owned(),
         docker: theirs.map(seconds),
         ours: seconds(took[0]),
-        ratio: times(took[0], theirs),
+        ratio: ratio_to_docker(took[0], theirs),
         target: format!("≤ {} s", target.as_secs()),
         reached: Some(took[0] <= target),
-        ..Line::default()
+        ..Measurement::default()
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Each swarm is read with its own client, and ours with the docker client too. Both use the same engines and logs of equal length.
 
-use super::{Options, Row, seconds};
-use crate::{docker_swarm, report::Line};
+use crate::benchmark::{Benchmark, Options, seconds};
+use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::{
@@ -14,21 +14,23 @@ use std::{
 };
 use swarm_testkit::{BUSYBOX, Cluster, Request, Response, bin_dir, docker_client, until};
 
-pub(super) const ROW: Row = Row { name: "logs", title: "`service logs` of 100 tasks with 10,000 lines each, whole process", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "logs", title: "`service logs` of 100 tasks with 10,000 lines each, whole process", run };
 
 const TASKS: usize = 100;
 const TASKS_QUICK: usize = 20;
 const LINES: usize = 10_000;
-const DEADLINE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// A client that takes longer is killed and yields no figure.
-const READING_MAX_S: &str = "60";
+const READ_TIMEOUT_S: &str = "60";
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, 2)?;
     let tasks = if options.quick { TASKS_QUICK } else { TASKS };
     let url = cluster.agent(1).url();
-    write(tasks, |request| cluster.api(1, request))?;
-    let ours = |client: &Path| second(client, &url, tasks)?.with_context(|| format!("ours did not end within {READING_MAX_S} s"));
+    create_writers(tasks, |request| cluster.api(1, request))?;
+    let ours =
+        |client: &Path| read_after_warm_up(client, &url, tasks)?.with_context(|| format!("ours did not end within {READ_TIMEOUT_S} s"));
     let own = ours(&bin_dir()?.join("swarm"))?;
     let mut lines = Vec::new();
     let docker = docker_client(20);
@@ -37,28 +39,28 @@ fn run(options: Options) -> Result<Vec<Line>> {
     let theirs = match docker {
         Some(client) if !options.quick => {
             docker_swarm::form(&cluster, 1)?;
-            write(tasks, |request| cluster.host(1).docker_api(request))?;
-            Some(second(&client.path, &cluster.host(1).docker_url(), tasks)?)
+            create_writers(tasks, |request| cluster.host(1).docker_api(request))?;
+            Some(read_after_warm_up(&client.path, &cluster.host(1).docker_url(), tasks)?)
         }
         _ => None,
     };
-    for (what, ours) in [("each by its own client", Some(own)), ("both by the docker client", by_docker)] {
+    for (label, ours) in [("each by its own client", Some(own)), ("both by the docker client", by_docker)] {
         let Some(ours) = ours else { continue };
-        lines.push(Line {
-            what: what.to_owned(),
-            docker: theirs.map(|theirs| theirs.map_or_else(|| format!("did not end within {READING_MAX_S} s"), seconds)),
+        lines.push(Measurement {
+            label: label.to_owned(),
+            docker: theirs.map(|theirs| theirs.map_or_else(|| format!("did not end within {READ_TIMEOUT_S} s"), seconds)),
             ours: seconds(ours),
-            ratio: super::times(ours, theirs.flatten()),
+            ratio: crate::benchmark::ratio_to_docker(ours, theirs.flatten()),
             target: "≤ 1 × Docker".to_owned(),
             reached: theirs.map(|theirs| theirs.is_none_or(|theirs| ours <= theirs)),
-            ..Line::default()
+            ..Measurement::default()
         });
     }
     Ok(lines)
 }
 
 /// Creates a service whose tasks write all their lines at once and then sleep.
-fn write(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
+fn create_writers(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
     let script =
         format!("yes 'a line of a usual length, as a web server writes them for each request' | head -n {LINES}; exec sleep infinity");
     let spec = json!({
@@ -67,18 +69,12 @@ fn write(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()>
         "Mode": {"Replicated": {"Replicas": tasks}},
     });
     api(&Request::post("/services/create", &spec))?.ok()?;
-    until("all tasks running", DEADLINE, || {
-        let filters = json!({"service": ["bench"], "desired-state": ["running"]}).to_string();
-        let all = api(&Request::get("/tasks").query("filters", &filters))?.json()?;
-        let running = all.as_array().map_or(0, |all| all.iter().filter(|task| task["Status"]["State"] == "running").count());
-        ensure!(running == tasks, "{running} run");
-        Ok(())
-    })
+    queries::wait_for_tasks(api, tasks, TIMEOUT)
 }
 
 /// Times one read after a warm-up read, during which the engines may still be writing. Returns `None` if either read times out.
-fn second(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
-    match until("all lines", DEADLINE, || read(client, url, tasks))? {
+fn read_after_warm_up(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
+    match until("all lines", TIMEOUT, || read(client, url, tasks))? {
         Some(_) => read(client, url, tasks),
         None => Ok(None),
     }
@@ -88,25 +84,25 @@ fn second(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
 fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     let mut command = Command::new("timeout");
     command
-        .args(["--kill-after=5", READING_MAX_S])
+        .args(["--kill-after=5", READ_TIMEOUT_S])
         .arg(client)
         .args(["service", "logs", "bench"])
         .env("DOCKER_HOST", url)
         .stdin(Stdio::null())
         .stdout(Stdio::piped());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut child = command.spawn().with_context(|| format!("could not run {}", client.display()))?;
     let mut out = child.stdout.take().context("no output")?;
-    let (mut lines, mut piece) = (0, vec![0; 1 << 16]);
+    let (mut lines, mut chunk) = (0, vec![0; 1 << 16]);
     loop {
-        let length = out.read(&mut piece)?;
+        let length = out.read(&mut chunk)?;
         if length == 0 {
             break;
         }
-        lines += piece[..length].iter().filter(|byte| **byte == b'\n').count();
+        lines += chunk[..length].iter().filter(|byte| **byte == b'\n').count();
     }
     let ended = child.wait()?;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     // `timeout` exits with 124 when the time is up, and with 137 when it had to send SIGKILL.
     if matches!(ended.code(), Some(124 | 137)) {
         eprintln!("{} had written {lines} lines of {} when its time was up", client.display(), tasks * LINES);

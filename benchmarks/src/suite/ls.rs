@@ -1,7 +1,7 @@
 //! Measures the wall time of `service ls` with 200 services.
 
-use super::{Options, Row, median};
-use crate::{docker_swarm, report::Line};
+use crate::benchmark::{Benchmark, Options, median};
+use crate::{docker_swarm, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::{
@@ -11,13 +11,13 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, bin_dir, docker_client};
 
-pub(super) const ROW: Row = Row { name: "ls", title: "`service ls` with 200 services, whole process", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "ls", title: "`service ls` with 200 services, whole process", run };
 
 const SERVICES: usize = 200;
 const ROUNDS: usize = 21;
-const TOOK_MAX: Duration = Duration::from_millis(20);
+const DURATION_MAX: Duration = Duration::from_millis(20);
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, 0)?;
     fill(|request| cluster.api(1, request))?;
     let socket = cluster.agent(1).url();
@@ -37,16 +37,16 @@ fn run(options: Options) -> Result<Vec<Line>> {
             theirs.push(list(client, url)?);
         }
     }
-    let shown = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
+    let format_value = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
     let (ours, theirs) = (median(&ours), docker.map(|_| median(&theirs)));
-    Ok(vec![Line {
-        what: format!("median of {ROUNDS}"),
-        docker: theirs.map(shown),
-        ours: shown(ours),
-        ratio: super::times(ours, theirs),
-        target: format!("≤ {}", shown(TOOK_MAX)),
-        reached: Some(ours <= TOOK_MAX),
-        ..Line::default()
+    Ok(vec![Measurement {
+        label: format!("median of {ROUNDS}"),
+        docker: theirs.map(format_value),
+        ours: format_value(ours),
+        ratio: crate::benchmark::ratio_to_docker(ours, theirs),
+        target: format!("≤ {}", format_value(DURATION_MAX)),
+        reached: Some(ours <= DURATION_MAX),
+        ..Measurement::default()
     }])
 }
 
@@ -66,9 +66,9 @@ fn fill(api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
 fn list(client: &Path, url: &str) -> Result<Duration> {
     let mut command = Command::new(client);
     command.args(["service", "ls"]).env("DOCKER_HOST", url).stdin(Stdio::null());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let output = command.output().with_context(|| format!("could not run {}", client.display()))?;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     let lines = String::from_utf8_lossy(&output.stdout).lines().count();
     ensure!(output.status.success() && lines == SERVICES + 1, "{lines} lines: {}", String::from_utf8_lossy(&output.stderr));
     Ok(took)

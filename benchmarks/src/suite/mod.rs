@@ -16,69 +16,25 @@ mod tables;
 mod update;
 mod writes;
 
-use crate::report::Line;
-use anyhow::Result;
-use std::time::Duration;
-
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Options {
-    /// Runs fewer rounds and skips Docker Swarm, to show the effect of a change quickly.
-    pub quick: bool,
-}
-
-#[derive(Clone, Copy)]
-pub struct Row {
-    /// The name on the command line.
-    pub name: &'static str,
-    pub title: &'static str,
-    pub run: fn(Options) -> Result<Vec<Line>>,
-}
+use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_ROWS: &[Row] = &[hollow::CURVE, tables::ROW];
+pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, tables::BENCHMARK];
 
 /// All other benchmarks, in the order in which they run.
-pub const ROWS: &[Row] = &[
-    writes::ROW,
-    failover::ROW,
-    host_gone::ROW,
-    place::ROW,
-    create::ROW,
-    update::ROW,
-    stack::ROW,
-    network::ROW,
-    start::ROW,
-    rules::ROW,
-    hollow::ROW,
-    idle::ROW,
-    ls::ROW,
-    logs::ROW,
+pub const BENCHMARKS: &[Benchmark] = &[
+    writes::BENCHMARK,
+    failover::BENCHMARK,
+    host_gone::BENCHMARK,
+    place::BENCHMARK,
+    create::BENCHMARK,
+    update::BENCHMARK,
+    stack::BENCHMARK,
+    network::BENCHMARK,
+    start::BENCHMARK,
+    rules::BENCHMARK,
+    hollow::BENCHMARK,
+    idle::BENCHMARK,
+    ls::BENCHMARK,
+    logs::BENCHMARK,
 ];
-
-/// Creates the runtime for a benchmark's clients. It has one thread, to leave the CPUs to the servers.
-fn runtime() -> Result<tokio::runtime::Runtime> {
-    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
-}
-
-fn median(times: &[Duration]) -> Duration {
-    let mut times = times.to_vec();
-    times.sort();
-    times.get(times.len() / 2).copied().unwrap_or_default()
-}
-
-fn worst(times: &[Duration]) -> Duration {
-    times.iter().max().copied().unwrap_or_default()
-}
-
-fn millis(time: Duration) -> String {
-    format!("{} ms", time.as_millis())
-}
-
-fn seconds(time: Duration) -> String {
-    format!("{:.2} s", time.as_secs_f64())
-}
-
-/// Formats our time as a multiple of Docker's.
-fn times(ours: Duration, theirs: Option<Duration>) -> String {
-    theirs.map_or_else(String::new, |theirs| format!("{:.3} × Docker", ours.as_secs_f64() / theirs.as_secs_f64()))
-}

@@ -3,8 +3,9 @@
 //! The paths are: direct, a plain VXLAN, a cluster network, its VIP and the routing mesh. Clients and server are `netload` in different
 //! network namespaces. The paths are measured in turn, several times.
 
-use super::{Options, Row, start::started};
-use crate::report::Line;
+use super::start::start_task;
+use crate::benchmark::{Benchmark, Options};
+use crate::report::Measurement;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -15,7 +16,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Host, Request, Testbed, bin_dir};
 
-pub(super) const ROW: Row = Row { name: "network", title: "Traffic between tasks on two hosts", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "network", title: "Traffic between tasks on two hosts", run };
 
 /// There are many short rounds, because CPU scheduling makes single samples differ by a tenth.
 const ROUNDS: usize = 31;
@@ -24,12 +25,12 @@ const SPAN_MS: u64 = 200;
 /// The rounds for new connections are shorter, because conntrack keeps each connection for two minutes.
 const CONNECTIONS_SPAN_MS: u64 = 80;
 const CLIENTS: usize = 4;
-const QUESTIONS: usize = 500;
+const DNS_QUERIES: usize = 500;
 /// The server's port, and the one the mesh publishes for it.
 const PORT: u16 = 9000;
 const PUBLISHED: u16 = 18_090;
-const NAME_MAX: Duration = Duration::from_micros(500);
-const DEADLINE: Duration = Duration::from_secs(120);
+const DNS_LATENCY_MAX: Duration = Duration::from_micros(500);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The addresses of the plain VXLAN. Its VNI and port differ from those of cluster networks.
 const VXLAN: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 251, 0, 1), Ipv4Addr::new(10, 251, 0, 2)];
 const VXLAN_ID: u32 = 77;
@@ -40,9 +41,9 @@ const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 251, 0, 254);
 const ROUTED: Ipv4Addr = Ipv4Addr::new(10, 252, 0, 1);
 
 /// A client, its destination and the samples taken between them.
-struct Path<'a> {
+struct NetworkPath<'a> {
     name: &'static str,
-    from: From<'a>,
+    from: Namespace<'a>,
     to: SocketAddr,
     /// The minimum ratio to a baseline path, and the index of that path.
     target: Option<(f64, usize)>,
@@ -54,7 +55,7 @@ struct Path<'a> {
     connections: Vec<f64>,
 }
 
-enum From<'a> {
+enum Namespace<'a> {
     Host(&'a Host),
     /// The namespace of a container, given by the PID of its first process on the host.
     Task(&'a Host, u64),
@@ -62,10 +63,10 @@ enum From<'a> {
     Outside(&'a Testbed),
 }
 
-impl From<'_> {
+impl Namespace<'_> {
     fn command(&self, arguments: &[&str]) -> Result<Command> {
         let program = bin_dir()?.join("netload");
-        let program = program.to_str().context("the path of our programs is no text")?;
+        let program = program.to_str().context("the path of netload is not UTF-8")?;
         let mut command = match self {
             Self::Host(host) => host.command(program),
             Self::Task(host, pid) => {
@@ -73,13 +74,13 @@ impl From<'_> {
                 command.args(["--target", &pid.to_string(), "--net", "--"]).arg(program);
                 command
             }
-            Self::Outside(bed) => bed.outside_command(program),
+            Self::Outside(testbed) => testbed.outside_command(program),
         };
         command.args(arguments).stdin(Stdio::null());
         Ok(command)
     }
 
-    fn figure(&self, arguments: &[&str]) -> Result<f64> {
+    fn run_client(&self, arguments: &[&str]) -> Result<f64> {
         let output = self.command(arguments)?.output()?;
         let text = String::from_utf8_lossy(&output.stdout);
         ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -91,8 +92,8 @@ impl From<'_> {
 struct Server(Child);
 
 impl Server {
-    fn start(place: &From<'_>) -> Result<Self> {
-        let mut server = Self(place.command(&["serve", &PORT.to_string()])?.stdout(Stdio::piped()).spawn()?);
+    fn start(namespace: &Namespace<'_>) -> Result<Self> {
+        let mut server = Self(namespace.command(&["serve", &PORT.to_string()])?.stdout(Stdio::piped()).spawn()?);
         let output = server.0.stdout.take().context("no output")?;
         let mut line = String::new();
         BufReader::new(output).read_line(&mut line)?;
@@ -109,7 +110,7 @@ impl Drop for Server {
     }
 }
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, 1)?;
     let (one, two) = (cluster.host(1), cluster.host(2));
     cluster.api(1, &Request::post("/networks/create", &json!({"Name": "bench", "Driver": "overlay"})))?.ok()?;
@@ -117,73 +118,84 @@ fn run(options: Options) -> Result<Vec<Line>> {
     let ports = json!({"Ports": [{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED, "PublishMode": "ingress"}]});
     let server = task(&cluster, "server", 2, &ports)?;
     let service = cluster.query(&Request::get("/services/server"))?;
-    let addresses = service["Endpoint"]["VirtualIPs"].as_array().context("no virtual addresses")?;
+    let addresses = service["Endpoint"]["VirtualIPs"].as_array().context("no VIPs")?;
     let network = cluster.query(&Request::get("/networks/bench"))?["Id"].clone();
-    let virtual_ip = addresses.iter().find(|a| a["NetworkID"] == network).map(|a| address(&a["Addr"])).context("no virtual address")??;
-    let _servers = [Server::start(&From::Host(two))?, Server::start(&From::Task(two, server.pid))?];
+    let virtual_ip = addresses.iter().find(|a| a["NetworkID"] == network).map(|a| address(&a["Addr"])).context("no VIP")??;
+    let _servers = [Server::start(&Namespace::Host(two))?, Server::start(&Namespace::Task(two, server.pid))?];
 
     plain_vxlan([(one, client.pid), (two, server.pid)])?;
     route_plain_vxlan(cluster.testbed(), one, (two, server.pid))?;
 
     let at = |ip: Ipv4Addr, port: u16| SocketAddr::from((ip, port));
-    let path = |name, from, to, target| Path { name, from, to, target, bytes: Vec::new(), requests: Vec::new(), connections: Vec::new() };
+    let path =
+        |name, from, to, target| NetworkPath { name, from, to, target, bytes: Vec::new(), requests: Vec::new(), connections: Vec::new() };
     let mut paths = [
-        path("directly from host to host", From::Host(one), at(two.ip(), PORT), None),
-        path("the same tasks over a plain VXLAN", From::Task(one, client.pid), at(VXLAN[1], PORT), None),
-        path("cluster network, task to task", From::Task(one, client.pid), at(server.ip, PORT), Some((0.9, 1))),
-        path("virtual address", From::Task(one, client.pid), at(virtual_ip, PORT), Some((0.95, 2))),
-        path("routing mesh, from the other host by its own address", From::Host(one), at(one.ip(), PUBLISHED), Some((0.9, 2))),
-        path("from outside, routed by the other host over the plain VXLAN", From::Outside(cluster.testbed()), at(VXLAN[1], PORT), None),
-        path("routing mesh, from outside over the other host", From::Outside(cluster.testbed()), at(one.ip(), PUBLISHED), Some((0.9, 2))),
+        path("directly from host to host", Namespace::Host(one), at(two.ip(), PORT), None),
+        path("the same tasks over a plain VXLAN", Namespace::Task(one, client.pid), at(VXLAN[1], PORT), None),
+        path("cluster network, task to task", Namespace::Task(one, client.pid), at(server.ip, PORT), Some((0.9, 1))),
+        path("VIP", Namespace::Task(one, client.pid), at(virtual_ip, PORT), Some((0.95, 2))),
+        path("routing mesh, from the other host by its own address", Namespace::Host(one), at(one.ip(), PUBLISHED), Some((0.9, 2))),
+        path(
+            "from outside, routed by the other host over the plain VXLAN",
+            Namespace::Outside(cluster.testbed()),
+            at(VXLAN[1], PORT),
+            None,
+        ),
+        path(
+            "routing mesh, from outside over the other host",
+            Namespace::Outside(cluster.testbed()),
+            at(one.ip(), PUBLISHED),
+            Some((0.9, 2)),
+        ),
     ];
     for path in &paths {
-        let first = || path.from.figure(&["ask", &path.to.to_string(), "1", "1"]);
-        swarm_testkit::until(path.name, DEADLINE, first)?;
+        let first = || path.from.run_client(&["connections", &path.to.to_string(), "1", "1"]);
+        swarm_testkit::until(path.name, TIMEOUT, first)?;
     }
     for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
         for path in &mut paths {
             let (to, span, shorter) = (path.to.to_string(), SPAN_MS.to_string(), CONNECTIONS_SPAN_MS.to_string());
-            path.bytes.push(path.from.figure(&["send", &to, &span])?);
-            path.requests.push(path.from.figure(&["talk", &to, &span, &CLIENTS.to_string()])?);
-            path.connections.push(path.from.figure(&["ask", &to, &shorter, &CLIENTS.to_string()])?);
+            path.bytes.push(path.from.run_client(&["send", &to, &span])?);
+            path.requests.push(path.from.run_client(&["requests", &to, &span, &CLIENTS.to_string()])?);
+            path.connections.push(path.from.run_client(&["connections", &to, &shorter, &CLIENTS.to_string()])?);
         }
     }
-    let name = From::Task(one, client.pid).figure(&["resolve", "server", &QUESTIONS.to_string()])?;
+    let name = Namespace::Task(one, client.pid).run_client(&["resolve", "server", &DNS_QUERIES.to_string()])?;
     let mut lines = lines(&paths);
-    lines.push(Line {
-        what: format!("a service's name, by the engine's resolver in a container, median of {QUESTIONS}"),
+    lines.push(Measurement {
+        label: format!("a service's name, by the engine's resolver in a container, median of {DNS_QUERIES}"),
         ours: format!("{:.2} ms", name / 1000.0),
-        target: format!("≤ {} ms", NAME_MAX.as_secs_f64() * 1000.0),
-        reached: Some(name <= NAME_MAX.as_micros() as f64),
-        ..Line::default()
+        target: format!("≤ {} ms", DNS_LATENCY_MAX.as_secs_f64() * 1000.0),
+        reached: Some(name <= DNS_LATENCY_MAX.as_micros() as f64),
+        ..Measurement::default()
     });
     Ok(lines)
 }
 
-fn lines(paths: &[Path<'_>]) -> Vec<Line> {
-    let line = |path: &Path<'_>| {
-        let figures = |of: &Path<'_>| [of.bytes.clone(), of.requests.clone(), of.connections.clone()];
+fn lines(paths: &[NetworkPath<'_>]) -> Vec<Measurement> {
+    let line = |path: &NetworkPath<'_>| {
+        let figures = |of: &NetworkPath<'_>| [of.bytes.clone(), of.requests.clone(), of.connections.clone()];
         let own = figures(path);
         // Only samples of the same round are compared, because the machine's load varies between rounds.
         let ratios = path.target.map(|(share, other)| {
             let others = figures(&paths[other]);
-            let ratio = |kind: usize| middle(own[kind].iter().zip(&others[kind]).map(|(own, other)| own / other));
+            let ratio = |kind: usize| median(own[kind].iter().zip(&others[kind]).map(|(own, other)| own / other));
             (share, ratio(0), ratio(1), ratio(2), paths[other].name)
         });
-        let [bytes, requests, connections] = own.map(|figures| middle(figures.into_iter()));
-        Line {
-            what: path.name.to_owned(),
+        let [bytes, requests, connections] = own.map(|figures| median(figures.into_iter()));
+        Measurement {
+            label: path.name.to_owned(),
             ours: format!("{:.2} Gbit/s, {requests:.0} requests/s, {connections:.0} new connections/s", bytes * 8.0 / 1e9),
             ratio: ratios.map_or_else(String::new, |(_, b, r, c, other)| format!("{b:.2}, {r:.2} and {c:.2} × {other}")),
             target: ratios.map_or_else(String::new, |(share, ..)| format!("≥ {share} (bytes, requests)")),
             reached: ratios.map(|(share, b, r, ..)| b >= share && r >= share),
-            ..Line::default()
+            ..Measurement::default()
         }
     };
     paths.iter().map(line).collect()
 }
 
-fn middle(figures: impl Iterator<Item = f64>) -> f64 {
+fn median(figures: impl Iterator<Item = f64>) -> f64 {
     let mut figures: Vec<_> = figures.collect();
     figures.sort_by(f64::total_cmp);
     figures.get(figures.len() / 2).copied().unwrap_or_default()
@@ -208,14 +220,14 @@ fn plain_vxlan(ends: [(&Host, u64); 2]) -> Result<()> {
 }
 
 /// Routes an outside client through the first host to the second host's end of the plain VXLAN.
-fn route_plain_vxlan(bed: &Testbed, by: &Host, (to, pid): (&Host, u64)) -> Result<()> {
+fn route_plain_vxlan(testbed: &Testbed, by: &Host, (to, pid): (&Host, u64)) -> Result<()> {
     let outside = format!("ip addr add {ROUTED}/32 dev lo && ip route add {}/32 via {} src {ROUTED}", VXLAN[1], by.ip());
-    let status = bed.outside_command("sh").args(["-c", &outside]).status()?;
+    let status = testbed.outside_command("sh").args(["-c", &outside]).status()?;
     ensure!(status.success(), "no route from outside: {status}");
     let router = format!(
         "ip addr add {ROUTER}/24 dev plainbr && ip route add {ROUTED}/32 via {} && iptables -I DOCKER-USER -i plainbr -j ACCEPT && \
          iptables -I DOCKER-USER -o plainbr -j ACCEPT",
-        bed.outside_address()
+        testbed.outside_address()
     );
     by.sh(&router)?.ok()?;
     to.sh(&format!("nsenter --target {pid} --net ip route add {ROUTED}/32 via {ROUTER}"))?.ok()?;
@@ -229,7 +241,7 @@ struct Task {
 
 /// Starts a task on the measured network.
 fn task(cluster: &Cluster, name: &str, host: u8, endpoint: &Value) -> Result<Task> {
-    let task = started(cluster, name, host, &["bench"], endpoint)?;
+    let task = start_task(cluster, name, host, &["bench"], endpoint)?;
     let id = task["Status"]["ContainerStatus"]["ContainerID"].as_str().context("no container")?;
     let container = cluster.host(host).docker_api(&Request::get(&format!("/containers/{id}/json")))?.json()?;
     let network = cluster.query(&Request::get("/networks/bench"))?["Id"].clone();
@@ -241,5 +253,5 @@ fn task(cluster: &Cluster, name: &str, host: u8, endpoint: &Value) -> Result<Tas
 /// Parses the address in a string such as `10.0.1.2/24`.
 fn address(text: &Value) -> Result<Ipv4Addr> {
     let text = text.as_str().context("no address")?;
-    text.split('/').next().unwrap_or(text).parse().with_context(|| format!("strange address {text}"))
+    text.split('/').next().unwrap_or(text).parse().with_context(|| format!("invalid address {text}"))
 }

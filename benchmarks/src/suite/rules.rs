@@ -1,7 +1,7 @@
 //! Measures the cost of one endpoint change in the data plane of a node whose network has many services.
 
-use super::{Options, Row, median, worst};
-use crate::{report::Line, usage::Usage};
+use crate::benchmark::{Benchmark, Options, median, worst};
+use crate::{report::Measurement, usage::ResourceUsage};
 use anyhow::{Result, ensure};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_dataplane::{Dataplane, Desired, Netns, Network, Peer, Prefix, Sealer, Subnet};
 
-pub(super) const ROW: Row = Row { name: "rules", title: "A change among 500 services on one network, on a node", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "rules", title: "A change among 500 services on one network, on a node", run };
 
 const SERVICES: u32 = 500;
 const TASKS: u32 = 2;
@@ -19,12 +19,12 @@ const CHANGES_QUICK: usize = 10;
 const CHANGE_MAX: Duration = Duration::from_millis(10);
 
 /// A data plane in an isolated network namespace, which is removed on drop.
-struct Alone {
+struct IsolatedDataplane {
     name: String,
     plane: Dataplane,
 }
 
-impl Alone {
+impl IsolatedDataplane {
     fn new() -> Result<Self> {
         let name = format!("bench-rules-{}", std::process::id());
         let (host, _) = Netns::ensure(&name)?;
@@ -35,7 +35,7 @@ impl Alone {
     }
 }
 
-impl Drop for Alone {
+impl Drop for IsolatedDataplane {
     fn drop(&mut self) {
         if let Err(left) = self.plane.clear() {
             eprintln!("left behind: {left:?}");
@@ -46,28 +46,33 @@ impl Drop for Alone {
     }
 }
 
-fn run(options: Options) -> Result<Vec<Line>> {
-    let mut host = Alone::new()?;
+fn run(options: Options) -> Result<Vec<Measurement>> {
+    let mut host = IsolatedDataplane::new()?;
     let first = host.plane.ensure(&desired(false)?);
     ensure!(first.faults.is_empty(), "{:?}", first.faults);
     let states = [desired(true)?, desired(false)?];
     let mut took = Vec::new();
-    let before = Usage::of(std::process::id())?;
+    let before = ResourceUsage::of(std::process::id())?;
     for wanted in states.iter().cycle().take(if options.quick { CHANGES_QUICK } else { CHANGES }) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let report = host.plane.update(wanted);
-        took.push(begun.elapsed());
+        took.push(started_at.elapsed());
         ensure!(report.faults.is_empty() && report.added == 1, "not one change: {report:?}");
     }
-    let worked = (Usage::of(std::process::id())?.cpu - before.cpu).div_f64(took.len() as f64);
-    let shown = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
-    Ok(vec![Line {
-        what: format!("{SERVICES} services of {TASKS} tasks; a task leaves one of them or comes back, {} times", took.len()),
+    let cpu_time = (ResourceUsage::of(std::process::id())?.cpu - before.cpu).div_f64(took.len() as f64);
+    let format_value = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
+    Ok(vec![Measurement {
+        label: format!("{SERVICES} services of {TASKS} tasks; a task leaves one of them or comes back, {} times", took.len()),
         // For the rest of the wall time the kernel waits until the old rules are unused. Traffic does not wait for that.
-        ours: format!("processor time {}; from start to end median {}, worst {}", shown(worked), shown(median(&took)), shown(worst(&took))),
-        target: format!("≤ {} processor time", shown(CHANGE_MAX)),
-        reached: Some(worked <= CHANGE_MAX),
-        ..Line::default()
+        ours: format!(
+            "CPU time {}; from start to end median {}, worst {}",
+            format_value(cpu_time),
+            format_value(median(&took)),
+            format_value(worst(&took))
+        ),
+        target: format!("≤ {} CPU time", format_value(CHANGE_MAX)),
+        reached: Some(cpu_time <= CHANGE_MAX),
+        ..Measurement::default()
     }])
 }
 

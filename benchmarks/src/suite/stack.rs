@@ -1,7 +1,7 @@
 //! Measures `stack deploy` of 50 services. They have no tasks, so that only the control plane counts.
 
-use super::{Options, Row, seconds};
-use crate::{docker_swarm, report::Line};
+use crate::benchmark::{Benchmark, Options, seconds};
+use crate::{docker_swarm, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use std::{
     fmt::Write as _,
@@ -12,12 +12,13 @@ use std::{
 };
 use swarm_testkit::{Cluster, SLEEP, bin_dir, docker_client};
 
-pub(super) const ROW: Row = Row { name: "stack", title: "`stack deploy` of 50 services without tasks, whole process", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "stack", title: "`stack deploy` of 50 services without tasks, whole process", run };
 
 const SERVICES: usize = 50;
-const TOOK_MAX: Duration = Duration::from_secs(2);
+const DURATION_MAX: Duration = Duration::from_secs(2);
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, 0)?;
     let file = tempfile::Builder::new().suffix(".yml").tempfile()?;
     fs::write(file.path(), compose())?;
@@ -36,15 +37,15 @@ fn run(options: Options) -> Result<Vec<Line>> {
     Ok(vec![line("new", first, theirs.map(|t| t.0)), line("again, unchanged", again, theirs.map(|t| t.1))])
 }
 
-fn line(what: &str, ours: Duration, theirs: Option<Duration>) -> Line {
-    Line {
-        what: what.to_owned(),
+fn line(label: &str, ours: Duration, theirs: Option<Duration>) -> Measurement {
+    Measurement {
+        label: label.to_owned(),
         docker: theirs.map(seconds),
         ours: seconds(ours),
-        ratio: super::times(ours, theirs),
-        target: format!("≤ {}", seconds(TOOK_MAX)),
-        reached: Some(ours <= TOOK_MAX),
-        ..Line::default()
+        ratio: crate::benchmark::ratio_to_docker(ours, theirs),
+        target: format!("≤ {}", seconds(DURATION_MAX)),
+        reached: Some(ours <= DURATION_MAX),
+        ..Measurement::default()
     }
 }
 
@@ -64,9 +65,9 @@ fn deploy(client: &Path, url: &str, file: &Path) -> Result<Duration> {
     let mut command = Command::new(client);
     command.args(["stack", "deploy", "--resolve-image", "never", "--compose-file"]).arg(file).arg("bench");
     command.env("DOCKER_HOST", url).stdin(Stdio::null());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let output = command.output().with_context(|| format!("could not run {}", client.display()))?;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(took)
 }

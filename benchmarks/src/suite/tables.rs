@@ -2,8 +2,8 @@
 //!
 //! The nodes are hollow, so only the control plane counts. Sessions, workers and tables are real; the kernel is not configured.
 
-use super::{Options, Row, millis};
-use crate::{api::Api, hollow::HollowNodes, managers::Managers, report::Line, usage::Usage};
+use crate::benchmark::{Benchmark, Options, millis};
+use crate::{api::Api, hollow::HollowNodes, managers::Managers, report::Measurement, usage::ResourceUsage};
 use anyhow::{Context, Result, ensure};
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use swarm_protocol::NetworkEndpoint;
 use swarm_types::TaskId;
 use tokio::{sync::watch, task::JoinSet};
 
-pub(super) const ROW: Row = Row { name: "tables", title: "A task's change in the tables of 100 hollow nodes", run };
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "tables", title: "A task's change in the tables of 100 hollow nodes", run };
 
 const NETWORK: &str = "bench";
 const NODES: usize = 100;
@@ -27,18 +27,18 @@ const ENDPOINTS_QUICK: usize = 500;
 const CHANGES: usize = 30;
 const CHANGES_QUICK: usize = 5;
 const P99_MAX: Duration = Duration::from_millis(500);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// All nodes share the cores of one machine, and each of them keeps the whole table.
-const DEADLINE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // A single manager cannot lose its leadership on a busy machine.
     let (managers, endpoints, changes) = if options.quick { (1, ENDPOINTS_QUICK, CHANGES_QUICK) } else { (3, ENDPOINTS, CHANGES) };
     runtime.block_on(measure(managers, endpoints, changes))
 }
 
-async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Line>> {
+async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Measurement>> {
     let managers = Managers::start(managers).await?;
     let hollow = HollowNodes::join(&managers, NODES).await?;
     let leader = managers.leader().await?.socket();
@@ -55,41 +55,41 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Li
     for told in &nodes {
         wait(told.clone(), Endpoints::new(), "many", count).await?;
     }
-    let worked = || -> Result<Duration> {
-        let cpu = managers.members().iter().map(|manager| Ok(Usage::of(manager.pid())?.cpu));
-        cpu.chain([Usage::of(std::process::id()).map(|usage| usage.cpu)]).sum()
+    let cpu_time = || -> Result<Duration> {
+        let cpu = managers.members().iter().map(|manager| Ok(ResourceUsage::of(manager.pid())?.cpu));
+        cpu.chain([ResourceUsage::of(std::process::id()).map(|usage| usage.cpu)]).sum()
     };
-    let before = worked()?;
+    let before = cpu_time()?;
     let mut took = Vec::new();
     for number in 0..changes {
         let name = format!("change-{number}");
         let mut waiting = JoinSet::new();
         let before: Vec<Endpoints> = nodes.iter().map(|told| endpoints(&told.borrow())).collect();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         api.post("/services/create", &service(&name, 1)).await?;
         for (told, before) in nodes.iter().cloned().zip(before) {
             let name = name.clone();
             waiting.spawn(async move {
                 wait(told, before, &name, 1).await?;
-                anyhow::Ok(begun.elapsed())
+                anyhow::Ok(started_at.elapsed())
             });
         }
         while let Some(ended) = waiting.join_next().await {
             took.push(ended??);
         }
     }
-    let worked = (worked()? - before).div_f64(changes as f64);
+    let cpu_time = (cpu_time()? - before).div_f64(changes as f64);
     took.sort();
     let (median, p99) = (took[took.len() / 2], took[(took.len() * 99 / 100).min(took.len() - 1)]);
-    Ok(vec![Line {
-        what: format!(
+    Ok(vec![Measurement {
+        label: format!(
             "{count} endpoints; from `services/create` of a task until it is in service on {} nodes, {changes} times",
             nodes.len()
         ),
-        ours: format!("median {}, p99 {}; processor time of all managers and nodes {}", millis(median), millis(p99), millis(worked)),
+        ours: format!("median {}, p99 {}; CPU time of all managers and nodes {}", millis(median), millis(p99), millis(cpu_time)),
         target: format!("p99 ≤ {}", millis(P99_MAX)),
         reached: Some(p99 <= P99_MAX),
-        ..Line::default()
+        ..Measurement::default()
     }])
 }
 
@@ -125,7 +125,7 @@ async fn wait(mut told: watch::Receiver<Told>, mut before: Endpoints, service: &
         before = now;
         found.len() == count
     });
-    tokio::time::timeout(DEADLINE, found).await.context("not told in time")?.context("the node ended")?;
+    tokio::time::timeout(TIMEOUT, found).await.context("the node did not receive the endpoints in time")?.context("the node ended")?;
     Ok(())
 }
 
@@ -137,7 +137,7 @@ async fn nodes_with_tasks(api: &mut Api) -> Result<BTreeSet<String>> {
 
 async fn until_running(socket: &Path, name: &str, count: usize) -> Result<()> {
     let mut api = Api::connect(socket).await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         // On an overloaded machine the managers may be in an election.
         let services = api.get("/v1.41/services?status=true").await;
@@ -146,7 +146,7 @@ async fn until_running(socket: &Path, name: &str, count: usize) -> Result<()> {
         if status.as_ref().is_ok_and(|status| status.as_ref().is_some_and(|status| status["RunningTasks"] == count)) {
             return Ok(());
         }
-        ensure!(begun.elapsed() < DEADLINE, "not running: {status:?}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        ensure!(started_at.elapsed() < TIMEOUT, "not running: {status:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

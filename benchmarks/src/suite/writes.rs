@@ -4,20 +4,22 @@
 //! systems write to the same disk, in turn. "CPU" is the CPU time per write of all servers of one system. It limits the rate when they
 //! share the cores of one machine.
 
-use super::{Options, Row, runtime};
+use crate::benchmark::{Benchmark, Options, runtime};
 use crate::{
     docker_swarm,
     etcd::Etcd,
-    load::{self, Load, Target},
+    load::{self, LoadReport, Target},
     managers::{Manager, Managers},
-    report::Line,
-    usage::Usage,
+    queries,
+    report::Measurement,
+    usage::ResourceUsage,
 };
 use anyhow::{Context, Result};
 use std::time::Duration;
-use swarm_testkit::{Cluster, Request};
+use swarm_testkit::Cluster;
 
-pub(super) const ROW: Row = Row { name: "writes", title: "Acknowledged writes/s, three managers, configs of 300 bytes", run };
+pub(super) const BENCHMARK: Benchmark =
+    Benchmark { name: "writes", title: "Acknowledged writes/s, three managers, configs of 300 bytes", run };
 
 const CLIENTS: [usize; 3] = [1, 32, 256];
 const ROUNDS: usize = 3;
@@ -26,7 +28,7 @@ const ROUNDS_QUICK: usize = 2;
 const SPAN: Duration = Duration::from_secs(3);
 
 /// Returns the target rate as multiples of Docker's rate and of etcd's rate.
-fn wanted(clients: usize) -> (f64, f64) {
+fn target_ratios(clients: usize) -> (f64, f64) {
     match clients {
         1 => (1.0, 1.0),
         32 => (8.0, 1.5),
@@ -34,21 +36,21 @@ fn wanted(clients: usize) -> (f64, f64) {
     }
 }
 
-struct Sides {
-    docker: Option<Side>,
-    etcd: Option<Side>,
-    agent: Option<Side>,
-    ours: Side,
+struct Systems {
+    docker: Option<System>,
+    etcd: Option<System>,
+    agent: Option<System>,
+    ours: System,
 }
 
 /// The endpoint of one system and the PIDs of its servers.
-struct Side {
+struct System {
     target: Target,
     servers: Vec<u32>,
 }
 
-impl Side {
-    async fn load(&self, clients: usize, tag: &str) -> Result<Load> {
+impl System {
+    async fn load(&self, clients: usize, tag: &str) -> Result<LoadReport> {
         let before = self.cpu()?;
         let mut load = load::run(&self.target, clients, SPAN, tag).await.with_context(|| format!("writing to {:?}", self.target))?;
         load.cpu = self.cpu()?.saturating_sub(before);
@@ -56,11 +58,11 @@ impl Side {
     }
 
     fn cpu(&self) -> Result<Duration> {
-        self.servers.iter().map(|pid| Usage::of(*pid).map(|usage| usage.cpu)).sum()
+        self.servers.iter().map(|pid| ResourceUsage::of(*pid).map(|usage| usage.cpu)).sum()
     }
 }
 
-fn run(options: Options) -> Result<Vec<Line>> {
+fn run(options: Options) -> Result<Vec<Measurement>> {
     let runtime = runtime()?;
     runtime.block_on(async {
         // This call blocks, which is harmless because no client runs yet.
@@ -70,63 +72,56 @@ fn run(options: Options) -> Result<Vec<Line>> {
         if let Some(cluster) = &cluster {
             docker_swarm::form(cluster, 3)?;
         }
-        let sides = Sides {
-            docker: cluster.as_ref().map(docker_side).transpose()?,
-            agent: cluster.as_ref().map(agent_side).transpose()?,
+        let systems = Systems {
+            docker: cluster.as_ref().map(docker_system).transpose()?,
+            agent: cluster.as_ref().map(agent_system).transpose()?,
             etcd: match &etcd {
-                Some(etcd) => Some(Side { target: Target::Etcd(etcd.leader().await?), servers: etcd.pids() }),
+                Some(etcd) => Some(System { target: Target::Etcd(etcd.leader().await?), servers: etcd.pids() }),
                 None => None,
             },
-            ours: Side {
+            ours: System {
                 target: Target::Configs(managers.leader().await?.socket()),
                 servers: managers.members().iter().map(Manager::pid).collect(),
             },
         };
         let mut lines = Vec::new();
         for clients in CLIENTS {
-            lines.extend(measure(&sides, clients, if options.quick { ROUNDS_QUICK } else { ROUNDS }).await?);
+            lines.extend(measure(&systems, clients, if options.quick { ROUNDS_QUICK } else { ROUNDS }).await?);
         }
         Ok(lines)
     })
 }
 
-fn docker_side(cluster: &Cluster) -> Result<Side> {
+fn docker_system(cluster: &Cluster) -> Result<System> {
     let dockerds = cluster.testbed().hosts().iter().map(|host| host.dockerd().map(|process| process.pid).context("no dockerd"));
-    Ok(Side { target: Target::Configs(cluster.host(1).docker_socket()), servers: dockerds.collect::<Result<_>>()? })
+    Ok(System { target: Target::Configs(cluster.host(1).docker_socket()), servers: dockerds.collect::<Result<_>>()? })
 }
 
-fn agent_side(cluster: &Cluster) -> Result<Side> {
+fn agent_system(cluster: &Cluster) -> Result<System> {
     let mut servers = Vec::new();
     for agent in cluster.agents() {
         servers.push(agent.process().context("no agent")?.pid);
         servers.push(agent.manager().context("no manager")?.pid);
     }
-    Ok(Side { target: Target::Configs(leading_agent(cluster)?), servers })
+    Ok(System { target: Target::Configs(leading_agent(cluster)?), servers })
 }
 
 fn leading_agent(cluster: &Cluster) -> Result<std::path::PathBuf> {
-    let leads = cluster.agents().iter().find(|agent| {
-        let asked = || -> Result<bool> {
-            let own = agent.api(&Request::get("/info"))?.json()?["Swarm"]["NodeID"].clone();
-            let nodes = agent.api(&Request::get("/nodes"))?.json()?;
-            Ok(nodes.as_array().is_some_and(|n| n.iter().any(|n| n["ID"] == own && n["ManagerStatus"]["Leader"] == true)))
-        };
-        asked().unwrap_or(false)
-    });
-    Ok(leads.context("no manager leads")?.socket())
+    let leader = cluster.agents().iter().find(|agent| queries::is_leader(|request| agent.api(request)).unwrap_or(false));
+    Ok(leader.context("no manager leads")?.socket())
 }
 
 /// Measures all systems in turn, several times, and reports the median of each.
-async fn measure(sides: &Sides, clients: usize, rounds: usize) -> Result<Vec<Line>> {
+async fn measure(systems: &Systems, clients: usize, rounds: usize) -> Result<Vec<Measurement>> {
     let (mut docker, mut etcd, mut agent, mut ours) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for round in 0..rounds {
         let tag = format!("{clients}-{round}");
-        for (side, loads) in [(&sides.docker, &mut docker), (&sides.etcd, &mut etcd), (&sides.agent, &mut agent)] {
-            if let Some(side) = side {
-                loads.push(side.load(clients, &tag).await?);
+        for (system, loads) in [(&systems.docker, &mut docker), (&systems.etcd, &mut etcd), (&systems.agent, &mut agent)] {
+            if let Some(system) = system {
+                loads.push(system.load(clients, &tag).await?);
             }
         }
-        ours.push(sides.ours.load(clients, &tag).await?);
+        ours.push(systems.ours.load(clients, &tag).await?);
     }
     let (docker, etcd, agent) = (median(docker), median(etcd), median(agent));
     let ours = median(ours).context("nothing was measured")?;
@@ -137,28 +132,28 @@ async fn measure(sides: &Sides, clients: usize, rounds: usize) -> Result<Vec<Lin
     Ok(lines)
 }
 
-fn line(clients: usize, way: &str, docker: Option<&Load>, etcd: Option<&Load>, ours: &Load) -> Line {
-    let text = |load: &Load| {
+fn line(clients: usize, suffix: &str, docker: Option<&LoadReport>, etcd: Option<&LoadReport>, ours: &LoadReport) -> Measurement {
+    let text = |load: &LoadReport| {
         let (p50, p99) = (load.quantile_ms(0.5), load.quantile_ms(0.99));
-        format!("{:.0}/s, p50 {p50:.1} ms, p99 {p99:.1} ms, CPU {} µs each", load.rate(), load.cpu_each().as_micros())
+        format!("{:.0}/s, p50 {p50:.1} ms, p99 {p99:.1} ms, CPU {} µs each", load.rate(), load.cpu_per_write().as_micros())
     };
-    let (times_docker, times_etcd) = wanted(clients);
-    let ratio = |other: Option<&Load>| other.map(|o| ours.rate() / o.rate());
+    let (times_docker, times_etcd) = target_ratios(clients);
+    let ratio = |other: Option<&LoadReport>| other.map(|o| ours.rate() / o.rate());
     let reached = [(ratio(docker), times_docker), (ratio(etcd), times_etcd)];
-    let shown = |name: &str, ratio: Option<f64>| ratio.map(|r| format!("{r:.2} × {name}"));
-    let ratios: Vec<String> = shown("Docker", ratio(docker)).into_iter().chain(shown("etcd", ratio(etcd))).collect();
-    Line {
-        what: format!("{clients} client{}{way}", if clients == 1 { "" } else { "s" }),
+    let format_value = |name: &str, ratio: Option<f64>| ratio.map(|r| format!("{r:.2} × {name}"));
+    let ratios: Vec<String> = format_value("Docker", ratio(docker)).into_iter().chain(format_value("etcd", ratio(etcd))).collect();
+    Measurement {
+        label: format!("{clients} client{}{suffix}", if clients == 1 { "" } else { "s" }),
         docker: docker.map(text),
         etcd: etcd.map(text),
         ours: text(ours),
         ratio: ratios.join(", "),
         target: format!("≥ {times_docker} × Docker, ≥ {times_etcd} × etcd"),
-        reached: Some(reached.iter().all(|(ratio, wanted)| ratio.is_none_or(|r| r >= *wanted))),
+        reached: Some(reached.iter().all(|(ratio, target)| ratio.is_none_or(|r| r >= *target))),
     }
 }
 
-fn median(mut loads: Vec<Load>) -> Option<Load> {
+fn median(mut loads: Vec<LoadReport>) -> Option<LoadReport> {
     loads.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
     let middle = loads.len() / 2;
     loads.into_iter().nth(middle)

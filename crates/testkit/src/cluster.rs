@@ -260,7 +260,7 @@ impl Cluster {
         text
     }
 
-    /// Keeps the agents of a [persistent testbed](Bed::up_kept) running after this process exits.
+    /// Keeps the agents of a [persistent testbed](Testbed::up_persistent) running after this process exits.
     pub fn persist(mut self) {
         for agent in &mut self.agents {
             agent.persist();

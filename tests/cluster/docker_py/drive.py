@@ -1,7 +1,7 @@
 """Drives a cluster with the unmodified docker-py, as a program of a user would.
 
-Arguments: the sockets of two agents and the addresses of their hosts. Ends with an error at the first thing that is
-not as docker-py's documentation says.
+Arguments: the sockets of two agents and the addresses of their hosts. Fails at the first result that differs
+from docker-py's documentation.
 """
 
 import sys
@@ -196,17 +196,17 @@ def main():
     assert first.ping()
     swarm(first, second, sys.argv[3:5])
     stream = first.events(decode=True, filters={"type": ["service", "secret"]})
-    told = []
+    received = []
     def listen():
         for event in stream:
-            told.append((event["Type"], event["Action"], event["Actor"]["Attributes"].get("name")))
+            received.append((event["Type"], event["Action"], event["Actor"]["Attributes"].get("name")))
     threading.Thread(target=listen, daemon=True).start()
     for step, arguments in ((nodes, ()), (services, payloads(first)), (logs, ()), (others, ())):
         begun = time.monotonic()
         step(first, *arguments)
         print(f"{step.__name__}: {time.monotonic() - begun:.1f} s")
     for event in [("secret", "create", "key"), ("service", "create", "web"), ("service", "update", "web"), ("service", "remove", "web")]:
-        until(f"event {event} in {told}", lambda event=event: event in told)
+        until(f"event {event} in {received}", lambda event=event: event in received)
     assert second.swarm.leave()
     refused(503, "Removing the last manager", first.swarm.leave)
     assert first.swarm.leave(force=True)

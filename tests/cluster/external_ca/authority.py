@@ -1,7 +1,7 @@
 """A certificate authority for tests that speaks cfssl's JSON over HTTPS and requires client certificates.
 
-Arguments: a folder with ca.pem, ca.key, server.pem, server.key and clients.pem, an address and a port. Prints what it signs
-and for whom.
+Arguments: a directory with ca.pem, ca.key, server.pem, server.key and clients.pem, an address and a port. Prints the profile
+and the client of each request.
 """
 
 import http.server
@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 
-FOLDER, ADDRESS, PORT = sys.argv[1:]
+DIRECTORY, ADDRESS, PORT = sys.argv[1:]
 NODE = """basicConstraints = critical,CA:FALSE
 keyUsage = digitalSignature,keyEncipherment
 extendedKeyUsage = serverAuth,clientAuth
@@ -32,7 +32,7 @@ def sign(request):
         file.write(extensions)
         file.flush()
         command = ["openssl", "x509", "-req", "-days", "90", "-subj", subject, "-extfile", file.name]
-        command += ["-CA", f"{FOLDER}/ca.pem", "-CAkey", f"{FOLDER}/ca.key"]
+        command += ["-CA", f"{DIRECTORY}/ca.pem", "-CAkey", f"{DIRECTORY}/ca.key"]
         return subprocess.run(command, input=request["certificate_request"].encode(), capture_output=True, check=True).stdout.decode()
 
 
@@ -43,8 +43,8 @@ class Authority(http.server.BaseHTTPRequestHandler):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         client = dict(part[0] for part in self.connection.getpeercert()["subject"])
         print("signs", request.get("profile") or "node", "for", client["organizationalUnitName"], flush=True)
-        answer = {"success": True, "result": {"certificate": sign(request)}, "errors": [], "messages": []}
-        body = json.dumps(answer).encode()
+        response = {"success": True, "result": {"certificate": sign(request)}, "errors": [], "messages": []}
+        body = json.dumps(response).encode()
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
@@ -57,8 +57,8 @@ class Authority(http.server.BaseHTTPRequestHandler):
 
 server = http.server.ThreadingHTTPServer((ADDRESS, int(PORT)), Authority)
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-context.load_cert_chain(f"{FOLDER}/server.pem", f"{FOLDER}/server.key")
-context.load_verify_locations(f"{FOLDER}/clients.pem")
+context.load_cert_chain(f"{DIRECTORY}/server.pem", f"{DIRECTORY}/server.key")
+context.load_verify_locations(f"{DIRECTORY}/clients.pem")
 context.verify_mode = ssl.CERT_REQUIRED
 server.socket = context.wrap_socket(server.socket, server_side=True)
 server.serve_forever()
