@@ -1,8 +1,7 @@
-//! Addresses of tasks and services on cluster networks, and ports of the routing mesh that nobody chose.
+//! Allocates the addresses of tasks and attached containers, and the data path indexes of nodes.
 //!
-//! An address is given at a task's birth, together with its node or before, and is free again only when the task has ended
-//! or the service is gone. The search for a free one begins behind the address given last, which the network remembers, so
-//! that a freed one is used again late, and one that a lost node may still have last of all. No address is spent on a node.
+//! A task gets its addresses before it gets its node, and holds them until it ends. The search for a free address starts after the
+//! network's cursor, so a released address is reused late. Quarantined addresses come last. Nodes use no addresses.
 
 use crate::{
     doubtful::{Doubtful, is_doubtful},
@@ -20,27 +19,26 @@ use swarm_types::{
     Timestamp, VirtualIp, validate::PortInUse,
 };
 
-/// Ports of the routing mesh that are chosen where none was named: Docker's range.
+/// Docker's range for ingress ports whose spec names no number.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30_000..=32_767;
-/// Whether addresses are of IPv4, in the order in which they are given and shown.
+/// The address families as values of `is_ipv4`, in the order of allocation and display.
 const KINDS: [bool; 2] = [true, false];
-/// Addresses looked at for one free one, at most; a larger subnet that is fuller than this holds no cluster we can serve.
+/// The search for a free address fails after this many candidates. No supported cluster uses that many addresses.
 const ADDRESSES_TRIED_MAX: u128 = 1 << 20;
 
-/// What this pass has given out, on top of what the state says.
+/// The addresses and ports that one pass has allocated in addition to those in the state.
 #[derive(Debug, Default)]
 pub(crate) struct Given {
     addresses: BTreeSet<(NetworkId, IpAddr)>,
     ports: BTreeSet<(PortProtocol, u32)>,
     cursors: BTreeMap<NetworkId, Vec<IpAddr>>,
-    /// Of networks that have to remember more of them than they do.
+    /// The new quarantine list of each network whose stored list is incomplete.
     pub(crate) doubtful: BTreeMap<NetworkId, Doubtful>,
-    /// Networks without a free address, and how to say so.
+    /// The networks without a free address, each with its error message.
     full: BTreeMap<NetworkId, String>,
 }
 
-/// The cluster networks that a task of this template is on, in the template's order, the ingress network last. `None` if one
-/// of them does not exist.
+/// Returns the cluster networks of a template in its own order, with the ingress network last. Fails if one does not exist.
 pub(crate) fn networks_of(state: &State, spec: &SharedSpec) -> Result<Vec<NetworkId>, String> {
     let ports = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     wanted(state, &spec.template, ports)
@@ -48,7 +46,7 @@ pub(crate) fn networks_of(state: &State, spec: &SharedSpec) -> Result<Vec<Networ
 
 fn wanted(state: &State, template: &TaskSpec, ports: &[PortConfig]) -> Result<Vec<NetworkId>, String> {
     let mut networks = Vec::new();
-    // Names that are no ids mean the engine's own networks.
+    // A target that is not an id names one of the engine's own networks.
     for id in template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok()) {
         if state.live_network(id).is_none() {
             return Err(format!("network {id} not found"));
@@ -64,7 +62,6 @@ fn wanted(state: &State, template: &TaskSpec, ports: &[PortConfig]) -> Result<Ve
     Ok(networks)
 }
 
-/// Whether a service publishes ports over the routing mesh.
 pub(crate) fn is_meshed(spec: &ServiceSpec) -> bool {
     spec.endpoint_spec.as_ref().is_some_and(|e| e.ports.iter().any(is_mesh_port))
 }
@@ -73,10 +70,8 @@ fn is_mesh_port(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Ingress
 }
 
-/// Gives the service the virtual addresses and ports that it lacks, and takes those that it does not need any more.
-///
-/// # Errors
-/// Why one could not be given. What could be is given.
+/// Allocates the VIPs and ingress ports that the service lacks, and releases the VIPs that it no longer needs. If one allocation fails, the
+/// others stay in effect.
 pub(crate) fn settle_service(pass: &mut Pass<'_>, id: ServiceId) -> Result<(), String> {
     let Some(service) = pass.service(id).cloned() else { return Ok(()) };
     let spec: &ServiceSpec = &service.current.spec;
@@ -90,7 +85,7 @@ pub(crate) fn settle_service(pass: &mut Pass<'_>, id: ServiceId) -> Result<(), S
     let mut refused = Ok(());
     endpoint.virtual_ips.retain(|vip| NetworkId::parse(&vip.network_id).is_ok_and(|id| networks.contains(&id)));
     for network in networks {
-        // Services that are older than this version have one address on networks of two kinds.
+        // A service that an earlier version stored has only one VIP on a dual-stack network.
         let has = |is_v4: &bool| {
             let mut own = endpoint.virtual_ips.iter().filter(|vip| vip.network_id == network.as_str());
             own.any(|vip| vip.addr.contains(':') != *is_v4)
@@ -107,7 +102,7 @@ pub(crate) fn settle_service(pass: &mut Pass<'_>, id: ServiceId) -> Result<(), S
             Err(reason) => refused = Err(reason),
         }
     }
-    // A service that went back to an older spec by itself may have lost a port meanwhile, and may get it back.
+    // An automatic rollback drops a port that another service holds. The service gets the port back when it is free.
     for port in asked.iter().filter(|p| is_mesh_port(p) && p.published_port != 0) {
         let place = (port.protocol, port.published_port);
         if endpoint.ports.iter().any(|have| is_mesh_port(have) && (have.protocol, have.published_port) == place) {
@@ -136,29 +131,27 @@ pub(crate) fn settle_service(pass: &mut Pass<'_>, id: ServiceId) -> Result<(), S
     refused
 }
 
-/// Takes ports out of the service's endpoint that another one got while it did not have them.
+/// Removes the ingress ports that another service holds from the endpoint.
 pub(crate) fn drop_taken_ports(state: &State, id: ServiceId, endpoint: &mut Endpoint) {
     let is_taken = |p: &PortConfig| state.port_holder(p.protocol, p.published_port).is_some_and(|holder| holder != id);
     endpoint.ports.retain(|p| !is_mesh_port(p) || p.published_port == 0 || !is_taken(p));
 }
 
-/// What the API would have said.
+/// Returns the same message as the API does for a port conflict.
 fn port_taken(state: &State, port: &PortConfig, holder: ServiceId) -> String {
     let name = state.service(holder).map(|s| s.current.spec.name.clone()).unwrap_or_default();
     PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }.to_string()
 }
 
-/// How many addresses of one kind a network has, the gateway and those that are never given left out, and how many are free.
+/// The address counts of a network, without its gateways and reserved addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeAddresses {
-    /// For tasks and services.
     pub all: u128,
-    /// Of those.
     pub free: u128,
 }
 
 impl FreeAddresses {
-    /// The IPv4 addresses of a network: the kind that runs out.
+    /// Counts the IPv4 addresses only, because IPv6 subnets rarely run out.
     #[must_use]
     pub fn of(state: &State, network: &Network) -> Self {
         let subnets = network.subnets.iter().filter(|s| s.subnet.addr().is_ipv4());
@@ -173,10 +166,7 @@ impl FreeAddresses {
     }
 }
 
-/// The addresses of a new task of this template; those it has already are kept.
-///
-/// # Errors
-/// Why one could not be given; nothing is given then that another task would miss.
+/// Returns a task's addresses on all its networks, and allocates those missing from `held`. A failure allocates nothing.
 pub(crate) fn attach(pass: &mut Pass<'_>, spec: &SharedSpec, held: &[Attachment]) -> Result<Vec<Attachment>, String> {
     let networks = networks_of(pass.state, spec)?;
     let is_held = |network: &NetworkId| held.iter().any(|a| a.network == *network);
@@ -203,7 +193,7 @@ pub(crate) fn attach(pass: &mut Pass<'_>, spec: &SharedSpec, held: &[Attachment]
     Ok(attachments)
 }
 
-/// Undoes what was given on the networks before the one that had nothing.
+/// Undoes the allocations of a task after one of its networks turned out to be exhausted.
 fn take_back(pass: &mut Pass<'_>, attachments: &[Attachment], moved: Vec<(NetworkId, Option<Vec<IpAddr>>)>) {
     for (network, cursors) in moved {
         let given = attachments.iter().filter(|a| a.network == network).flat_map(|a| &a.addresses);
@@ -217,13 +207,13 @@ fn take_back(pass: &mut Pass<'_>, attachments: &[Attachment], moved: Vec<(Networ
     }
 }
 
-/// The kinds of addresses that a network has, in the order of [`KINDS`]; none if it does not exist.
+/// Returns the address families of a network in the order of [`FAMILIES`], or none if the network does not exist.
 fn kinds_of(state: &State, id: NetworkId) -> impl Iterator<Item = bool> {
     let network = state.network(id);
     KINDS.into_iter().filter(move |is_v4| network.is_some_and(|n| n.subnets.iter().any(|s| s.subnet.addr().is_ipv4() == *is_v4)))
 }
 
-/// One free address of each of these kinds that the network has.
+/// Allocates one address for each of these families that the network has.
 fn give(pass: &mut Pass<'_>, id: NetworkId, kinds: &[bool]) -> Result<Vec<IpNet>, String> {
     if let Some(reason) = pass.given.full.get(&id) {
         return Err(reason.clone());
@@ -246,14 +236,15 @@ fn give(pass: &mut Pass<'_>, id: NetworkId, kinds: &[bool]) -> Result<Vec<IpNet>
             return Err(reason);
         };
         cursors[index] = address;
-        addresses.push(IpNet::new(address, network.subnets[index].subnet.prefix_len()).expect("the length is that of a subnet"));
+        addresses
+            .push(IpNet::new(address, network.subnets[index].subnet.prefix_len()).expect("the prefix length comes from a valid subnet"));
     }
     pass.given.addresses.extend(addresses.iter().map(|net| (id, net.addr())));
     pass.given.cursors.insert(id, cursors);
     Ok(addresses)
 }
 
-/// The next free address in one of these subnets, with its number; one in doubt only when there is no other.
+/// Returns the next free address and the index of its subnet. Returns a quarantined address only if no other is free.
 fn first_free(
     subnets: &[(usize, &Subnet)],
     cursors: &[IpAddr],
@@ -266,10 +257,7 @@ fn first_free(
     look(&|address| free(address) && !in_doubt(address)).or_else(|| look(&free))
 }
 
-/// Addresses for a container that attaches by itself: those asked for, and where none of a kind was, the next free one.
-///
-/// # Errors
-/// Why one cannot be had.
+/// Chooses one address per family for a standalone container: the requested address, or else the next free one.
 pub(crate) fn choose(state: &State, network: &Network, asked: &[IpAddr], now: Timestamp) -> Result<Vec<IpNet>, String> {
     let cursors = cursors_of(network);
     let free = |address: IpAddr| state.address_holder(network.id, address).is_none();
@@ -283,7 +271,7 @@ pub(crate) fn choose(state: &State, network: &Network, asked: &[IpAddr], now: Ti
         let found = match asked.iter().find(|a| a.is_ipv4() == is_v4) {
             Some(address) => {
                 let subnet = of_kind.iter().map(|(_, s)| *s).find(|s| is_usable(s, *address));
-                let subnet = subnet.ok_or_else(|| format!("address {address} is none of network {}", network.spec.name))?;
+                let subnet = subnet.ok_or_else(|| format!("address {address} does not belong to network {}", network.spec.name))?;
                 if is_reserved(subnet, *address) || !free(*address) {
                     return Err("Address already in use".to_owned());
                 }
@@ -295,15 +283,15 @@ pub(crate) fn choose(state: &State, network: &Network, asked: &[IpAddr], now: Ti
             }
         };
         let (subnet, address) = found.ok_or_else(|| exhausted(network, is_v4))?;
-        addresses.push(IpNet::new(address, subnet.subnet.prefix_len()).expect("the length is that of a subnet"));
+        addresses.push(IpNet::new(address, subnet.subnet.prefix_len()).expect("the prefix length comes from a valid subnet"));
     }
     match asked.iter().find(|a| !addresses.iter().any(|net| net.addr() == **a)) {
-        Some(other) => Err(format!("address {other} is none of network {}", network.spec.name)),
+        Some(other) => Err(format!("address {other} does not belong to network {}", network.spec.name)),
         None => Ok(addresses),
     }
 }
 
-/// What the networks of which this pass gave addresses have to remember.
+/// Returns the changes that store the new cursors and quarantine lists.
 pub(crate) fn remember(state: &State, given: &Given) -> Vec<Change> {
     let networks: BTreeSet<NetworkId> = given.cursors.keys().chain(given.doubtful.keys()).copied().collect();
     let changed = networks.into_iter().filter_map(|id| {
@@ -320,7 +308,7 @@ pub(crate) fn remember(state: &State, given: &Given) -> Vec<Change> {
     changed.collect()
 }
 
-/// Gives nodes their number in the data path: the lowest that no node has. Without networks nobody needs one.
+/// Gives each of these nodes the lowest free data path index. A cluster without networks needs no indexes.
 pub(crate) fn number_nodes(state: &State, unnumbered: &BTreeSet<NodeId>, changes: &mut Vec<Change>) {
     if unnumbered.is_empty() || state.networks().next().is_none() {
         return;
@@ -346,17 +334,17 @@ fn exhausted(network: &Network, is_v4: bool) -> String {
     format!("network {}: 0 of {all} addresses free", network.spec.name)
 }
 
-/// How many addresses a subnet has for its gateway, tasks and services.
+/// Counts the addresses that a subnet has for its gateway, tasks and services.
 fn capacity(subnet: &Subnet) -> u128 {
     let (first, last) = bounds(subnet);
     last.saturating_sub(first).saturating_add(1)
 }
 
-/// The first and the last address that may be given, as numbers.
+/// Returns the first and the last allocatable address as integers.
 fn bounds(subnet: &Subnet) -> (u128, u128) {
     let all = subnet.subnet;
     let (low, high) = (number(all.network()), number(all.broadcast()));
-    // The ends of a subnet with room mean all of it.
+    // Excludes the network and broadcast addresses, unless the subnet has no others.
     let (low, high) = if high - low >= 2 { (low + 1, high - 1) } else { (low, high) };
     match subnet.range {
         Some(range) => (low.max(number(range.network())), high.min(number(range.broadcast()))),
@@ -364,7 +352,7 @@ fn bounds(subnet: &Subnet) -> (u128, u128) {
     }
 }
 
-/// The first free address behind `cursor`, going round once.
+/// Returns the first free address after `cursor`, wrapping around once.
 fn next_free(subnet: &Subnet, cursor: IpAddr, free: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let (first, last) = bounds(subnet);
     if first > last {
@@ -378,12 +366,11 @@ fn next_free(subnet: &Subnet, cursor: IpAddr, free: impl Fn(IpAddr) -> bool) -> 
     round.map(|n| address(n, is_v4)).find(|a| !is_reserved(subnet, *a) && free(*a))
 }
 
-/// Whether an address is kept for the router or for something that is no task.
 fn is_reserved(subnet: &Subnet, address: IpAddr) -> bool {
     address == subnet.gateway || subnet.reserved.values().any(|reserved| *reserved == address)
 }
 
-/// Whether an address stands for one host of the subnet, in its range of automatic ones or not.
+/// Whether the address is a host address of the subnet, inside or outside its allocation range.
 fn is_usable(subnet: &Subnet, address: IpAddr) -> bool {
     let (first, last) = bounds(&Subnet { range: None, ..subnet.clone() });
     subnet.subnet.contains(&address) && (first..=last).contains(&number(address))

@@ -1,5 +1,7 @@
-//! Containers that are no tasks on cluster networks. Each is a task without a service, running from the start on the node that
-//! asked; it is deleted when the container goes, or with its node (see [`crate::loose`]).
+//! Attaches standalone containers to cluster networks, and detaches them.
+//!
+//! An attachment is a task without a service. It is created in the state `running` on the requesting node and is never replaced. It is
+//! deleted when its container or its node is gone.
 
 use crate::addresses;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
@@ -9,82 +11,61 @@ use swarm_types::{
     Timestamp,
 };
 
-/// Runtime of such tasks, as Docker has it.
+/// Docker's runtime name for such tasks.
 const RUNTIME: &str = "attachment";
 
-/// Bytes of all that names a container. Every manager stores it, and a name that DNS can carry has 253 at most.
+/// Limits the id, name and aliases of a container together. Every manager stores them, and a DNS name has at most 253 bytes.
 const NAMES_BYTES_MAX: usize = 16 << 10;
-/// Bytes of all attachments of one node: some thousand containers. All nodes of a network get its names in one message, so without a
-/// limit one node could end their sessions.
+/// Limits the attachments of one node to a few thousand containers. The nodes of a network receive all its names in one message, so without
+/// a limit one node could break their sessions.
 const NODE_BYTES_MAX: usize = 2 << 20;
-/// What an attachment counts for without its names.
+/// The size that an attachment is charged in addition to its names.
 const OVERHEAD_BYTES: usize = 256;
 
-/// A container that a node wants on a network.
+/// A container that a node requests to attach to a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerAttachment {
-    /// Its id in the engine.
+    /// The container's id in the engine.
     pub container: String,
-    /// Its name.
     pub name: String,
-    /// The network's id or name.
+    /// The network's id, name or id prefix.
     pub network: String,
-    /// Addresses it is to have.
+    /// Static addresses. The planner chooses one for each address family that is missing here.
     pub addresses: Vec<IpAddr>,
-    /// Further names.
     pub aliases: Vec<String>,
 }
 
-/// The container cannot be on the network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AttachError {
-    /// No such network.
     #[error("network {0} not found")]
     NotFound(String),
-    /// Several ids begin so.
     #[error("{found} matches found based on ID prefix: network {network} is ambiguous")]
-    Ambiguous {
-        /// What was asked for.
-        network: String,
-        /// How many.
-        found: usize,
-    },
-    /// It is for tasks only.
+    Ambiguous { network: String, found: usize },
     #[error("network {0} not manually attachable")]
     NotAttachable(String),
-    /// The node was removed.
     #[error("node {0} not found")]
     NoNode(NodeId),
-    /// Its names are too long to be stored.
     #[error("the names of the container take {0} bytes, and at most {NAMES_BYTES_MAX} can be stored")]
     LongNames(usize),
-    /// The node has used up its share of the state.
     #[error("this node has too many containers on cluster networks, or their names are too long: remove some")]
     NodeLimit,
-    /// No address is free, or the one asked for is not.
+    /// The network is exhausted, or the requested address is unavailable.
     #[error("{0}")]
     Address(String),
 }
 
-/// A container as it is attached.
+/// An attachment and the changes that store it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AttachPlan {
-    /// What stands for it in the cluster.
+    /// The task that represents the container in the state.
     pub task: TaskId,
-    /// The network.
     pub network: Arc<Network>,
-    /// Its addresses.
     pub attachment: Attachment,
-    /// What this relies on.
     pub guards: Vec<Guard>,
-    /// To be proposed as `Actor::Planner`; empty if it is attached already.
+    /// Propose as `Actor::Planner`. Empty if the container is already attached.
     pub changes: Vec<Change>,
 }
 
-/// Attaches a container of a node.
-///
-/// # Errors
-/// [`AttachError`]
 pub fn attach_container(
     state: &State,
     node: NodeId,
@@ -117,10 +98,6 @@ pub fn attach_container(
     Ok(AttachPlan { task: id, network, attachment, guards, changes })
 }
 
-/// The network that somebody means by this id, name or beginning of an id, if containers may attach to it.
-///
-/// # Errors
-/// [`AttachError`]
 pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Network>, AttachError> {
     let not_found = || AttachError::NotFound(text.to_owned());
     let whole = NetworkId::parse(text).ok().and_then(|id| state.live_network(id)).or_else(|| state.network_named(text));
@@ -142,7 +119,7 @@ pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Ne
     }
 }
 
-/// Forgets attachments of a node: those for which `goes` is true. Propose as `Actor::Planner`.
+/// Deletes the node's attachments that `should_detach` selects. Propose as `Actor::Planner`.
 #[must_use]
 pub fn detach_containers(state: &State, node: NodeId, goes: impl Fn(TaskId) -> bool) -> Vec<Change> {
     attachments_of(state, node).filter(|t| goes(t.id)).map(|t| Change::delete(&Object::Task(Arc::clone(t)))).collect()

@@ -1,4 +1,4 @@
-//! The changes behind the API's commands on services and nodes. Whoever proposes them has validated the request.
+//! Turns API commands on services and nodes into changes of the state. The caller has validated the request.
 
 use crate::{defaults::duration, restart::is_on_node};
 use std::{sync::Arc, time::Duration};
@@ -8,23 +8,21 @@ use swarm_types::{
     TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus, Version,
 };
 
-/// What tasks of a deleted node say.
+/// The status message of the tasks of a deleted node.
 pub const NODE_DELETED: &str = "Task belonged to a node that has been deleted";
 
-/// Validity of a certificate where the cluster names none.
+/// Applies if the cluster spec sets no validity.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
-/// How long a removed node stays on the list after its certificate ended: room for clocks that differ.
+/// A removed node stays on the list this long after its certificate expires, to allow for clock skew.
 const REMOVED_NODE_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The service was never updated, so there is nothing to go back to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("service {name} does not have a previous spec")]
 pub struct NoPreviousSpec {
-    /// The service's name.
     pub name: String,
 }
 
-/// A new service and its template. Propose as `Actor::Operator`.
+/// Creates a service and its template. Propose as `Actor::Operator`.
 pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> (ServiceId, Vec<Change>) {
     let id = ServiceId::from_random(ids.random());
     let template = intern(id, &spec, ids);
@@ -45,11 +43,10 @@ pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) ->
     (id, vec![Change::create(Object::Spec(Arc::new(template))), Change::create(Object::Service(Arc::new(service)))])
 }
 
-/// The service with another spec; the present one becomes the previous one. The version in `service` is the one replaced.
+/// Replaces the service's spec and keeps the current one as the previous spec. Propose as `Actor::Operator`.
 ///
-/// The template stays the same object unless the template, the endpoint or what names the tasks' containers changed, so
-/// scaling and update settings touch no task. A running update is given up; the planner starts another if tasks differ.
-/// Propose as `Actor::Operator`.
+/// The stored template is reused unless the task template, endpoint, name or labels change. Scaling and update settings therefore affect no
+/// task. A running update is abandoned, and the planner starts a new one if tasks are outdated.
 pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> Vec<Change> {
     let mut changes = Vec::new();
     let known = std::iter::once(&service.current).chain(&service.previous).find(|stored| same_template(&stored.spec, &spec));
@@ -75,7 +72,7 @@ pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids:
     changes
 }
 
-/// Has the service that `changes` store pull with these credentials from now on, rather than with those it had.
+/// Replaces the registry credentials of the service that `changes` store.
 pub fn set_registry_auth(changes: &mut [Change], auth: Option<Arc<RegistryAuth>>) {
     for change in changes {
         if let Change::Put { object: Object::Service(service), .. } = change {
@@ -84,10 +81,7 @@ pub fn set_registry_auth(changes: &mut [Change], auth: Option<Arc<RegistryAuth>>
     }
 }
 
-/// The service with its previous spec; doing it twice goes forth again. Propose as `Actor::Operator`.
-///
-/// # Errors
-/// [`NoPreviousSpec`] when there is none.
+/// Swaps the current and the previous spec, so a second rollback undoes the first. Propose as `Actor::Operator`.
 pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>, NoPreviousSpec> {
     let mut updated = service.clone();
     let Some(previous) = updated.previous.take() else {
@@ -99,7 +93,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     updated.updated_at = now;
     updated.rollout = None;
     updated.job = next_run(&updated, now);
-    // A job with its previous spec is simply run again.
+    // A job has no update status: it runs again with the previous spec.
     updated.update = updated.job.is_none().then(|| UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: Some(now),
@@ -109,7 +103,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     Ok(vec![Change::update(Object::Service(Arc::new(updated)))])
 }
 
-/// The run that begins with the service's present spec, if that is a job. The first one is number zero, as in Docker.
+/// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.
 fn next_run(service: &Service, now: Timestamp) -> Option<JobStatus> {
     let mode = &service.current.spec.mode;
     let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
@@ -117,17 +111,17 @@ fn next_run(service: &Service, now: Timestamp) -> Option<JobStatus> {
     is_job.then_some(JobStatus { job_iteration: Version { index }, last_execution: now })
 }
 
-/// The service is gone; the planner removes its tasks, then its templates. Propose as `Actor::Operator`.
+/// Deletes the service. The planner then removes its tasks and templates. Propose as `Actor::Operator`.
 #[must_use]
 pub fn remove_service(service: &Service) -> Vec<Change> {
     vec![Change::Delete { replaces: service.version, key: swarm_state::Key::Service(service.id) }]
 }
 
-/// So many tasks with the longest statuses fit into one batch. The planner orphans the others in its next passes.
+/// This many tasks with the longest statuses fit into one batch. The planner orphans the rest in its next passes.
 const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
 
-/// The node is gone: its tasks are orphaned, and its certificate is refused from now on. Nothing if there is no such node.
-/// Propose as `Actor::Planner`: only that may end tasks.
+/// Deletes the node, orphans its tasks and lists it as removed, so that managers reject its certificate. Returns no changes for an unknown
+/// node. Propose as `Actor::Planner`, the only actor that may orphan tasks.
 #[must_use]
 pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     let Some(node) = state.node(id) else { return Vec::new() };
@@ -153,23 +147,22 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     changes
 }
 
-/// A task's status when nobody knows any more what became of it.
 pub(crate) fn orphaned(task: &Task, now: Timestamp) -> TaskStatus {
     TaskStatus { state: TaskState::Orphaned, timestamp: now, ..task.status.clone() }
 }
 
-/// Ports as allocated. Those of the routing mesh are numbered by the allocator; host-mode ones are as asked for.
+/// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic ingress ports.
 fn endpoint_of(spec: &ServiceSpec) -> Endpoint {
     let wanted = spec.endpoint_spec.clone().unwrap_or_default();
     Endpoint { ports: wanted.ports.clone(), spec: wanted, virtual_ips: Vec::new() }
 }
 
-/// What was allocated stays as long as the same is asked for.
+/// Returns the endpoint for a new spec. It keeps every allocation that the spec still requests.
 pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoint {
     if spec.endpoint_spec.as_ref().is_some_and(|wanted| *wanted == endpoint.spec) {
         return endpoint.clone();
     }
-    // Virtual addresses on networks that the service leaves are taken back by the planner.
+    // The allocator releases the VIPs on networks that the service leaves.
     let mut after = Endpoint { virtual_ips: endpoint.virtual_ips.clone(), ..endpoint_of(spec) };
     let chosen = |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
     let named: Vec<(PortProtocol, u32)> = after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
@@ -194,7 +187,7 @@ fn intern(service: ServiceId, spec: &ServiceSpec, ids: &mut dyn IdSource) -> Sha
     }
 }
 
-/// Whether both specs make the same [`SharedSpec`].
+/// Whether both specs produce the same [`SharedSpec`].
 fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     a.task_template == b.task_template && a.endpoint_spec == b.endpoint_spec && a.name == b.name && a.labels == b.labels
 }

@@ -1,4 +1,4 @@
-//! Placement constraints: `key==value` and `key!=value` over what is known of a node.
+//! Parses placement constraints (`key==value`, `key!=value`) and spread descriptors, and evaluates them on nodes.
 
 use std::net::IpAddr;
 use swarm_state::Node;
@@ -6,7 +6,6 @@ use swarm_state::Node;
 const NODE_LABELS: &str = "node.labels.";
 const ENGINE_LABELS: &str = "engine.labels.";
 
-/// One parsed constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
     subject: Subject,
@@ -14,7 +13,7 @@ pub struct Constraint {
     value: Value,
 }
 
-/// What a constraint looks at. The fixed keys ignore case, label names do not.
+/// The node attribute that a constraint tests. Fixed keys ignore case; label names do not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Subject {
     Id,
@@ -29,25 +28,22 @@ enum Subject {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Value {
-    /// Lower case: whole words are compared ignoring case.
+    /// Stored in lower case, because the comparison ignores case.
     Word(String),
-    /// An address or a subnet of so many leading bits.
+    /// An address and a prefix length.
     Subnet(IpAddr, u8),
 }
 
-/// A constraint that cannot be read. The texts are Docker's where it has one.
+/// A malformed constraint. The messages are Docker's where Docker has one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
-    /// Neither `==` nor `!=`.
     #[error("constraint expected one operator from ==, !=")]
     Operator,
-    /// Not a key by its form.
     #[error("key '{0}' is invalid")]
     Key(String),
-    /// Not a value by its form, or not an address where one is needed.
     #[error("value '{0}' is invalid")]
     Value(String),
-    /// A key that no node has. Docker accepts these and never places a task.
+    /// Docker accepts such a key and then never places a task.
     #[error(
         "key '{0}' is unknown: expected node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, \
          node.labels.<label> or engine.labels.<label>"
@@ -55,19 +51,11 @@ pub enum ConstraintError {
     UnknownKey(String),
 }
 
-/// Reads all constraints of a placement.
-///
-/// # Errors
-/// [`ConstraintError`] for the first one that cannot be read.
 pub fn parse_constraints(texts: &[String]) -> Result<Vec<Constraint>, ConstraintError> {
     texts.iter().map(|text| Constraint::parse(text)).collect()
 }
 
 impl Constraint {
-    /// Reads one constraint.
-    ///
-    /// # Errors
-    /// [`ConstraintError`].
     pub fn parse(text: &str) -> Result<Self, ConstraintError> {
         let (key, value, equal) = match (text.split_once("=="), text.split_once("!=")) {
             (Some((key, value)), _) => (key.trim(), value.trim(), true),
@@ -91,7 +79,7 @@ impl Constraint {
         Ok(Self { subject, equal, value })
     }
 
-    /// Whether the node satisfies it. A label that is absent counts as empty.
+    /// Whether the node satisfies the constraint. An absent label counts as empty.
     #[must_use]
     pub fn holds(&self, node: &Node) -> bool {
         let description = &node.api.description;
@@ -138,14 +126,12 @@ impl Subject {
 /// The label that a spread preference names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SpreadKey {
-    /// `node.labels.K`
     NodeLabel(String),
-    /// `engine.labels.K`
     EngineLabel(String),
 }
 
 impl SpreadKey {
-    /// Reads a spread descriptor; `None` for anything but a label.
+    /// Parses a spread descriptor. Returns `None` unless it names a label.
     #[must_use]
     pub fn parse(descriptor: &str) -> Option<Self> {
         match Subject::parse(descriptor) {
@@ -155,7 +141,7 @@ impl SpreadKey {
         }
     }
 
-    /// The node's value; an absent label is empty and makes a branch of its own.
+    /// Returns the node's value. An absent label counts as the empty value and forms its own branch.
     #[must_use]
     pub fn value<'a>(&self, node: &'a Node) -> &'a str {
         match self {

@@ -1,29 +1,29 @@
-//! What an absent field means, and the specs that say it aloud.
+//! Defines the planner's defaults and inserts them into specs.
 
 use std::time::Duration;
 use swarm_types::{FailureAction, Nanos, Privileges, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder};
 
-/// Between a stop signal and SIGKILL.
+/// The time between the stop signal and SIGKILL.
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
-/// Before a replacement starts.
+/// The time before a replacement task starts.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
-/// How long an update watches each new task.
+/// The time for which an update monitors each new task.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
-/// Slots replaced at a time.
+/// The number of slots that an update replaces at a time.
 pub const UPDATE_PARALLELISM: u64 = 1;
-/// How long an update waits for a new task to run, besides the spans that its spec names, before the task counts as
-/// failed. Docker waits for ever. Long enough for a big image over a slow line.
+/// A new task of an update counts as failed if it does not run within this time, plus the durations that its spec sets. The value allows
+/// for a large image on a slow link. Docker waits forever.
 pub const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
-/// Tasks kept per slot, the running one included.
+/// The number of tasks kept per slot, including the running one.
 pub const TASK_HISTORY_LIMIT: i64 = 5;
 
-/// A span from the API; `None` or a negative one is not set.
+/// Converts an API duration. A negative duration counts as unset.
 #[must_use]
 pub fn duration(nanos: Option<Nanos>) -> Option<Duration> {
     nanos.and_then(|n| u64::try_from(n).ok()).map(Duration::from_nanos)
 }
 
-/// The spec with every default written out, as `inspect` shows it.
+/// Returns the spec with every default filled in, as `inspect` shows it.
 #[must_use]
 pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { task_template: template_with_defaults(&spec.task_template), ..spec.clone() };
@@ -39,7 +39,6 @@ pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// The same of what tasks are made from.
 fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
     let mut template = template.clone();
     if let Some(container) = &mut template.container_spec {
@@ -54,11 +53,11 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
     template
 }
 
-/// What a template means. Two with the same meaning make the same tasks.
+/// Returns a canonical form. Templates with equal canonical forms produce the same tasks.
 pub(crate) fn meaning(template: &TaskSpec) -> TaskSpec {
     let mut template = template_with_defaults(template);
     if let Some(container) = &mut template.container_spec {
-        // Docker's own client writes them into every service of a stack, others only where there are some.
+        // The docker CLI writes empty privileges into every service of a stack. Other clients omit them.
         container.privileges.take_if(|privileges| *privileges == Privileges::default());
     }
     template

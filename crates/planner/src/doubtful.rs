@@ -1,9 +1,8 @@
-//! Addresses that may still be in use on a node that was given up.
+//! Quarantines the addresses of tasks whose containers may still be running.
 //!
-//! A task on a node that was removed, or was away for too long, counts as over and gives its addresses back; so does one that has to
-//! leave its node. Its container may run on all the same, for a moment or for as long as the managers do not reach it. So each
-//! network remembers such addresses for a while, and they are given again only when there is no other: nothing ever waits because
-//! of them.
+//! The planner ends a task without confirmation from its agent when the node is removed, stays down too long, or no longer fits the task.
+//! That releases the task's addresses, but its container runs until the managers reach the node. Each network therefore lists such
+//! addresses for a day. The allocator uses them only if no other address is free, so the quarantine never blocks a task.
 
 use crate::lost::{ORPHANED_AFTER, is_unheard};
 use std::{
@@ -14,21 +13,21 @@ use std::{
 use swarm_state::{State, Task};
 use swarm_types::{NetworkId, Timestamp};
 
-/// An address is in doubt for this time: as long as a silent node is waited for.
+/// Equals the time for which the planner waits for a node that is down.
 const DOUBTED_FOR: Duration = ORPHANED_AFTER;
-/// Addresses that a network remembers, the newest ones: it is stored anew whenever it gives some out. Older ones are still given late,
-/// since those that were given out longest ago have their turn first.
+/// A network lists only this many of the newest addresses, because every allocation stores the network again. The cursor still delays the
+/// reuse of the older ones.
 const REMEMBERED_MAX: usize = 256;
 
-/// Addresses in doubt, each until when.
+/// Maps each quarantined address to the end of its quarantine.
 pub(crate) type Doubtful = BTreeMap<IpAddr, Timestamp>;
 
-/// What became doubtful and is not stored yet.
+/// The quarantined addresses that the state does not hold yet.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts(BTreeMap<NetworkId, Doubtful>);
 
 impl Doubts {
-    /// Notes the addresses of a task if it was given up.
+    /// Quarantines the task's addresses if its agent has not confirmed its end.
     pub(crate) fn note(&mut self, task: &Task) {
         if !is_unheard(task) {
             return;
@@ -40,7 +39,7 @@ impl Doubts {
         }
     }
 
-    /// What networks are to remember that do not yet. What they do is forgotten here.
+    /// Returns the new list of each network whose stored list is incomplete, and drops the entries of all other networks.
     pub(crate) fn news(&mut self, state: &State, now: Timestamp) -> BTreeMap<NetworkId, Doubtful> {
         let mut news = BTreeMap::new();
         self.0.retain(|id, noted| {
@@ -57,7 +56,7 @@ impl Doubts {
     }
 }
 
-/// Those that are still in doubt, as many as are remembered.
+/// Returns the newest unexpired entries, at most [`QUARANTINED_MAX`].
 fn newest<'a>(all: impl Iterator<Item = (&'a IpAddr, &'a Timestamp)>, now: Timestamp) -> Doubtful {
     let mut latest = Doubtful::new();
     for (address, until) in all.filter(|(_, until)| **until > now) {
@@ -68,7 +67,6 @@ fn newest<'a>(all: impl Iterator<Item = (&'a IpAddr, &'a Timestamp)>, now: Times
     by_age.into_iter().rev().take(REMEMBERED_MAX).map(|(until, address)| (address, until)).collect()
 }
 
-/// Whether an address is given only when there is no other.
 pub(crate) fn is_doubtful(doubtful: &Doubtful, address: IpAddr, now: Timestamp) -> bool {
     doubtful.get(&address).is_some_and(|until| *until > now)
 }

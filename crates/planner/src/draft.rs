@@ -1,4 +1,4 @@
-//! What one pass has decided so far: objects as they will be, next to what they replace.
+//! Collects the decisions of one pass as drafts on top of the state, and turns them into changes.
 
 use crate::{
     addresses::{self, Given},
@@ -17,12 +17,11 @@ use std::{
 use swarm_state::{Change, Node, Object, Service, State, Task};
 use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp};
 
-/// One task in a draft.
 #[derive(Debug, Clone)]
 struct TaskDraft {
-    /// As stored; `None` if this pass makes it.
+    /// The stored task, or `None` if this pass creates it.
     old: Option<Arc<Task>>,
-    /// As it will be; `None` if this pass deletes it.
+    /// The planned task, or `None` if this pass deletes it.
     new: Option<Arc<Task>>,
 }
 
@@ -36,29 +35,27 @@ impl TaskDraft {
     }
 }
 
-/// One pass: what it reads, what it may ask, and what it has decided so far.
+/// The inputs and the decisions of one pass. Its accessors return tasks and services with the decisions applied.
 pub(crate) struct Pass<'a> {
     pub(crate) state: &'a State,
     pub(crate) now: Timestamp,
-    /// Since when nodes can report.
+    /// The start of this leadership. Agents could not report before it.
     pub(crate) led_since: Timestamp,
-    /// Nodes that are to be emptied.
     pub(crate) drained: &'a BTreeSet<NodeId>,
     pub(crate) templates: &'a Templates,
     pub(crate) views: &'a BTreeMap<ServiceId, ServiceView>,
-    /// As they will be after what was decided so far.
+    /// Includes the decisions of this pass until [`Self::finish`].
     pub(crate) loads: &'a mut Loads,
     pub(crate) marks: &'a mut Marks,
     pub(crate) ids: &'a mut dyn IdSource,
-    /// Tasks on nodes that have less than they gave, and have to leave.
+    /// The tasks that must leave overcommitted nodes.
     pub(crate) evicted: BTreeSet<TaskId>,
-    /// New tasks without room that have it once all those that wait for each other's room make way.
+    /// The unschedulable tasks that fit once all their predecessors stop together.
     pub(crate) exchanges: &'a BTreeSet<TaskId>,
-    /// Addresses and ports that this pass has given out.
     pub(crate) given: Given,
     services: BTreeMap<ServiceId, Arc<Service>>,
     slots: BTreeMap<ServiceId, BTreeMap<SlotKey, Vec<TaskDraft>>>,
-    /// Slots with new tasks that remember failures.
+    /// The slots whose new tasks carry a failure history.
     failing: BTreeSet<(ServiceId, SlotKey)>,
     changes: usize,
 }
@@ -98,17 +95,15 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Roughly how many changes were decided so far.
+    /// Returns the approximate number of changes so far.
     pub(crate) fn change_count(&self) -> usize {
         self.changes
     }
 
-    /// The service as it will be.
     pub(crate) fn service(&self, id: ServiceId) -> Option<&Arc<Service>> {
         self.services.get(&id).or_else(|| self.state.service(id))
     }
 
-    /// Changes a service.
     pub(crate) fn edit_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut Service)) {
         let Some(mut service) = self.service(id).cloned() else { return };
         let changed = Arc::make_mut(&mut service);
@@ -119,12 +114,12 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// A slot's tasks as they will be, oldest first.
+    /// Returns a slot's tasks, oldest first.
     pub(crate) fn tasks(&self, service: ServiceId, key: SlotKey) -> Cow<'a, [Arc<Task>]> {
         self.tasks_of(self.views.get(&service), service, key)
     }
 
-    /// The same for a caller who has the service's view at hand.
+    /// Like [`Self::tasks`], but saves the lookup of the service's view.
     pub(crate) fn tasks_of(&self, view: Option<&'a ServiceView>, service: ServiceId, key: SlotKey) -> Cow<'a, [Arc<Task>]> {
         match self.slots.get(&service).and_then(|slots| slots.get(&key)) {
             Some(drafts) => drafts.iter().filter_map(|d| d.new.clone()).collect(),
@@ -132,7 +127,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// The tasks of a service that wait for a node, in order of their slots, as they will be.
+    /// Returns the service's tasks that wait for a node, in slot order.
     pub(crate) fn unplaced(&self, service: ServiceId) -> Vec<(SlotKey, Arc<Task>)> {
         let drafted = self.slots.get(&service);
         let untouched = |key: &SlotKey| drafted.is_none_or(|slots| !slots.contains_key(key));
@@ -147,24 +142,21 @@ impl<'a> Pass<'a> {
         unplaced
     }
 
-    /// Slots of a service whose newest task may remember failures on nodes.
+    /// Returns the slots whose newest task may carry a failure history.
     pub(crate) fn failing(&self, service: ServiceId) -> BTreeSet<SlotKey> {
         let stored = self.views.get(&service).into_iter().flat_map(|view| view.failing().iter().copied());
         let made = self.failing.range((service, SlotKey::Number(0))..).take_while(|(id, _)| *id == service);
         stored.chain(made.map(|(_, key)| *key)).collect()
     }
 
-    /// The slots of a service that this pass has changed so far.
     pub(crate) fn touched(&self, service: ServiceId) -> impl Iterator<Item = SlotKey> {
         self.slots.get(&service).into_iter().flat_map(|slots| slots.keys().copied())
     }
 
-    /// Whether this pass has changed the slot so far.
     pub(crate) fn is_touched(&self, service: ServiceId, key: SlotKey) -> bool {
         self.slots.get(&service).is_some_and(|slots| slots.contains_key(&key))
     }
 
-    /// Changes a task.
     pub(crate) fn edit(&mut self, service: ServiceId, key: SlotKey, id: TaskId, edit: impl FnOnce(&mut Task)) {
         let now = self.now;
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
@@ -173,7 +165,7 @@ impl<'a> Pass<'a> {
         if draft.old.as_ref().is_some_and(|old| Arc::ptr_eq(old, new)) {
             self.changes += 1;
         }
-        // What weighs nothing need not be kept for comparison; most of all the tasks that this pass makes.
+        // Only a task on a node affects the loads. Without a second reference, `make_mut` edits a new task in place.
         let before = is_on_node(new).then(|| Arc::clone(new));
         let task = Arc::make_mut(new);
         edit(task);
@@ -181,7 +173,6 @@ impl<'a> Pass<'a> {
         self.loads.replace(before.as_deref(), Some(new), self.templates);
     }
 
-    /// Deletes a task.
     pub(crate) fn delete(&mut self, service: ServiceId, key: SlotKey, id: TaskId) {
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
         let Some(draft) = drafts.iter_mut().find(|d| d.new.as_ref().is_some_and(|t| t.id == id)) else { return };
@@ -192,7 +183,7 @@ impl<'a> Pass<'a> {
         self.loads.replace(before.as_deref(), None, self.templates);
     }
 
-    /// Adds a task to a slot, as its newest: clocks of successive leaders may differ, the order of a slot's tasks must not.
+    /// Adds a task as the newest of its slot, even if an earlier leader's clock was ahead.
     pub(crate) fn create(&mut self, service: ServiceId, key: SlotKey, mut task: Task) {
         let drafts = drafts_of(&mut self.slots, self.views, service, key);
         let newest = drafts.iter().flat_map(|d| [&d.old, &d.new]).flatten().map(|t| t.created_at).max();
@@ -207,18 +198,15 @@ impl<'a> Pass<'a> {
         drafts.push(TaskDraft { old: None, new: Some(Arc::new(task)) });
     }
 
-    /// A node, if it exists.
     pub(crate) fn node(&self, id: Option<NodeId>) -> Option<&'a Arc<Node>> {
         self.state.node(id?)
     }
 
-    /// A template, read.
     pub(crate) fn template(&self, id: SpecId) -> Option<&'a Arc<Template>> {
         self.templates.get(id)
     }
 
-    /// The decided changes of tasks and services, in order; what they touch stays marked, in case the batch does not apply.
-    /// The loads are what they were before the pass.
+    /// Returns the changes in order and restores the loads. Changed slots and services stay dirty, in case the batch fails.
     pub(crate) fn finish(self) -> Vec<Change> {
         let mut changes = addresses::remember(self.state, &self.given);
         changes.reserve(self.changes);
@@ -235,7 +223,7 @@ impl<'a> Pass<'a> {
             }
             let stored = self.state.service(id);
             if let Some(service) = self.services.get(&id).filter(|s| stored != Some(s)) {
-                // Until an update is stored as begun, its slots are known only from having been looked at.
+                // Until the start of an update is stored, only a check of all slots finds the outdated ones.
                 self.marks.whole(id);
                 changes.push(Change::update(Object::Service(Arc::clone(service))));
             }

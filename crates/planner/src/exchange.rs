@@ -1,7 +1,7 @@
-//! Tasks that wait for each other's room.
+//! Resolves deadlocks between updates that need each other's resources.
 //!
-//! Two services swap their host ports, or one's processors for the other's memory, on one node: neither new task has room when
-//! only its own old one goes, so each would wait for the other for good. They have room when both old ones go.
+//! Two services on one node may swap host ports, or CPU for memory. Neither new task fits when only its own predecessor stops, so both
+//! updates would wait forever. This module finds the new tasks that fit when all their predecessors stop together.
 
 use crate::{
     restart::{is_refused, makes_way},
@@ -16,20 +16,19 @@ use std::{
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
 
-/// A task without room, and the one that is to make way for it.
+/// An unschedulable task and the task that it replaces.
 struct Pair<'a> {
     new: &'a Arc<Task>,
     old: &'a Arc<Task>,
     request: Request<'a>,
 }
 
-/// Whether a task found no room, and another one is to make way for it.
 pub(crate) fn is_held_without_room(task: &Task) -> bool {
     is_held(task) && is_refused(task)
 }
 
-/// The new tasks that have room where their old ones are once all of these go. `waiting` are the services with tasks that wait for
-/// a node.
+/// Returns the new tasks that fit on their predecessors' nodes once all those predecessors stop. `waiting` holds the services with unplaced
+/// tasks.
 pub(crate) fn exchanges(
     state: &State,
     views: &BTreeMap<ServiceId, ServiceView>,
@@ -44,21 +43,23 @@ pub(crate) fn exchanges(
             }
         }
     }
-    // One alone asks for itself when its gate is looked at.
+    // `start_ready_tasks` handles a node with a single replacement.
     let several = nodes.into_iter().filter(|(_, pairs)| pairs.len() > 1);
     several.flat_map(|(node, pairs)| fit_together(state, node, pairs, templates)).collect()
 }
 
 fn pair<'a>(state: &'a State, service: ServiceId, tasks: &'a [Arc<Task>], templates: &'a Templates) -> Option<(NodeId, Pair<'a>)> {
-    // Nobody is stopped for one that would not start yet.
+    // A task that still waits for its restart delay stops no predecessor.
     let new = tasks.iter().find(|t| is_held_without_room(t) && t.start_after.is_none())?;
     let old = makes_way(tasks, new)?;
     let template: &Template = templates.get(new.spec)?;
     Some((old.node_id?, Pair { new, old, request: Request::of(state, service, template) }))
 }
 
-/// The new tasks of one node if all of them fit there without the old ones. Those that have no room even then do not count, and
-/// their old ones stay. If the others are too many, none may go: whoever came first would take the room that another was stopped for.
+/// Returns the new tasks of one node if they all fit there without their predecessors.
+///
+/// A task that does not fit even on its own is left out, and its predecessor stays. If the rest do not fit together, the result is empty:
+/// otherwise one new task would take the resources that another service's task was stopped for.
 fn fit_together(state: &State, node: NodeId, mut pairs: Vec<Pair<'_>>, templates: &Templates) -> Vec<TaskId> {
     let mut loads = Loads::default();
     loads.set_node(node, state.node(node).cloned());

@@ -1,4 +1,4 @@
-//! Global services: one task on every node that may have one.
+//! Reconciles global services: one task on every eligible node.
 
 use crate::{
     orchestrate::Work,
@@ -9,22 +9,19 @@ use crate::{
 };
 use swarm_state::Node;
 
-/// What a node is to a global service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Home {
-    /// It does not exist.
     Gone,
-    /// It is down or drained: nothing may stay, but it may come back.
+    /// The node is down or drained. Its task stops, but the node may return.
     Closed,
-    /// It does not satisfy the constraints.
+    /// The node does not satisfy the constraints.
     Unfit,
-    /// It is paused or not heard of: what is there stays, nothing new comes.
+    /// The node is paused, disconnected or unresponsive. It keeps its task and gets no new one.
     Kept,
-    /// It has to have a task.
+    /// The node must have a task.
     Open,
 }
 
-/// What the slot's node is to the service.
 pub(crate) fn home(work: &Work<'_, '_>, key: SlotKey) -> Home {
     let SlotKey::Node(id) = key else { return Home::Gone };
     let node: Option<&Node> = work.pass.node(Some(id)).map(|n| &**n);
@@ -37,7 +34,6 @@ pub(crate) fn home(work: &Work<'_, '_>, key: SlotKey) -> Home {
     }
 }
 
-/// Sees to the service's task on one node.
 pub(crate) fn tend(work: &mut Work<'_, '_>, key: SlotKey) {
     let home = home(work, key);
     if home == Home::Gone {

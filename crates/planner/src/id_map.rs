@@ -1,14 +1,13 @@
-//! Maps by id. Ids are random bits already, so hashing them needs no more than mixing.
+//! Provides a map with a cheap hasher for ids, which are random already.
 
 use std::{
     collections::HashMap,
     hash::{BuildHasherDefault, Hasher},
 };
 
-/// A map by id, in no order that could show: what is decided never depends on how it iterates.
+/// No decision may depend on the iteration order of this map.
 pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
-/// Mixes words by multiplication, which is enough for ids.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct IdHasher(u64);
 
@@ -26,11 +25,11 @@ impl Hasher for IdHasher {
     }
 
     fn write_usize(&mut self, _: usize) {
-        // The length of an id is always the same.
+        // All ids have the same length.
     }
 
     fn finish(&self) -> u64 {
-        // The table takes the top bits for one purpose and the low ones for another; multiplication mixes upwards only.
+        // The table uses both the high and the low bits, and multiplication mixes only upwards.
         self.0 ^ self.0 >> 32
     }
 }

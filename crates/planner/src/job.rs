@@ -1,7 +1,7 @@
-//! Jobs: tasks that run until they are done, a number of them in all and some of them at a time, or one on every node.
+//! Reconciles jobs, whose tasks run to completion: a fixed number of them, or one on every node.
 //!
-//! Every update of a job is a new iteration: what is left of earlier ones goes, and all is done once more. A slot counts as
-//! done with a task of the present iteration that completed, and as given up when the restart policy allows no other try.
+//! Every update of a job starts a new iteration, which removes the earlier tasks and runs the whole job again. A slot is finished when a
+//! task of the current iteration completes or the restart policy allows no further attempt.
 
 use crate::{
     global::{Home, home},
@@ -17,14 +17,13 @@ use std::collections::BTreeSet;
 use swarm_state::Task;
 use swarm_types::{ReplicatedJob, TaskState};
 
-/// How many tasks of a job run at once at most, and how many have to complete in all.
+/// Returns a job's maximum concurrency and its total number of completions.
 #[must_use]
 pub fn size(job: &ReplicatedJob) -> (u64, u64) {
     let concurrent = job.max_concurrent.unwrap_or(1);
     (concurrent, job.total_completions.unwrap_or(concurrent))
 }
 
-/// Sees to the marked parts of a job.
 pub(crate) fn orchestrate(work: &mut Work<'_, '_>, mark: &Mark) -> Seen {
     let keys = work.marked(mark);
     for key in &keys {
@@ -39,8 +38,7 @@ pub(crate) fn orchestrate(work: &mut Work<'_, '_>, mark: &Mark) -> Seen {
     started.max(reaped.unwrap_or(Seen::All))
 }
 
-/// Sees to one slot: what belongs to an earlier iteration goes, what failed or is on a node that may not run it is tried
-/// again.
+/// Removes the tasks of earlier iterations, and restarts tasks that failed or lost their node.
 fn tend(work: &mut Work<'_, '_>, key: SlotKey) {
     let home = if work.is_global { home(work, key) } else { Home::Open };
     if home == Home::Gone {
@@ -52,7 +50,7 @@ fn tend(work: &mut Work<'_, '_>, key: SlotKey) {
         } else if !is_wanted(task) {
             work.settle(key, task);
         } else if task.status.state == TaskState::Complete {
-            // Done: it stays as the proof of that.
+            // The task stays as the record of the completion.
         } else if home == Home::Closed {
             let frees_slot = may_follow(work, task);
             work.stop(key, task.id, frees_slot);
@@ -74,12 +72,11 @@ fn tend(work: &mut Work<'_, '_>, key: SlotKey) {
     open_gates(work, key);
 }
 
-/// Whether the task belongs to the present iteration.
 fn is_present(work: &Work<'_, '_>, task: &Task) -> bool {
     task.job_iteration == work.service().job.map(|job| job.job_iteration)
 }
 
-/// Begins as many further slots as may run at once, those with the lowest numbers first.
+/// Starts as many slots as the concurrency allows, lowest numbers first.
 fn start_slots(work: &mut Work<'_, '_>) -> Seen {
     let service = work.service();
     let Some((concurrent, total)) = service.current.spec.mode.replicated_job.as_ref().map(size) else { return Seen::All };

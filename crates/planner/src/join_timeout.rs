@@ -7,17 +7,17 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Change, Node, State};
 use swarm_types::{NodeDescription, NodeId, NodeState, Timestamp};
 
-/// The join timeout where the cluster's spec names none.
+/// Applies if the cluster spec sets no join timeout.
 const JOIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 
-/// Whether the node's agent has never registered. A Raft member does not count: the cluster needs it whatever its agent does.
+/// Whether the node's agent has never registered. A Raft member is exempt, because the quorum needs it.
 pub(crate) fn is_unregistered(node: &Node) -> bool {
     node.raft_id.is_none() && node.api.description == NodeDescription::default()
 }
 
-/// Removes the first of these nodes whose join timeout has passed, and returns the time of the next look.
+/// Removes the first of these nodes whose join timeout has expired, and returns the time of the next check.
 ///
-/// A pass removes one node at most, because each removal changes the cluster object: it lists the removed nodes.
+/// A pass removes at most one node, because each removal changes the list of removed nodes in the cluster object.
 pub(crate) fn remove_overdue(
     state: &State,
     unregistered: &BTreeSet<NodeId>,
@@ -33,7 +33,7 @@ pub(crate) fn remove_overdue(
     let down = unregistered.iter().filter_map(|id| state.node(*id)).filter(|node| node.api.status.state == NodeState::Down);
     let (due, id) = down.map(|node| (node.state_since.after(timeout), node.id())).min()?;
     if due <= now {
-        // Not `now`: by a clock that is far ahead, the certificates of all removed nodes have ended, and their list would be emptied.
+        // Not `now`: a clock that is far ahead would expire every entry in the list of removed nodes.
         changes.extend(remove_node(state, id, due));
     }
     Some(due.max(now))

@@ -1,5 +1,5 @@
-//! Leaving drained nodes: a few tasks at a time and in the order that the service has for updates, so that draining a node
-//! costs no more replicas than an update does.
+//! Moves tasks off drained nodes with the parallelism and order of the service's updates. A drain therefore takes down no more replicas
+//! than an update does.
 
 use crate::{
     defaults::PROGRESS_DEADLINE,
@@ -12,20 +12,20 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Node, StartBehind, Task};
 use swarm_types::{Availability, NodeState, TaskState, Timestamp};
 
-/// Whether the node is there and is to be emptied.
+/// Whether the node's availability is `drain` and the node is not down.
 pub(crate) fn is_drained(node: &Node) -> bool {
     node.api.status.state != NodeState::Down && node.api.spec.availability == Availability::Drain
 }
 
-/// Whether the task has to go and stays only until another one runs or is prepared.
+/// Whether the task stays on a drained node only until its successor runs or is ready.
 pub(crate) fn is_leaving(task: &Task) -> bool {
     task.replaced && task.moving_until.is_some() && is_wanted(task)
 }
 
-/// The slots with tasks that have to leave: one that moved lets the next one move.
+/// Returns the slots with tasks on drained nodes. They are reconciled together, because each finished move allows the next one.
 pub(crate) fn slots(work: &Work<'_, '_>) -> BTreeSet<SlotKey> {
     if work.is_global || work.is_job {
-        return BTreeSet::new(); // They leave at once, since nothing takes their place.
+        return BTreeSet::new(); // Their tasks stop at once, without a handover.
     }
     let (pass, id) = (&work.pass, work.id);
     let nodes = pass.drained.iter().filter(|node| pass.loads.of_service_on(id, **node).all > 0);
@@ -33,11 +33,11 @@ pub(crate) fn slots(work: &Work<'_, '_>) -> BTreeSet<SlotKey> {
     tasks.filter(|task| task.service_id == Some(id) && is_wanted(task)).map(|task| SlotKey::of(task)).collect()
 }
 
-/// Sees to a live task on a drained node.
+/// Advances the move of a live task off its drained node.
 pub(crate) fn leave(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     let others: Vec<Arc<Task>> = work.tasks(key).iter().filter(|t| t.id != task.id && is_wanted(t)).cloned().collect();
     if task.status.state != TaskState::Running || !may_follow(work, task) {
-        return restart(work, key, task); // Nothing is lost, or nothing may follow.
+        return restart(work, key, task); // A handover needs a running task and a successor.
     }
     if !is_leaving(task) {
         return begin(work, key, task, &others);
@@ -50,23 +50,23 @@ pub(crate) fn leave(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     if heir.is_some() { work.stop(key, task.id, true) } else { restart(work, key, task) }
 }
 
-/// Puts another task beside the old one, if few enough slots are on the move.
+/// Creates the task's successor if the parallelism allows another move.
 fn begin(work: &mut Work<'_, '_>, key: SlotKey, task: &Task, others: &[Arc<Task>]) {
     let service = work.service();
     let until = work.pass.now.after(PROGRESS_DEADLINE);
     if others.iter().any(|t| is_live(t) && t.created_at < task.created_at) {
-        return; // One after the other: the older one goes first.
+        return; // The older task moves first.
     }
     if others.iter().any(|t| is_live(t)) {
-        // An update is about to replace it.
+        // An update has created the successor already.
         return work.edit(key, task.id, |task| (task.replaced, task.moving_until) = (true, Some(until)));
     }
     if service.rollout.is_some() && work.is_dirty(task) {
-        return; // The update replaces it, or ends.
+        return; // The running update replaces the task, or ends first.
     }
     let (parallelism, start_first) = pace(&service);
     if on_the_move(work) >= parallelism {
-        return; // Looked at again when one of those has moved on.
+        return; // The end of another move triggers the next attempt.
     }
     work.moving = work.moving.map(|count| count + 1);
     work.edit(key, task.id, |task| (task.replaced, task.moving_until) = (true, Some(until)));
@@ -80,7 +80,7 @@ fn begin(work: &mut Work<'_, '_>, key: SlotKey, task: &Task, others: &[Arc<Task>
     });
 }
 
-/// A task whose node may hold it again stays, unless the other one runs already.
+/// Keeps a task whose node is no longer drained, unless its successor already runs.
 pub(crate) fn stay(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     if work.is_dirty(task) {
         return work.edit(key, task.id, |task| task.moving_until = None);
@@ -96,16 +96,16 @@ pub(crate) fn stay(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     work.edit(key, task.id, |task| (task.replaced, task.moving_until) = (false, None));
 }
 
-/// Whether the slot's task on its way is one that others wait for; and until when.
+/// Returns the time until which the slot's move counts against the parallelism, or `None` if it does not count.
 pub(crate) fn moves_until(tasks: &[Arc<Task>], now: Timestamp) -> Option<Timestamp> {
     if tasks.iter().any(|t| is_live(t) && is_refused(t)) {
-        return None; // It waits for a node, and nobody waits for that.
+        return None; // An unschedulable task must not block other slots.
     }
     let on_the_way = |t: &&Arc<Task>| is_leaving(t) || is_live(t) && t.status.state < TaskState::Running;
     tasks.iter().filter(on_the_way).filter_map(|t| t.moving_until).filter(|until| now < *until).max()
 }
 
-/// How many slots have left a drained node, or are about to, or are replaced by the running update, and are not there yet.
+/// Counts the slots with an unfinished move or an unfinished replacement by the running update.
 fn on_the_move(work: &mut Work<'_, '_>) -> usize {
     if let Some(count) = work.moving {
         return count;
@@ -126,8 +126,8 @@ fn on_the_move(work: &mut Work<'_, '_>) -> usize {
     count
 }
 
-/// Whether the old task of a slot may be stopped before a new one runs: if it runs, that costs one of the slots that may be
-/// down on purpose at a time, whoever asked for it.
+/// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the slots that the parallelism allows to be
+/// down. Updates and drains share that budget.
 pub(crate) fn may_go_down(work: &mut Work<'_, '_>, old: &Task) -> bool {
     if old.status.state != TaskState::Running {
         return true;
@@ -142,22 +142,21 @@ pub(crate) fn may_go_down(work: &mut Work<'_, '_>, old: &Task) -> bool {
     may
 }
 
-/// Whether a task that was to take the place of this one failed after it had ended: that is why the slot is down, and whoever
-/// tolerates failures does not wait for it. One that failed before, while this one still ran, took nothing down. Told by the log
-/// and not by clocks, which may differ.
+/// Whether a successor of `old` failed after `old` had ended. The slot is then down because of the failure, and an update that tolerates
+/// failures does not wait for it. Compares log indexes, because clocks may differ.
 fn has_failed_since(tasks: &[Arc<Task>], old: &Task) -> bool {
     tasks.iter().any(|t| t.created_at > old.created_at && ended_by_itself(t) && t.version > old.version)
 }
 
-/// Until when a slot counts as down on purpose: the old task was stopped and the new one does not run yet. Looked at again
-/// then.
+/// Returns the time until which the slot counts as deliberately down, and schedules a pass for that time. A slot is deliberately down while
+/// the planner has stopped its old task and the new one does not run yet.
 pub(crate) fn down_until(work: &mut Work<'_, '_>, key: SlotKey) -> Option<Timestamp> {
     let tasks = work.tasks(key);
     if tasks.iter().any(|t| is_wanted(t) && t.status.state == TaskState::Running) {
         return None;
     }
     let new = tasks.iter().rfind(|t| is_live(t))?;
-    // By what it says itself, since what went before may be forgotten; or by that, since several things may coincide.
+    // Both tasks are checked: the reaper may have deleted the old one, and the flags of the new one do not cover every cause.
     let ran_last = tasks.iter().rfind(|t| t.running_since.is_some() && t.id != new.id);
     let was_stopped = ran_last.is_some_and(|old| match old.status.state {
         TaskState::Shutdown => !has_failed_since(&tasks, old),

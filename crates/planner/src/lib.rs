@@ -1,17 +1,17 @@
-//! Decides what runs where.
+//! Decides which tasks run on which nodes.
 //!
-//! One pass ([`Planner::plan`]) takes the immutable state and the time, and returns one batch of finished changes: slots
-//! are filled and emptied, ended tasks replaced, updates moved on, nodes chosen, history forgotten. Tasks are born
-//! assigned where a node fits, and wait with the reason in their status where none does.
+//! One pass ([`Planner::plan`]) takes the state and the time, and returns one batch of changes. It has three stages:
+//! 1. The `orchestrator` creates, restarts, updates, stops and deletes tasks.
+//! 2. The `allocator` gives addresses to tasks, and VIPs and ingress ports to services.
+//! 3. The `scheduler` assigns tasks to nodes. A task that fits nowhere stays pending, with the reason in its status.
 //!
-//! What always holds:
-//! - Everything a pass needs is in the state; what the planner keeps besides is derived from it and can be dropped at any
-//!   time. A pass of a new planner plans the same as one that took in every event.
-//! - Planning is idempotent: a batch that did not apply is planned again, and after it applied nothing more is planned
-//!   until something changes or becomes due.
-//! - No node is given more than it has, no host port twice.
+//! Invariants:
+//! - The state holds everything that a pass needs. A new planner returns the same plan as one that observed every event.
+//! - Planning is idempotent. A batch that failed is planned again. After it applies, the plan is empty until the state changes or a timer
+//!   expires.
+//! - The planner never overcommits a node and never assigns a host port twice.
 //!
-//! Deliberately absent: clocks, randomness and I/O (time and ids are arguments), and any opinion on whether a node lives.
+//! The planner has no clock, randomness or I/O: time and ids are arguments. The dispatcher decides whether a node is down.
 
 mod addresses;
 pub mod attachments;
@@ -65,7 +65,7 @@ pub use up_to_date::is_up_to_date;
 use swarm_state::State;
 use swarm_types::{IdSource, Timestamp};
 
-/// One full pass over a state: the same as a planner's that took in everything that led to it.
+/// Runs one full pass with a new planner.
 pub fn plan(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
     Planner::new(state).plan(state, now, ids)
 }

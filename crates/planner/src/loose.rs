@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Object, State, Task};
 use swarm_types::{TaskId, TaskState, Timestamp};
 
-/// Ends those on nodes that are gone, forgets those that were orphaned, and says when to look again.
+/// Orphans the attachments of lost nodes and deletes orphaned attachments. Returns the time of the next check.
 pub(crate) fn tidy(state: &State, tasks: &BTreeMap<TaskId, Arc<Task>>, now: Timestamp, changes: &mut Vec<Change>) -> Option<Timestamp> {
     let mut look_again = None;
     for task in tasks.values() {

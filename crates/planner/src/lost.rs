@@ -1,4 +1,5 @@
-//! Tasks that are over though their agent did not say so: their node is gone, or may not hold them any more.
+//! Ends tasks without a report from their agent. Orphans the tasks of nodes that are deleted or stay down, and rejects the tasks that no
+//! longer fit their node.
 
 use crate::{
     commands::{NODE_DELETED, orphaned},
@@ -11,28 +12,26 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State, Task};
 use swarm_types::{NodeId, NodeState, TaskId, TaskState, TaskStatus, Timestamp};
 
-/// How long a node may be down until its tasks count as gone.
+/// The tasks of a node are orphaned when it has been down this long.
 pub(crate) const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 3600);
 const ENFORCED: &str = "task rejected by constraint enforcer";
 const ENFORCED_REASON: &str = "assigned node no longer meets constraints";
 const NODE_DOWN: &str = "node has been down for 24 hours";
 
-/// What becomes of a task on a node that does not answer for it.
 pub(crate) enum Fate {
-    /// It is over, with this message.
+    /// Orphan the task with this status message.
     Over(&'static str),
-    /// Looked at again then.
     Later(Timestamp),
-    /// The agent will say.
+    /// The node is not down, so its agent reports the task's state.
     Open,
 }
 
-/// What becomes of a task on this node, `None` being a node that does not exist.
+/// Decides whether to orphan the tasks of a node. `None` stands for a deleted node.
 pub(crate) fn fate(node: Option<&Node>, now: Timestamp) -> Fate {
     match node {
         None => Fate::Over(NODE_DELETED),
         Some(node) if node.api.status.state == NodeState::Down => {
-            // Nothing is given up for want of a note of when the node went down.
+            // An unset `state_since` must not orphan the tasks at once.
             let since = if node.state_since.is_zero() { node.api.updated_at } else { node.state_since };
             let at = since.after(ORPHANED_AFTER);
             if now < at { Fate::Later(at) } else { Fate::Over(NODE_DOWN) }
@@ -41,18 +40,16 @@ pub(crate) fn fate(node: Option<&Node>, now: Timestamp) -> Fate {
     }
 }
 
-/// Whether the task counts as over without its agent having said so: its container may run on.
+/// Whether the planner ended the task without confirmation from its agent. Its container may still be running.
 pub(crate) fn is_unheard(task: &Task) -> bool {
     let status = &task.status;
     status.state == TaskState::Orphaned || status.state == TaskState::Rejected && status.message == ENFORCED
 }
 
-/// The observed end of such a task.
 pub(crate) fn end_of(task: &Task, message: &str, now: Timestamp) -> TaskStatus {
     TaskStatus { message: message.to_owned(), ..orphaned(task, now) }
 }
 
-/// Ends the slot's tasks that are on nodes that are gone or may not hold them.
 pub(crate) fn end_lost(work: &mut Work<'_, '_>, key: SlotKey) {
     let now = work.pass.now;
     for task in work.tasks(key).iter() {
@@ -79,16 +76,17 @@ pub(crate) fn end_lost(work: &mut Work<'_, '_>, key: SlotKey) {
     }
 }
 
-/// A task has to leave an active node that offers less than it did, or is neither what the task's own template asks for any
-/// more nor what the service's present one does: a new placement replaces no task that is well placed, and from then on it is
-/// what counts. What only the newer placement forbids is the updater's to move; a global service decides by node.
+/// Whether the task must leave its ready node.
+///
+/// It must if it is evicted, or if the node violates the constraints of both the task's template and the service's current template. The
+/// updater moves a task that violates only the current template. A global service checks its constraints per node instead.
 fn is_rejected(work: &Work<'_, '_>, task: &Task, node: Option<&Node>) -> bool {
     let Some(node) = node.filter(|n| is_ready(n) && is_wanted(task)) else { return false };
     let is_unfit = || violates_own_placement(task, node, work.pass.templates) && !work.template().fits(node);
     work.pass.evicted.contains(&task.id) || !work.is_global && is_unfit()
 }
 
-/// Of a node that gave more than it has: the tasks that have to leave, youngest first.
+/// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.
 pub(crate) fn evictions(state: &State, id: NodeId, templates: &crate::template::Templates) -> BTreeSet<TaskId> {
     let Some(node) = state.node(id).filter(|n| is_ready(n)) else { return BTreeSet::new() };
     let mut tasks: Vec<_> = state.tasks_of_node(id).filter(|t| is_on_node(t) && is_wanted(t)).collect();

@@ -1,4 +1,4 @@
-//! What the next pass has to look at: what changed, and what became due.
+//! Tracks what the next pass must reconcile, because it changed or because a timer expired.
 
 use crate::slots::SlotKey;
 use std::{
@@ -8,56 +8,47 @@ use std::{
 };
 use swarm_types::{NodeId, ServiceId, SpecId, Timestamp};
 
-/// What of a service has to be looked at. The number of its slots and a running update always are.
+/// The slots of a service to reconcile. The replica count and a running update are reconciled in any case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Every slot.
     pub(crate) whole: bool,
-    /// These slots.
     pub(crate) slots: BTreeSet<SlotKey>,
 }
 
-/// What the next pass has to look at. A mark too many costs time; one too few would cost correctness.
+/// The work of the next pass. A superfluous entry costs time; a missing entry causes a wrong plan.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
-    /// Everything.
     pub(crate) all: bool,
     services: BTreeMap<ServiceId, Mark>,
-    /// Nodes that may have given more than they have.
+    /// The nodes that may be overcommitted.
     pub(crate) nodes: BTreeSet<NodeId>,
-    /// Templates that may be unused.
+    /// The templates that may be unused.
     pub(crate) specs: BTreeSet<SpecId>,
     due: BTreeSet<(Timestamp, ServiceId, Option<SlotKey>)>,
-    /// When attachments have to be looked at.
     pub(crate) loose_due: Option<Timestamp>,
-    /// When removed networks have to be looked at.
     pub(crate) networks_due: Option<Timestamp>,
-    /// When the next join timeout passes.
     pub(crate) join_timeout_due: Option<Timestamp>,
 }
 
 impl Marks {
-    /// The service's number of slots and its update.
+    /// Marks the service's replica count and its update, but no slot.
     pub(crate) fn service(&mut self, service: ServiceId) {
         self.services.entry(service).or_default();
     }
 
-    /// The service with every slot.
     pub(crate) fn whole(&mut self, service: ServiceId) {
         self.services.entry(service).or_default().whole = true;
     }
 
-    /// One slot.
     pub(crate) fn slot(&mut self, service: ServiceId, key: SlotKey) {
         self.services.entry(service).or_default().slots.insert(key);
     }
 
-    /// A slot, or with `None` the service, is to be looked at then.
+    /// Sets a timer that marks the slot, or the service if `key` is `None`.
     pub(crate) fn due(&mut self, at: Timestamp, service: ServiceId, key: Option<SlotKey>) {
         self.due.insert((at, service, key));
     }
 
-    /// Marks what became due.
     pub(crate) fn take_due(&mut self, now: Timestamp) {
         while let Some((at, service, key)) = self.due.first().copied().filter(|(at, ..)| *at <= now) {
             self.due.remove(&(at, service, key));
@@ -68,20 +59,20 @@ impl Marks {
         }
     }
 
-    /// How long until something becomes due.
+    /// Returns the time until the next timer expires.
     pub(crate) fn next_due(&self, now: Timestamp) -> Option<Duration> {
         let next = self.due.first().map(|(at, ..)| *at);
         next.into_iter().chain(self.loose_due).chain(self.networks_due).chain(self.join_timeout_due).min().map(|at| at.since(now))
     }
 
-    /// The first marked service after this one; it is marked no more.
+    /// Removes and returns the first dirty service after `after`.
     pub(crate) fn take_service_after(&mut self, after: Option<ServiceId>) -> Option<(ServiceId, Mark)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let id = self.services.range((from, Bound::Unbounded)).next().map(|(id, _)| *id)?;
         self.services.remove_entry(&id)
     }
 
-    /// Puts back a mark that was not seen to.
+    /// Marks again what a pass could not finish.
     pub(crate) fn put_back(&mut self, service: ServiceId, mark: Mark) {
         let present = self.services.entry(service).or_default();
         present.whole |= mark.whole;

@@ -1,11 +1,13 @@
-//! What a spec needs and the cluster does not have any more. Only what services ask for now is kept from being removed, as in
-//! Docker: whoever changes a secret for another one removes the old one at once.
+//! Finds the secrets, configs and networks that a spec needs and the cluster no longer has.
+//!
+//! As in Docker, only a service's current spec protects an object from removal. An operator who rotates a secret usually removes the old
+//! one at once, so the previous spec may be unusable for a rollback.
 
 use crate::addresses::is_meshed;
 use swarm_state::State;
 use swarm_types::{ConfigId, NetworkId, SecretId, ServiceSpec};
 
-/// What tasks of this spec would wait for in vain, such as `secret a`.
+/// Returns a description of each missing object, such as `secret a`.
 pub(crate) fn missing(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let template = &spec.task_template;
     let mut missing = Vec::new();
@@ -17,10 +19,10 @@ pub(crate) fn missing(state: &State, spec: &ServiceSpec) -> Vec<String> {
         let configs = container.configs.iter().filter(|r| !has_config(&r.config_id));
         missing.extend(configs.map(|r| format!("config {}", r.config_name)));
     }
-    // Names that are no ids mean the engine's own networks.
+    // A target that is not an id names one of the engine's own networks.
     let networks = template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     for id in networks.filter(|id| state.live_network(*id).is_none()) {
-        // For a while its name is still known.
+        // A removed network stays stored for a while, so its name may still be known.
         let name = state.network(id).map_or_else(|| id.to_string(), |network| network.spec.name.clone());
         missing.push(format!("network {name}"));
     }

@@ -1,8 +1,8 @@
-//! The changes behind the API's commands on networks, and the end of removed ones.
+//! Creates and removes cluster networks, and allocates their subnets and VNIs.
 //!
-//! Subnets and VXLAN identifiers that nobody named are chosen here: the next free ones behind those of the newest network,
-//! so that what a removed network had is used again late. Networks that were removed and are still stored keep theirs from
-//! being chosen, but not from being asked for by name.
+//! The search for a free subnet or VNI starts after that of the newest network, so released values are reused late. A removed network is
+//! hidden at once and stays stored until no task has an address on it. The allocator skips its subnets and VNI meanwhile, but an operator
+//! may request them explicitly.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
@@ -12,63 +12,42 @@ use swarm_types::{
     validate::{CheckedNetwork, first_of, overlap},
 };
 
-/// Where subnets are taken from if the cluster says nothing: Docker's pool.
+/// Docker's default address pool.
 const POOL_DEFAULT: &str = "10.0.0.0/8";
-/// Length of the prefixes of chosen subnets if the cluster says nothing: Docker's.
+/// Docker's default prefix length for allocated subnets.
 const SUBNET_SIZE_DEFAULT: u8 = 24;
-/// Length of the prefixes of chosen IPv6 subnets.
 const SUBNET_SIZE_IPV6: u8 = 64;
-/// VXLAN identifiers that are chosen: Docker's range.
+/// Docker's range of allocated VNIs.
 const VNIS: std::ops::RangeInclusive<u32> = 4096..=VXLAN_ID_MAX;
-/// A removed network is stored at least so long: nodes that cannot be reached may still carry it.
+/// A removed network stays stored at least this long, because unreachable nodes may still carry it.
 const REMOVED_KEPT: Duration = Duration::from_secs(60);
 
-/// A network that the cluster cannot have besides those it has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateNetworkError {
-    /// Another one has the name.
     #[error("network with name {0} already exists")]
     NameTaken(String),
-    /// There is one mesh.
     #[error("ingress network ({0}) is already present")]
     IngressPresent(NetworkId),
-    /// Another one has addresses of the subnet.
     #[error("invalid pool request: Pool overlaps with other one on this address space")]
     Overlap,
-    /// All of the cluster's pools is taken.
     #[error("could not find an available, non-overlapping {0} address pool among the defaults to assign to the network")]
     NoSubnet(&'static str),
-    /// Another one has the identifier.
     #[error("vxlan id {vni} is already in use by network {name}")]
-    VniTaken {
-        /// The identifier.
-        vni: u32,
-        /// The other network's name.
-        name: String,
-    },
-    /// All identifiers are taken.
+    VniTaken { vni: u32, name: String },
     #[error("no free vxlan id found")]
     NoVni,
 }
 
-/// Something needs the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkInUse {
-    /// A service names it.
     #[error("network {0} is in use by service {1}")]
     Service(NetworkId, ServiceId),
-    /// A task is on it and is to go on.
     #[error("network {0} is in use by task {1}")]
     Task(NetworkId, TaskId),
-    /// A service publishes ports over it.
     #[error("ingress network cannot be removed because service {0} depends on it")]
     Ingress(ServiceId),
 }
 
-/// A new network, and what this relies on. Propose as `Actor::Operator`.
-///
-/// # Errors
-/// [`CreateNetworkError`]
 pub fn new_network(
     state: &State,
     checked: &CheckedNetwork,
@@ -112,17 +91,12 @@ pub fn new_network(
         doubtful: Default::default(),
         removed_at: None,
     };
-    // Two that are made at once may have chosen the same.
+    // Two concurrent requests may choose the same subnet or VNI.
     let guards = vec![Guard::Unchanged(Table::Networks, state.changed(Table::Networks))];
     Ok((id, guards, vec![Change::create(Object::Network(Arc::new(network)))]))
 }
 
-/// The removal of a network, and what this relies on. Propose as `Actor::Operator`.
-///
-/// Tasks that are being stopped may still be on it; it is forgotten after they are gone.
-///
-/// # Errors
-/// [`NetworkInUse`]
+/// Returns the guards and changes that mark a network as removed. Tasks that are stopping may still use it. Propose as `Actor::Operator`.
 pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Result<(Vec<Guard>, Vec<Change>), NetworkInUse> {
     let id = network.id;
     if network.spec.ingress {
@@ -138,7 +112,7 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
             Key::Task(task) => state.task(task),
             _ => None,
         });
-        // Tasks of a service that is gone are about to be told to stop: removing a stack does not wait for that.
+        // The planner is about to stop the tasks of a deleted service. The removal of a stack does not wait for that.
         let goes_on = |t: &&Arc<swarm_state::Task>| {
             let is_kept = t.service_id.is_none_or(|id| state.service(id).is_some());
             is_kept && t.desired_state <= TaskState::Running && t.status.state <= TaskState::Running
@@ -148,19 +122,19 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
         }
     }
     let removed = Network { removed_at: Some(now), ..network.clone() };
-    // A service that comes to use it meanwhile makes this be decided anew; whoever attaches a task relies on its version.
+    // The guard catches a service that starts to use the network. An attachment has its own guard on the network's version.
     let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
     Ok((guards, vec![Change::update(Object::Network(Arc::new(removed)))]))
 }
 
-/// Forgets removed networks that nobody is on any more, and says when to look again at those that are too young.
+/// Deletes the removed networks that are unused and old enough. Returns the time of the next check.
 pub(crate) fn forget_removed(state: &State, now: Timestamp, changes: &mut Vec<Change>) -> Option<Timestamp> {
     let mut look_again = None;
     for network in state.networks() {
         let Some(removed_at) = network.removed_at else { continue };
         let until = removed_at.after(REMOVED_KEPT);
         if state.addresses_of(network.id).next().is_some() {
-            // The last one's end is a change that makes the planner look.
+            // The release of the last address triggers another pass.
             continue;
         }
         if until > now {
@@ -176,7 +150,7 @@ fn chosen(subnet: IpNet) -> Subnet {
     Subnet { subnet, gateway: first_of(&subnet), range: None, reserved: std::collections::BTreeMap::new() }
 }
 
-/// The first of these subnets, behind the newest network's, that nobody has: no network, and no node for its own address.
+/// Returns the first subnet after that of the newest network that overlaps no network and contains no node address.
 fn choose(state: &State, asked: &[Subnet], all: impl Iterator<Item = IpNet> + Clone) -> Option<IpNet> {
     let taken: Vec<IpNet> = state.networks().flat_map(|n| &n.subnets).chain(asked).map(|s| s.subnet).collect();
     let nodes: Vec<std::net::IpAddr> = state.nodes().filter_map(|n| n.data_path_addr.or_else(|| n.api.status.addr.parse().ok())).collect();
@@ -194,7 +168,7 @@ fn choose(state: &State, asked: &[Subnet], all: impl Iterator<Item = IpNet> + Cl
     behind.chain(all.clone()).find(is_free)
 }
 
-/// The subnets of the cluster's pools, in order.
+/// Returns the subnets of the cluster's address pools, in order.
 fn ipv4_pools(state: &State) -> impl Iterator<Item = IpNet> + Clone {
     let cluster = state.cluster();
     let size = cluster.and_then(|c| u8::try_from(c.api.subnet_size).ok()).filter(|size| *size > 0).unwrap_or(SUBNET_SIZE_DEFAULT);
@@ -206,10 +180,10 @@ fn ipv4_pools(state: &State) -> impl Iterator<Item = IpNet> + Clone {
     pools.into_iter().filter_map(move |pool| pool.trunc().subnets(size).ok()).flatten().map(IpNet::V4)
 }
 
-/// Subnets of unique local addresses that are the cluster's own: its id decides the bits that keep clusters apart.
+/// Returns subnets of unique local addresses (RFC 4193). Their global id derives from the cluster id.
 fn ipv6_pool(state: &State) -> impl Iterator<Item = IpNet> + Clone {
     let id = state.cluster().map(|c| c.id().to_string()).unwrap_or_default();
-    // FNV-1a: the same on every manager and in every version.
+    // FNV-1a gives the same hash on every manager and in every version.
     let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     let global = u128::from(hash >> 24);
     (0..=u128::from(u16::MAX)).map(move |subnet| {
@@ -218,7 +192,7 @@ fn ipv6_pool(state: &State) -> impl Iterator<Item = IpNet> + Clone {
     })
 }
 
-/// The first free identifier behind the newest network's.
+/// Returns the first free VNI after that of the newest network.
 fn choose_vni(state: &State) -> Option<u32> {
     let is_taken = |vni: &u32| state.networks().any(|n| n.vni == *vni);
     let newest = state.networks().filter(|n| VNIS.contains(&n.vni)).max_by_key(|n| n.created_at).map_or(*VNIS.end(), |n| n.vni);

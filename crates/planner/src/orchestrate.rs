@@ -1,4 +1,7 @@
-//! One service in one pass: its slots are tended, counted, updated and tidied, in this order.
+//! Decides which tasks a service has: creates, restarts, updates, stops and deletes them.
+//!
+//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, advances the update and trims the task
+//! history, in this order. The orchestrator chooses no nodes and no addresses.
 
 use crate::{
     draft::Pass,
@@ -19,16 +22,15 @@ use std::{
 use swarm_state::{Service, Task};
 use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp};
 
-/// Whether everything that was marked has been seen to; if not, the pass reached its bound.
+/// How much of its work a stage finished before the pass reached [`CHANGES_PER_PASS_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Seen {
     All,
-    /// The marked slots have, but not what concerns the service as a whole.
+    /// The dirty slots are reconciled, but scaling or the update is unfinished.
     Slots,
     Part,
 }
 
-/// Sees to the marked parts of a service.
 pub(crate) fn orchestrate(pass: &mut Pass<'_>, id: ServiceId, mark: &Mark) -> Seen {
     let Some(service) = pass.state.service(id) else { return dissolve(pass, id, mark) };
     let mode = &service.current.spec.mode;
@@ -57,8 +59,8 @@ pub(crate) fn orchestrate(pass: &mut Pass<'_>, id: ServiceId, mark: &Mark) -> Se
     scaled.max(rolled).max(reaped.unwrap_or(Seen::All))
 }
 
-/// Ends what is lost in these slots, and counts what speaks against a running update. Returns the slots to tend, or `None` if the
-/// pass reached its bound.
+/// Ends the lost tasks of these slots and counts the failures of a running update. Returns the slots to reconcile, or `None` if the pass is
+/// full.
 fn watch(work: &mut Work<'_, '_>, keys: BTreeSet<SlotKey>) -> Option<BTreeSet<SlotKey>> {
     let template = work.service().current.template;
     for key in &keys {
@@ -68,8 +70,8 @@ fn watch(work: &mut Work<'_, '_>, keys: BTreeSet<SlotKey>) -> Option<BTreeSet<Sl
         lost::end_lost(work, *key);
         updater::watch(work, *key);
         if work.service().current.template != template {
-            // The update is taken back, and what came before it may want other nodes: all slots are judged by that, and at once.
-            // It happens only once, since a rollback is never taken back.
+            // A rollback has started. The previous spec may need other nodes, so all slots are checked again. This recurses only once,
+            // because a rollback is never rolled back.
             let all = work.marked(&Mark { whole: true, slots: keys });
             return watch(work, all);
         }
@@ -77,7 +79,6 @@ fn watch(work: &mut Work<'_, '_>, keys: BTreeSet<SlotKey>) -> Option<BTreeSet<Sl
     Some(keys)
 }
 
-/// Removes what is left of a service that was deleted.
 fn dissolve(pass: &mut Pass<'_>, id: ServiceId, mark: &Mark) -> Seen {
     let mut work = Work::new(pass, id, false);
     for key in work.marked(mark) {
@@ -91,27 +92,24 @@ fn dissolve(pass: &mut Pass<'_>, id: ServiceId, mark: &Mark) -> Seen {
     Seen::All
 }
 
-/// One service in one pass.
+/// The part of a pass that concerns one service. Its accessors include the decisions of the pass.
 pub(crate) struct Work<'w, 'a> {
     pub(crate) pass: &'w mut Pass<'a>,
     pub(crate) id: ServiceId,
-    /// Its slots are nodes.
     pub(crate) is_global: bool,
-    /// Its tasks are to complete.
     pub(crate) is_job: bool,
-    /// Its slots as stored.
+    /// The stored slots.
     pub(crate) view: Option<&'a ServiceView>,
-    /// As it will be; none if it was deleted.
+    /// `None` if the service is deleted.
     service: Option<Arc<Service>>,
-    /// The template of its new tasks.
     template: Option<Arc<Template>>,
-    /// Tasks of a slot that are kept; negative is unlimited.
+    /// The number of tasks kept per slot. A negative value means unlimited.
     pub(crate) history_limit: i64,
-    /// What was found out about tasks of other templates.
+    /// Caches how older templates differ from the current one.
     pub(crate) verdicts: RefCell<BTreeMap<SpecId, updater::Verdict>>,
-    /// How many of its slots are on the move, once somebody asked.
+    /// The number of slots with an unfinished move or replacement. Computed on first use.
     pub(crate) moving: Option<usize>,
-    /// How many of its slots are down on purpose, once somebody asked.
+    /// The number of slots that are deliberately down. Computed on first use.
     pub(crate) down: Option<usize>,
 }
 
@@ -137,17 +135,15 @@ impl<'w, 'a> Work<'w, 'a> {
         keys
     }
 
-    /// Whether the pass has reached its bound.
+    /// Whether the pass has reached [`CHANGES_PER_PASS_MAX`].
     pub(crate) fn is_full(&self) -> bool {
         self.pass.change_count() >= CHANGES_PER_PASS_MAX
     }
 
-    /// The service as it will be.
     pub(crate) fn service(&self) -> Arc<Service> {
-        Arc::clone(self.service.as_ref().expect("only a service that exists is worked on"))
+        Arc::clone(self.service.as_ref().expect("the service is not deleted"))
     }
 
-    /// Changes the service.
     pub(crate) fn edit_service(&mut self, edit: impl FnOnce(&mut Service)) {
         let before = self.service().current.template;
         self.pass.edit_service(self.id, edit);
@@ -160,23 +156,23 @@ impl<'w, 'a> Work<'w, 'a> {
         }
     }
 
-    /// The template of new tasks.
+    /// Returns the template of new tasks.
     pub(crate) fn template(&self) -> Arc<Template> {
-        Arc::clone(self.template.as_ref().expect("applying refuses a service whose template is not stored"))
+        Arc::clone(self.template.as_ref().expect("the state holds the template of every service"))
     }
 
-    /// Every slot that holds anything.
+    /// Returns every slot that has tasks.
     pub(crate) fn all_slots(&self) -> BTreeSet<SlotKey> {
         let stored = self.view.into_iter().flat_map(|v| v.slots()).map(|(key, _)| key);
         stored.chain(self.pass.touched(self.id)).collect()
     }
 
-    /// A slot's tasks as they will be, oldest first.
+    /// Returns a slot's tasks, oldest first.
     pub(crate) fn tasks(&self, key: SlotKey) -> Cow<'a, [Arc<Task>]> {
         self.pass.tasks_of(self.view, self.id, key)
     }
 
-    /// Whether the slot will count as one of the replicas.
+    /// Whether the slot counts as a replica.
     pub(crate) fn is_taken(&self, key: SlotKey) -> bool {
         if self.pass.is_touched(self.id, key) {
             Occupancy::of(&self.tasks(key)).is_taken()
@@ -189,12 +185,11 @@ impl<'w, 'a> Work<'w, 'a> {
         self.pass.edit(self.id, key, task, edit);
     }
 
-    /// Looks at the slot again then.
     pub(crate) fn look_again(&mut self, at: Timestamp, key: SlotKey) {
         self.pass.marks.due(at, self.id, Some(key));
     }
 
-    /// Stops a task and keeps it as history. `frees_slot` is false only for a task that ended and may not be replaced.
+    /// Stops a task and keeps it as history. `frees_slot` is false only if the restart policy allows no replacement.
     pub(crate) fn stop(&mut self, key: SlotKey, task: TaskId, frees_slot: bool) {
         let now = self.pass.now;
         self.edit(key, task, |task| {
@@ -204,7 +199,7 @@ impl<'w, 'a> Work<'w, 'a> {
         });
     }
 
-    /// Stops a task that needs to be forgotten; forgets it at once if nothing of it runs.
+    /// Deletes a task that is not on a node. Otherwise sets its desired state to `remove`.
     pub(crate) fn remove(&mut self, key: SlotKey, task: &Task) {
         if task.status.state < TaskState::Assigned || task.status.state.is_terminal() {
             self.pass.delete(self.id, key, task.id);
@@ -213,14 +208,13 @@ impl<'w, 'a> Work<'w, 'a> {
         }
     }
 
-    /// Removes every task of a slot.
     pub(crate) fn remove_all(&mut self, key: SlotKey) {
         for task in self.tasks(key).iter() {
             self.remove(key, task);
         }
     }
 
-    /// Sees to a task that is not wanted any more.
+    /// Finishes the removal or shutdown of a task that is no longer desired.
     pub(crate) fn settle(&mut self, key: SlotKey, task: &Task) {
         if task.desired_state >= TaskState::Remove {
             self.remove(key, task);
@@ -230,12 +224,11 @@ impl<'w, 'a> Work<'w, 'a> {
         }
     }
 
-    /// The state that tasks are to reach.
     pub(crate) fn goal(&self) -> TaskState {
         if self.is_job { TaskState::Complete } else { TaskState::Running }
     }
 
-    /// Adds a task of the present template to the slot. The scheduler, which comes after, writes what it says.
+    /// Adds a task of the current template to the slot. The scheduler sets its status message later in the pass.
     pub(crate) fn create(&mut self, key: SlotKey, finish: impl FnOnce(&mut Task)) {
         let (slot, node_id) = match key {
             SlotKey::Number(slot) => (slot, None),
@@ -253,7 +246,7 @@ impl<'w, 'a> Work<'w, 'a> {
         };
         finish(&mut task);
         if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {
-            // The clock of the leader who began the update may have been ahead, and by this its tasks are known.
+            // An update recognizes its tasks by their creation time, and the leader that started it may have had a fast clock.
             task.created_at = task.created_at.max(rollout.started);
         }
         if task.start_after.is_some() || task.start_behind.is_some() {
@@ -262,13 +255,13 @@ impl<'w, 'a> Work<'w, 'a> {
         self.pass.create(self.id, key, task);
     }
 
-    /// Whether something may still come of the node: it exists and is not down.
+    /// Whether the node exists and is not down.
     pub(crate) fn is_alive(&self, node: Option<NodeId>) -> bool {
         self.pass.node(node).is_some_and(|n| n.api.status.state != NodeState::Down)
     }
 }
 
-/// A task that never reached a node ends as soon as it is not wanted.
+/// A task that never reached a node has no agent to report its shutdown.
 fn end_if_unplaced(task: &mut Task, now: Timestamp) {
     if task.status.state < TaskState::Assigned {
         task.status.state = TaskState::Shutdown;

@@ -1,4 +1,4 @@
-//! The planner: what it derives from the state, and its passes.
+//! Maintains the planner's indexes from state events, and runs the stages of a pass in order.
 
 use crate::{
     Plan, addresses,
@@ -26,43 +26,40 @@ use std::{
 use swarm_state::{Change, Event, Key, Node, Object, Service, State, Task};
 use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp, Version};
 
-/// Plans, and keeps what it derived from the state between passes.
+/// Runs passes and caches what it derives from the state.
 ///
-/// Invariant: all of it can be rebuilt from the state; a new planner's first pass over everything plans the same as a pass
-/// over what changed.
+/// Invariant: the state suffices to rebuild the cache. A full pass of a new planner returns the same plan as an incremental pass.
 #[derive(Debug)]
 pub struct Planner {
-    /// The log index of the state that everything here is derived from.
+    /// The log index of the state that the cache reflects.
     applied: u64,
     templates: Templates,
     views: BTreeMap<ServiceId, ServiceView>,
     loads: Loads,
     globals: BTreeSet<ServiceId>,
-    /// Services with a task that waits for a node.
+    /// The services with unplaced tasks.
     waiting: BTreeSet<ServiceId>,
-    /// New tasks that have room once all those that wait for each other's room make way.
+    /// The unschedulable tasks that fit once all their predecessors stop together.
     exchanges: BTreeSet<TaskId>,
-    /// Tasks without a service.
+    /// The tasks without a service.
     loose: BTreeMap<TaskId, Arc<Task>>,
     marks: Marks,
-    /// Nodes without a number in the data path.
+    /// The nodes without a data path index.
     unnumbered: BTreeSet<NodeId>,
-    /// Nodes whose agents have never registered.
+    /// The nodes whose agents have never registered.
     unregistered: BTreeSet<NodeId>,
-    /// Nodes that are to be emptied.
     drained: BTreeSet<NodeId>,
-    /// Addresses of tasks that were given up.
     doubts: Doubts,
-    /// Since when nodes can report. What is late counts from here at the earliest.
+    /// The start of this leadership. Progress deadlines count from here at the earliest.
     led_since: Timestamp,
-    /// The latest time that was read from a clock: that of a pass, or one that a leader wrote into the state.
+    /// The latest known clock reading: the time of a pass, or a time that a leader stored.
     latest: Timestamp,
-    /// When the last pass was.
+    /// The time of the last pass.
     planned_at: Timestamp,
 }
 
 impl Planner {
-    /// Derives everything from a state; the first pass looks at all of it.
+    /// Builds the cache from a state. The first pass reconciles everything.
     #[must_use]
     pub fn new(state: &State) -> Self {
         let mut planner = Self {
@@ -100,13 +97,13 @@ impl Planner {
         planner
     }
 
-    /// The same, for a leader that leads since `at`. No task is blamed for time in which no leader was there to hear of it.
+    /// Sets the start of this leadership. Time without a leader does not count against a task, because its agent could not report.
     #[must_use]
     pub fn leading_since(self, at: Timestamp) -> Self {
         Self { led_since: at, ..self }
     }
 
-    /// Takes in what an entry changed; `state` is the state after it.
+    /// Updates the cache with the events of a log entry. `state` is the state after that entry.
     pub fn observe(&mut self, events: &[Event], state: &State) {
         let mut specs_gone = Vec::new();
         for event in events {
@@ -124,13 +121,13 @@ impl Planner {
                     self.marks.all |= old.orchestration != new.orchestration || old.task_defaults != new.task_defaults;
                 }
                 (Key::Cluster, ..) => self.marks.all = true,
-                // What a task gets as files does not decide where it runs.
+                // Secrets and configs do not affect placement.
                 (Key::Secret(_) | Key::Config(_), ..) => {}
-                // Only who waits for an address can tell the difference, and looks again when loads change.
+                // A network change affects only tasks that wait for an address. The scheduler retries them when the loads change.
                 (Key::Network(_), ..) => self.loads.set_changed(),
             }
         }
-        // Last: tasks that went in the same entry still had to be weighed.
+        // Templates go last, because the loads needed them to subtract the tasks that the same entry deleted.
         for id in specs_gone {
             if state.spec(id).is_none() {
                 self.templates.remove(id);
@@ -139,21 +136,21 @@ impl Planner {
         self.applied = state.applied();
     }
 
-    /// Looks at everything again in the next pass. Not needed after a batch that did not apply: what a pass changes stays
-    /// marked until a later pass finds it in order.
+    /// Marks everything for the next pass. A failed batch does not need this: its slots stay dirty until a pass finds them reconciled.
     pub fn invalidate(&mut self) {
         self.marks.all = true;
     }
 
-    /// One pass over what changed or became due. A state that was not observed step by step is taken in anew, and so it is when
-    /// the clock was set back, since what is due was reckoned by the other time.
+    /// Runs one pass over everything that changed or became due.
+    ///
+    /// Rebuilds the cache first if the planner missed events, or if the clock went back and invalidated the timers.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let led_since = self.led_since.min(now);
         if self.applied != state.applied() || self.latest.since(now) > LEAD_TOLERATED {
             *self = Self::new(state);
         }
         self.led_since = led_since;
-        // Now this is the latest time in the state.
+        // After a rebuild, `latest` is the latest time in the state.
         let lead = self.latest.since(now);
         if lead > LEAD_TOLERATED {
             let changes = set_back(state, &self.views, now, lead);
@@ -162,7 +159,7 @@ impl Planner {
             }
         }
         self.latest = self.latest.max(now);
-        // A clock that went back a little: what was due, and is marked no more, is still to come.
+        // After a small step back of the clock, timers that have already fired must be set again.
         self.marks.all |= now < self.planned_at;
         self.planned_at = now;
         self.mark_all_if_asked(state);
@@ -203,11 +200,11 @@ impl Planner {
         Plan { changes, next_pass_in, refusals }
     }
 
-    /// A pass that only ends and deletes what removed services left behind, for a store that has no space for anything else. The next
-    /// pass looks at everything.
+    /// Runs a pass that only stops and deletes the tasks and templates of deleted services. The leader uses it when it is short of disk
+    /// space. The next pass reconciles everything.
     pub fn plan_removals(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let is_removed = |id: &ServiceId| state.service(*id).is_none();
-        // A pass is bounded, so other services must not come first.
+        // Other services must not fill the pass.
         self.marks = Marks::default();
         self.views.keys().copied().filter(is_removed).for_each(|id| self.marks.whole(id));
         self.marks.specs.extend(state.unused_specs());
@@ -238,7 +235,7 @@ impl Planner {
         let holds = |task: Option<&Arc<Task>>| task.is_some_and(|t| !t.attachments.is_empty() && !t.status.state.is_terminal());
         let is_held = |task: Option<&Arc<Task>>| task.is_some_and(|t| is_held_without_room(t));
         if holds(old) && !holds(new) || is_held(old) != is_held(new) {
-            // Somebody may wait for the address, or to exchange places.
+            // Another task may wait for the address or for a swap.
             self.loads.set_changed();
         }
         if let Some(node) = new.and_then(|t| t.node_id).filter(|id| self.loads.node(*id).is_some_and(|load| load.is_over())) {
@@ -277,7 +274,7 @@ impl Planner {
             self.globals.remove(&id);
         }
         if old.is_some_and(|old| new.is_none_or(|new| old.endpoint != new.endpoint)) {
-            // Somebody may wait for a port or an address.
+            // Another service may wait for a released port or address.
             self.loads.set_changed();
         }
         let only_notes =
@@ -334,7 +331,7 @@ impl Planner {
         self.loads.set_changed();
     }
 
-    /// A task may make way for one that found no room as soon as that has enough without it, which others decide too.
+    /// Marks the services with a blocked handover, because any change of the loads may unblock it.
     fn mark_held_without_room(&mut self, state: &State) {
         if !self.loads.is_changed() {
             return;
@@ -347,7 +344,7 @@ impl Planner {
         }
     }
 
-    /// Tasks that have to leave marked nodes; their slots are marked. A node stays marked as long as it gave too much.
+    /// Returns the tasks to evict and marks their slots. A node stays dirty while it is overcommitted.
     fn find_evictions(&mut self, state: &State) -> BTreeSet<TaskId> {
         let (loads, marks) = (&self.loads, &mut self.marks);
         marks.nodes.retain(|id| loads.node(*id).is_some_and(|load| load.is_over()));
@@ -360,7 +357,7 @@ impl Planner {
         evicted
     }
 
-    /// Templates that nothing names any more go; those that still do are looked at again when something lets go of them.
+    /// Deletes unused templates. A template in use is marked again when a task or service releases it.
     fn forget_unused_specs(&mut self, state: &State, count_max: usize, changes: &mut Vec<Change>) {
         self.marks.specs.retain(|id| state.spec(*id).is_some() && state.spec_uses(*id) == 0);
         let unused = self.marks.specs.iter().take(count_max);
@@ -377,7 +374,7 @@ fn specs_of(service: &Service) -> impl Iterator<Item = SpecId> {
     std::iter::once(&service.current).chain(&service.previous).map(|stored| stored.template)
 }
 
-/// Whether nothing changed that matters to where tasks run.
+/// Whether both versions of a node are equal in everything that affects placement.
 fn is_same_to_tasks(old: &Node, new: &Node) -> bool {
     let (a, b) = (&old.api, &new.api);
     let described = |n: &swarm_types::Node| {

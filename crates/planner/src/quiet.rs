@@ -1,4 +1,4 @@
-//! Slots in which nothing is to be done: nearly all, nearly always.
+//! Recognizes slots that need no reconciliation, so that a pass can skip them. Nearly all slots are in this state.
 
 use crate::{
     global, lost,
@@ -10,8 +10,8 @@ use crate::{
 };
 use swarm_types::TaskState;
 
-/// Whether the slot has one task that is where it should be and as it should be, and besides only history within its limit.
-/// May say no too often, which costs time, but never yes where anything would be decided.
+/// Whether the slot has one current, correctly placed task and a history within its limit. A false negative only costs time. A false
+/// positive would lose a decision.
 pub(crate) fn is_quiet(work: &mut Work<'_, '_>, key: SlotKey) -> bool {
     let quiet = looks_quiet(work, key);
     if cfg!(debug_assertions) && quiet {
@@ -20,7 +20,7 @@ pub(crate) fn is_quiet(work: &mut Work<'_, '_>, key: SlotKey) -> bool {
     quiet
 }
 
-/// Tests see to quiet slots all the same, and nothing may come of it.
+/// Debug builds reconcile a steady slot anyway and assert that nothing changes.
 fn check(work: &mut Work<'_, '_>, key: SlotKey) {
     lost::end_lost(work, key);
     if work.is_global {
@@ -29,7 +29,7 @@ fn check(work: &mut Work<'_, '_>, key: SlotKey) {
         replicated::tend(work, key)
     }
     reaper::reap(work, key);
-    assert!(!work.pass.is_touched(work.id, key) && work.is_taken(key), "{key:?} was not quiet");
+    assert!(!work.pass.is_touched(work.id, key) && work.is_taken(key), "{key:?} was not steady");
 }
 
 fn looks_quiet(work: &Work<'_, '_>, key: SlotKey) -> bool {

@@ -1,4 +1,4 @@
-//! Task history: how many ended tasks of a slot are kept.
+//! Deletes the ended tasks that exceed the history limit of their slot.
 
 use crate::{
     defaults::TASK_HISTORY_LIMIT,
@@ -8,8 +8,8 @@ use crate::{
 use swarm_state::State;
 use swarm_types::TaskState;
 
-/// Forgets the slot's oldest tasks beyond the limit, the running one counted in. Only what has ended and is not wanted goes;
-/// the newest task stays always, since it is the slot's memory.
+/// Deletes the slot's oldest ended tasks beyond the limit, which includes the running task. The newest task always stays, because it
+/// carries the restart history.
 pub(crate) fn reap(work: &mut Work<'_, '_>, key: SlotKey) -> Seen {
     let limit = work.history_limit;
     let tasks = work.tasks(key);
@@ -30,7 +30,8 @@ pub(crate) fn reap(work: &mut Work<'_, '_>, key: SlotKey) -> Seen {
     Seen::All
 }
 
-/// How many tasks of a slot are kept; negative is unlimited. With limited attempts there is one place for each attempt and one for the first task.
+/// Returns the number of tasks kept per slot; negative means unlimited. A slot with limited restart attempts keeps its first task and one
+/// task per attempt.
 pub(crate) fn limit(state: &State, attempts: u64) -> i64 {
     let configured = state.cluster().and_then(|c| c.api.spec.orchestration.task_history_retention_limit);
     let configured = configured.unwrap_or(TASK_HISTORY_LIMIT);

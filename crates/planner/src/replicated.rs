@@ -1,4 +1,4 @@
-//! Replicated services: a number of slots, each with a task on any node.
+//! Reconciles and scales replicated services: a fixed number of slots with one task each.
 
 use crate::{
     leaving,
@@ -15,7 +15,7 @@ use std::{
 use swarm_state::{Node, Task};
 use swarm_types::{Availability, NodeId, NodeState, TaskState};
 
-/// Sees to one slot: ended tasks and those on nodes that may not run any are replaced, prepared ones started.
+/// Replaces the slot's tasks that ended or must leave their node, and starts the tasks that are ready.
 pub(crate) fn tend(work: &mut Work<'_, '_>, key: SlotKey) {
     for task in work.tasks(key).iter() {
         if !is_wanted(task) {
@@ -38,12 +38,12 @@ pub(crate) fn tend(work: &mut Work<'_, '_>, key: SlotKey) {
     open_gates(work, key);
 }
 
-/// Whether tasks may stay on the node: it exists, and is neither down nor drained.
+/// Whether the node exists and is neither down nor drained.
 pub(crate) fn may_run_tasks(node: Option<&Node>) -> bool {
     node.is_some_and(|n| n.api.status.state != NodeState::Down && n.api.spec.availability != Availability::Drain)
 }
 
-/// Adds or removes slots until there are as many as wanted.
+/// Adds or removes slots to reach the desired replica count.
 pub(crate) fn scale(work: &mut Work<'_, '_>, seen_keys: &BTreeSet<SlotKey>) -> Seen {
     let wanted = replicas(&work.service());
     let taken = taken_count(work);
@@ -58,10 +58,10 @@ pub(crate) fn scale(work: &mut Work<'_, '_>, seen_keys: &BTreeSet<SlotKey>) -> S
             continue;
         }
         if seen == Seen::All {
-            // What is left in a slot that nobody needs is not history of anything.
+            // A slot that the service no longer needs keeps no history.
             work.remove_all(key);
         } else {
-            // It may be among the slots that are added next.
+            // The next pass may reuse this slot.
             work.pass.marks.slot(work.id, key);
         }
     }
@@ -81,7 +81,7 @@ fn taken_count(work: &Work<'_, '_>) -> u64 {
 fn add_slots(work: &mut Work<'_, '_>, mut missing: u64) -> Seen {
     let view = work.view;
     let touched: BTreeSet<SlotKey> = work.pass.touched(work.id).collect();
-    // Slots that this pass gave up may be lower than those that were free before.
+    // This pass may have freed a slot below the first free one in the state.
     let first = touched.iter().find_map(|key| if let SlotKey::Number(number) = key { Some(*number) } else { None });
     let first = view.map_or(1, |v| v.first_free()).min(first.unwrap_or(u64::MAX));
     let mut stored = view.into_iter().flat_map(|v| v.slots_from(first)).peekable();
@@ -106,8 +106,8 @@ fn add_slots(work: &mut Work<'_, '_>, mut missing: u64) -> Seen {
     Seen::All
 }
 
-/// Slots with several tasks or none on a node go first, then those on nodes with most copies; among equals slots that do
-/// not run and high numbers.
+/// Removes first the slots that have several tasks or no node, then slots on the nodes with the most replicas. Among equals, slots without
+/// a running task and slots with high numbers go first.
 fn remove_slots(work: &mut Work<'_, '_>, wanted: u64) -> Seen {
     let view = work.view;
     let keys: BTreeSet<SlotKey> = view.into_iter().flat_map(|v| v.slots()).map(|(key, _)| key).chain(work.pass.touched(work.id)).collect();
@@ -128,9 +128,9 @@ fn remove_slots(work: &mut Work<'_, '_>, wanted: u64) -> Seen {
         });
         ranked.push((rank, key));
     }
-    ranked.sort_by_key(|(rank, _)| *rank); // Stable: the order from above decides among equals.
+    ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
     let kept = usize::try_from(wanted).unwrap_or(usize::MAX).min(ranked.len());
-    // From the end: where the pass reaches its bound, the next one finds the same order in what is left.
+    // Removes from the end, so that the next pass finds the same order if this one becomes full.
     for (_, key) in ranked.split_off(kept).into_iter().rev() {
         if work.is_full() {
             return Seen::Slots;
@@ -140,7 +140,7 @@ fn remove_slots(work: &mut Work<'_, '_>, wanted: u64) -> Seen {
     Seen::All
 }
 
-/// The node of the one task that stands for the slot; `None` if there are several or it has no node.
+/// Returns the node of the slot's only desired task, or of its newest task if none is desired.
 fn only_node(tasks: &[Arc<Task>]) -> Option<NodeId> {
     let mut wanted = tasks.iter().filter(|t| is_wanted(t));
     match (wanted.next(), wanted.next()) {

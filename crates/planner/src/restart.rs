@@ -1,4 +1,4 @@
-//! When an ended task is replaced, and when the replacement may start.
+//! Decides whether a task that ended or lost its node is restarted, and how long its replacement waits.
 
 use crate::{
     leaving::{self, is_leaving},
@@ -11,27 +11,27 @@ use std::{sync::Arc, time::Duration};
 use swarm_state::{NodeFailure, StartBehind, Task};
 use swarm_types::{Availability, RestartCondition, TaskState, Timestamp};
 
-/// How long a task waits for the one it follows to end.
+/// The minimum timeout for a predecessor to stop.
 const OLD_TASK_WAIT: Duration = Duration::from_secs(60);
-/// Room after the stop grace until a task that has to be killed is reported as ended.
+/// The time after the stop grace period in which the agent kills a task and reports its end.
 const KILL_ROOM: Duration = Duration::from_secs(10);
-/// How long a failure speaks against its node.
+/// A failure lowers the rank of its node for this long.
 pub(crate) const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
-/// Failures of a slot that are remembered: enough to tell that a node has too many.
+/// The length of a slot's failure history. It suffices to detect a node with too many failures.
 const FAILURES_KEPT: usize = 10;
 
-/// Whether an agent has it and it has not ended.
+/// Whether the task is assigned to a node and has not ended.
 pub(crate) fn is_on_node(task: &Task) -> bool {
     task.node_id.is_some() && TaskState::Assigned <= task.status.state && !task.status.state.is_terminal()
 }
 
-/// Whether the task ended by itself, rather than by its node or on request.
+/// Whether the task completed, failed or was rejected, as opposed to being shut down or orphaned.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
-/// Whether the policy lets another task follow. What its node did to a task is not counted against it, but a task that may
-/// never run twice is not started again for that either.
+/// Whether the restart policy allows a replacement. The loss of a node uses no attempt, but the condition `none` forbids a restart even
+/// then.
 pub(crate) fn allows(rules: &RestartRules, task: &Task) -> bool {
     let by_itself = ended_by_itself(task);
     match rules.condition {
@@ -45,18 +45,18 @@ pub(crate) fn allows(rules: &RestartRules, task: &Task) -> bool {
     let attempts = if rules.window.is_zero() {
         task.restarts.len()
     } else {
-        // The managers' clock: what the agent's says may be off.
+        // `updated_at` comes from the leader's clock. The agent's clock may be wrong.
         task.restarts.iter().filter(|at| task.updated_at.since(**at) < rules.window).count()
     };
     (attempts as u64) < rules.max_attempts
 }
 
-/// What the policy of a task's own template says.
+/// Applies the restart policy of the task's own template.
 pub(crate) fn may_follow(work: &Work<'_, '_>, task: &Task) -> bool {
     work.pass.template(task.spec).is_none_or(|template| allows(&template.restart, task))
 }
 
-/// Ends a task that is over or whose node is, and replaces it if the policy allows.
+/// Stops a task that ended or lost its node, and creates a replacement if the policy allows it.
 pub(crate) fn restart(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     let allowed = may_follow(work, task);
     let tasks = work.tasks(key);
@@ -77,8 +77,8 @@ pub(crate) fn restart(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     let behind = behind.or_else(|| start_behind(work, key));
     let same_template = task.spec == work.service().current.template;
     let (restarts, failures) = heritage(work, task);
-    // An update that was waiting for the task waits for the one that its node's loss puts in its place, and a rollback for
-    // the one that takes the place of the task that caused it.
+    // An update waits for the replacement of its task if that task lost its node before it ran. A rollback waits for the replacement of the
+    // task that caused it.
     let by_update = taken_back || node_at_fault && same_template && task.by_update && task.running_since.is_none();
     let moving_until = task.moving_until.filter(|until| now < *until && task.running_since.is_none());
     work.create(key, |new| {
@@ -91,7 +91,7 @@ pub(crate) fn restart(work: &mut Work<'_, '_>, key: SlotKey, task: &Task) {
     });
 }
 
-/// The slot's restarts and failures as the task that follows this one remembers them.
+/// Returns the restart and failure history that the task's successor inherits.
 pub(crate) fn heritage(work: &Work<'_, '_>, task: &Task) -> (Vec<Timestamp>, Vec<NodeFailure>) {
     let now = work.pass.now;
     let same_template = task.spec == work.service().current.template;
@@ -114,10 +114,10 @@ fn keep_newest<T>(list: &mut Vec<T>, count: usize) {
     list.drain(..surplus);
 }
 
-/// What a new task of the slot has to wait for: the newest that is stopping on a node that lives.
+/// Returns the task that a new task must wait for: the newest of the slot that is stopping on a live node.
 ///
-/// Docker starts the new task after a minute at the latest, even while the old one still uses its stop grace. We wait for
-/// the whole grace, so that no volume ever has two writers for want of patience.
+/// Docker starts the new task after at most a minute, even during the old task's stop grace period. The planner waits for the whole period,
+/// so that a short timeout never gives a volume two writers.
 pub(crate) fn start_behind(work: &Work<'_, '_>, key: SlotKey) -> Option<StartBehind> {
     let tasks = work.tasks(key);
     let stopping = tasks.iter().rfind(|t| is_stopping(work, t))?;
@@ -125,12 +125,12 @@ pub(crate) fn start_behind(work: &Work<'_, '_>, key: SlotKey) -> Option<StartBeh
     Some(StartBehind { task: stopping.id, until: work.pass.now.after(OLD_TASK_WAIT.max(grace.saturating_add(KILL_ROOM))) })
 }
 
-/// Whether a task is not wanted any more, has not ended, and its node can be expected to say when it has.
+/// Whether the task is being stopped on a node that can report its end.
 fn is_stopping(work: &Work<'_, '_>, task: &Task) -> bool {
     !is_wanted(task) && is_on_node(task) && work.is_alive(task.node_id)
 }
 
-/// Until when the task has to wait before it may be started or replaced; `None` if it need not wait.
+/// Returns the time until which the task may be neither started nor replaced, or `None` if it need not wait.
 pub(crate) fn waits_until(work: &Work<'_, '_>, key: SlotKey, task: &Task) -> Option<Timestamp> {
     let now = work.pass.now;
     if let Some(after) = task.start_after.filter(|after| now < *after) {
@@ -140,14 +140,13 @@ pub(crate) fn waits_until(work: &Work<'_, '_>, key: SlotKey, task: &Task) -> Opt
     work.tasks(key).iter().any(|t| t.id != task.id && is_stopping(work, t)).then_some(behind.until)
 }
 
-/// The task that is still wanted and is told to stop as soon as this one is prepared.
+/// Returns the live predecessor that stops as soon as `task` is ready.
 pub(crate) fn makes_way<'t>(tasks: &'t [Arc<Task>], task: &Task) -> Option<&'t Arc<Task>> {
     let behind = task.start_behind.filter(|behind| behind.until.is_zero())?;
     tasks.iter().find(|t| t.id == behind.task && is_live(t))
 }
 
-/// Lets the slot's prepared tasks start whose wait is over. A task that another one makes way for has its image and its
-/// container before that is told to stop.
+/// Starts the slot's tasks whose desired state is `ready` and whose wait is over. Performs the handovers that are possible.
 pub(crate) fn open_gates(work: &mut Work<'_, '_>, key: SlotKey) {
     let goal = work.goal();
     for mut task in work.tasks(key).iter().cloned() {
@@ -181,8 +180,7 @@ pub(crate) fn open_gates(work: &mut Work<'_, '_>, key: SlotKey) {
     }
 }
 
-/// Whether the old task need not stay any longer: the new one only has to be started, or finds no room as long as the old
-/// one is there, and enough without it, or without it and others that make way for each other's new ones.
+/// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a swap.
 fn is_prepared(work: &mut Work<'_, '_>, task: &Task, old: &Task) -> bool {
     if task.status.state >= TaskState::Ready || is_refused(task) && work.pass.exchanges.contains(&task.id) {
         return true;
@@ -193,12 +191,12 @@ fn is_prepared(work: &mut Work<'_, '_>, task: &Task, old: &Task) -> bool {
     work.pass.loads.without(old, templates, |loads| request.check(node, loads).is_ok())
 }
 
-/// Whether the scheduler found no node for the task.
+/// Whether the scheduler found no node or no address for the task.
 pub(crate) fn is_refused(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.err.is_empty()
 }
 
-/// A task that was to make way for another stays after all once that is gone.
+/// Clears `replaced` on a task whose successor is gone.
 pub(crate) fn keep_without_heir(work: &mut Work<'_, '_>, key: SlotKey) {
     let tasks = work.tasks(key);
     let mut wanted = tasks.iter().filter(|t| is_wanted(t));

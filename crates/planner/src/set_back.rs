@@ -1,10 +1,10 @@
-//! Times of a clock that was ahead.
+//! Corrects stored timestamps that a leader with a fast clock wrote.
 //!
-//! Waits are kept as points in time. When a leader's clock was hours ahead and is set right, or a manager with a right one takes
-//! over, what was written meanwhile lies in the future: five seconds until a restart would be hours, and an update would rest as
-//! long. So these times are set back by as much as the clock was ahead, before anything else is planned.
+//! The state holds delays as points in time. If a leader's clock was hours ahead, those points lie in the future once the clock is
+//! corrected or another manager leads. A restart delay of five seconds would then last hours. The planner therefore subtracts the skew from
+//! these timestamps before it plans anything else.
 //!
-//! Left as they are: times of nodes and networks, after which something is given up a day or a minute later than it could be.
+//! The timestamps of nodes and networks are not corrected. Their skew only postpones a cleanup.
 
 use crate::{
     plan::CHANGES_PER_PASS_MAX,
@@ -14,18 +14,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{Change, NodeFailure, Object, Rollout, Service, StartBehind, State, Task};
 use swarm_types::{ServiceId, TaskStatus, Timestamp};
 
-/// Clocks that differ by no more than this are left alone: every wait that began before is longer by that, and no more.
+/// A skew up to this value is not corrected. It extends each running delay by at most the same time.
 pub(crate) const LEAD_TOLERATED: Duration = Duration::from_secs(60);
 
-/// Sets back what was written by a clock that was ahead, by the `lead` of the latest time in the state: as many changes as a pass
-/// may have, none if there is nothing left. What was set back is no later than `now`, or than the start of an update that is left
-/// alone, so this comes to an end whatever wrote it.
+/// Subtracts `skew` from future timestamps. Returns the changes for one pass, or none if no timestamp needs correction.
+///
+/// The correction terminates: a corrected timestamp is no later than `now`, or than the start of an uncorrected update.
 pub(crate) fn set_back(state: &State, views: &BTreeMap<ServiceId, ServiceView>, now: Timestamp, lead: Duration) -> Vec<Change> {
     let is_ahead = |at: Timestamp| at.since(now) > LEAD_TOLERATED;
     let clock = Clock { now, lead };
-    // The updates first: what belongs to one is what was made since it began, also if a new leader goes on with a smaller lead.
+    // Updates go first. Their tasks must stay newer than their start, even if a new leader continues with a smaller skew.
     let rollouts = state.services().filter_map(|service| Some((service, service.rollout.as_ref()?)));
-    // A little sooner than tasks, which may be some nanoseconds later than the start of their update.
+    // The threshold is lower than for tasks, which may be a few nanoseconds newer than the start of their update.
     let is_set = |rollout: &Rollout| is_ahead(noted_at(rollout).after(Duration::from_secs(1)));
     let rollouts = rollouts.filter(|(_, rollout)| is_set(rollout)).take(CHANGES_PER_PASS_MAX);
     let mut changes: Vec<Change> = rollouts.map(|(service, rollout)| clock.set_rollout(service, rollout)).collect();
@@ -41,24 +41,22 @@ pub(crate) fn set_back(state: &State, views: &BTreeMap<ServiceId, ServiceView>, 
     changes
 }
 
-/// The latest of a task's times that were the present when they were written, by a leader. An agent's clock is its own.
+/// Returns the latest reading of a leader's clock in the task. Ignores deadlines and the agent's clock.
 pub(crate) fn written_at(task: &Task) -> Timestamp {
     task.created_at.max(task.updated_at).max(task.running_since.unwrap_or_default())
 }
 
-/// The same of an update.
 pub(crate) fn noted_at(rollout: &Rollout) -> Timestamp {
     rollout.started.max(rollout.last_slot_done)
 }
 
-/// When an update began, before and after its times are set back.
+/// The start of an update, before and after the correction.
 #[derive(Debug, Clone, Copy)]
 struct Began {
     was: Timestamp,
     is: Timestamp,
 }
 
-/// The present, and how far ahead of it the other clock was.
 #[derive(Debug, Clone, Copy)]
 struct Clock {
     now: Timestamp,
@@ -66,7 +64,7 @@ struct Clock {
 }
 
 impl Clock {
-    /// What the right clock would have written; what is past stays as it is.
+    /// Returns the time that a correct clock would have written. Past times stay unchanged.
     fn set(self, at: Timestamp) -> Timestamp {
         let lead = i64::try_from(self.lead.as_nanos()).unwrap_or(i64::MAX);
         if at > self.now { Timestamp::from_nanos(at.as_nanos().saturating_sub(lead)) } else { at }
@@ -77,7 +75,7 @@ impl Clock {
         Change::update(Object::Service(Arc::new(Service { rollout: Some(rollout), ..(**service).clone() })))
     }
 
-    /// All of a slot at once, so that its tasks keep their order, and those made since the running update began stay so.
+    /// Corrects a whole slot at once, so that its tasks keep their order and still belong to the running update.
     fn set_slot(self, tasks: &[Arc<Task>], began: Option<Began>, changes: &mut Vec<Change>) {
         let mut older = Timestamp::default();
         for task in tasks {
@@ -92,7 +90,7 @@ impl Clock {
     }
 
     fn set_task(self, task: &Task) -> Task {
-        // Other statuses are the agent's words.
+        // The status of a placed task carries the agent's time.
         let timestamp = if is_unplaced(task) { self.set(task.status.timestamp) } else { task.status.timestamp };
         Task {
             updated_at: self.set(task.updated_at),

@@ -1,4 +1,4 @@
-//! The slots of a service: places that should hold one task each.
+//! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history of that task.
 
 use crate::template::Templates;
 use std::{
@@ -8,17 +8,16 @@ use std::{
 use swarm_state::Task;
 use swarm_types::{NodeId, TaskState};
 
-/// Names a slot within its service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SlotKey {
-    /// Of a replicated service, from 1.
+    /// A slot of a replicated service, counted from 1.
     Number(u64),
-    /// Of a global service: one per node.
+    /// A slot of a global service.
     Node(NodeId),
 }
 
 impl SlotKey {
-    /// The slot a task was made for. Never changes in a task's life.
+    /// Returns the task's slot, which never changes.
     pub(crate) fn of(task: &Task) -> Self {
         match (task.slot, task.node_id) {
             (0, Some(node)) => Self::Node(node),
@@ -27,19 +26,18 @@ impl SlotKey {
     }
 }
 
-/// What a slot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occupancy {
-    /// A task that is wanted, whether it runs yet, or ended and is not replaced yet.
+    /// The slot has a desired task, which may be pending, running or ended.
     Live,
-    /// Its last task ended and the restart policy allows no other: the slot stays as it is until the next update.
+    /// The last task ended and the restart policy allows no replacement. The slot stays occupied until the next update.
     Ended,
-    /// Nothing that counts; at most tasks on their way out.
+    /// The slot has at most tasks that are replaced or being removed.
     Free,
 }
 
 impl Occupancy {
-    /// Of a slot with these tasks, oldest first.
+    /// `tasks` must be ordered oldest first.
     pub(crate) fn of(tasks: &[Arc<Task>]) -> Self {
         if tasks.iter().any(|t| is_wanted(t)) {
             return Self::Live;
@@ -50,33 +48,32 @@ impl Occupancy {
         }
     }
 
-    /// Whether the slot counts as one of the service's replicas.
+    /// Whether the slot counts as a replica.
     pub(crate) fn is_taken(self) -> bool {
         self != Self::Free
     }
 }
 
-/// Whether a task should be there, ended or not. Tasks of jobs are to be complete.
+/// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have the desired state `complete`.
 pub(crate) fn is_wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
 
-/// Whether a task should be there and has not ended.
+/// Whether the task is desired and has not ended.
 pub(crate) fn is_live(task: &Task) -> bool {
     is_wanted(task) && !task.status.state.is_terminal()
 }
 
-/// Whether a task waits for a node.
+/// Whether the task waits for a node.
 pub(crate) fn is_unplaced(task: &Task) -> bool {
     is_live(task) && task.status.state < TaskState::Assigned
 }
 
-/// Whether another task, still wanted, is to make way for the task when it is prepared.
+/// Whether the task's predecessor keeps running until this task is ready.
 pub(crate) fn is_held(task: &Task) -> bool {
     is_live(task) && task.start_behind.is_some_and(|behind| behind.until.is_zero())
 }
 
-/// The tasks of one slot.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slot {
     /// Oldest first.
@@ -85,12 +82,10 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// Its tasks, oldest first.
     pub(crate) fn tasks(&self) -> &[Arc<Task>] {
         &self.tasks
     }
 
-    /// Whether it counts as one of the service's replicas.
     pub(crate) fn is_taken(&self) -> bool {
         self.taken
     }
@@ -101,7 +96,7 @@ impl Slot {
 pub(crate) struct ServiceView {
     slots: BTreeMap<SlotKey, Slot>,
     taken: usize,
-    /// The lowest number that no taken slot has.
+    /// The lowest number of an unoccupied slot.
     first_free: u64,
     unplaced: BTreeSet<SlotKey>,
     failing: BTreeSet<SlotKey>,
@@ -116,7 +111,6 @@ impl Default for ServiceView {
 }
 
 impl ServiceView {
-    /// Puts `new` in the place of `old`; either may be missing.
     pub(crate) fn replace(&mut self, old: Option<&Task>, new: Option<&Arc<Task>>) {
         let Some(key) = new.map(|t| SlotKey::of(t)).or_else(|| old.map(SlotKey::of)) else { return };
         let slot = self.slots.entry(key).or_default();
@@ -146,58 +140,54 @@ impl ServiceView {
         }
     }
 
-    /// The slots that hold anything, in order.
+    /// Returns the slots that have tasks, in order.
     pub(crate) fn slots(&self) -> impl Iterator<Item = (SlotKey, &Slot)> {
         self.slots.iter().map(|(key, slot)| (*key, slot))
     }
 
-    /// One slot's tasks, oldest first.
+    /// Returns a slot's tasks, oldest first.
     pub(crate) fn tasks(&self, key: SlotKey) -> &[Arc<Task>] {
         self.slots.get(&key).map_or(&[], Slot::tasks)
     }
 
-    /// The lowest number that no slot that counts has.
     pub(crate) fn first_free(&self) -> u64 {
         self.first_free
     }
 
-    /// The slots from this number on that hold anything, in order.
     pub(crate) fn slots_from(&self, number: u64) -> impl Iterator<Item = (SlotKey, &Slot)> {
         self.slots.range(SlotKey::Number(number)..).map(|(key, slot)| (*key, slot))
     }
 
-    /// How many slots count as replicas.
+    /// Returns the number of slots that count as replicas.
     pub(crate) fn taken(&self) -> usize {
         self.taken
     }
 
-    /// Whether the slot counts as one of the service's replicas.
     pub(crate) fn is_taken(&self, key: SlotKey) -> bool {
         self.slots.get(&key).is_some_and(Slot::is_taken)
     }
 
-    /// Slots with a task that waits for a node.
+    /// Returns the slots with a task that waits for a node.
     pub(crate) fn unplaced(&self) -> &BTreeSet<SlotKey> {
         &self.unplaced
     }
 
-    /// Slots whose newest task remembers failures on nodes.
+    /// Returns the slots whose newest task carries a failure history.
     pub(crate) fn failing(&self) -> &BTreeSet<SlotKey> {
         &self.failing
     }
 
-    /// Slots with a task that another one makes way for when it is prepared.
+    /// Returns the slots with a task that awaits a handover.
     pub(crate) fn held(&self) -> &BTreeSet<SlotKey> {
         &self.held
     }
 
-    /// Whether no slot holds anything.
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 }
 
-/// What orders the tasks of a slot: see [`crate::draft::Pass::create`], which keeps creation times apart.
+/// Orders the tasks of a slot. `PlanningPass::create` keeps their creation times distinct.
 fn age(task: &Task) -> (swarm_types::Timestamp, swarm_types::TaskId) {
     (task.created_at, task.id)
 }
@@ -210,7 +200,7 @@ fn set(keys: &mut BTreeSet<SlotKey>, key: SlotKey, member: bool) {
     }
 }
 
-/// Whether a task is wanted but its own template does not let it be on a node like this.
+/// Whether the node violates the constraints of the task's own template.
 pub(crate) fn violates_own_placement(task: &Task, node: &swarm_state::Node, templates: &Templates) -> bool {
     templates.get(task.spec).is_some_and(|template| !template.fits(node))
 }

@@ -1,39 +1,28 @@
-//! What agents report of their tasks, as changes.
+//! Checks the task statuses that agents report, and turns them into changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Object, State, Task};
 use swarm_types::{Actor, NodeId, TaskId, TaskState, TaskStatus, Timestamp};
 
-/// The outcome of a batch of reports.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Recorded {
-    /// To propose as `Actor::Agent`; at most one per task.
+    /// Propose as `Actor::Agent`. Holds at most one change per task.
     pub changes: Vec<Change>,
-    /// Reports that can never be recorded. They are settled: the agent need not repeat them.
+    /// The reports that can never be stored. The agent need not repeat them.
     pub refused: Vec<(TaskId, ReportError)>,
 }
 
-/// Why a report is of no use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
-    /// The task was deleted.
     #[error("the task is not known")]
     Unknown,
-    /// A node speaks only for its own tasks.
     #[error("the task is on another node")]
     ForeignTask,
-    /// States only go forward.
     #[error("the task is {stored} already and cannot become {reported}")]
-    Backward {
-        /// What is recorded.
-        stored: TaskState,
-        /// What was reported.
-        reported: TaskState,
-    },
+    Backward { stored: TaskState, reported: TaskState },
 }
 
-/// Records what `node` reports of its tasks. Of several reports of one task the last one counts; a report of what is known
-/// already makes no change.
+/// Records the task statuses that `node` reports. The last report of each task wins. An unchanged status causes no change.
 #[must_use]
 pub fn record_statuses(state: &State, node: NodeId, reports: &[(TaskId, TaskStatus)], now: Timestamp) -> Recorded {
     let newest: BTreeMap<TaskId, &TaskStatus> = reports.iter().map(|(id, status)| (*id, status)).collect();
@@ -58,7 +47,7 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     if from == to && stored.status == status {
         return Ok(None);
     }
-    // More may be learnt about an ended task by its agent, but not about one that the managers ended.
+    // An agent may add details to an ended task, unless the planner ended it.
     let by_managers = from > TaskState::Remove || from == TaskState::Rejected && stored.status.container_status.is_none();
     if (from != to && !from.allows(to, Actor::Agent)) || (from == to && (by_managers || from < TaskState::Assigned)) {
         return Err(ReportError::Backward { stored: from, reported: to });
@@ -72,7 +61,7 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     Ok(Some(task))
 }
 
-/// The status as it may be stored, whatever the node says: with short texts, and with no more ports than the task publishes.
+/// Limits the size of a reported status: truncates its texts, and keeps no more ports than the task publishes.
 #[must_use]
 pub fn bounded_status(status: &TaskStatus, state: &State, task: &Task) -> TaskStatus {
     let mut status = status.clone();

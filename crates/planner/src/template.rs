@@ -1,4 +1,4 @@
-//! Task templates, read once: what a task needs of a node, and what happens when it ends.
+//! Parses each task template once into the requirements and restart rules that the planner uses.
 
 use crate::{
     constraint::{Constraint, SpreadKey, parse_constraints},
@@ -9,23 +9,20 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::Node;
 use swarm_types::{GenericResource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, SharedSpec, SpecId, TaskSpec};
 
-/// A task template, read once.
+/// A parsed task template. The CPU, memory and generic amounts are reservations.
 #[derive(Debug)]
 pub(crate) struct Template {
     pub(crate) spec: Arc<SharedSpec>,
     pub(crate) restart: RestartRules,
     pub(crate) stop_grace: Duration,
-    /// Reserved, in billionths of a core.
     pub(crate) nano_cpus: i64,
-    /// Reserved, in bytes.
     pub(crate) memory_bytes: i64,
-    /// Reserved counts by kind.
     pub(crate) generic: Vec<(String, i64)>,
     /// Host-mode ports with a fixed number.
     pub(crate) host_ports: Vec<HostPort>,
-    /// `None` if they cannot be read: then no node fits.
+    /// `None` if a constraint is malformed. No node fits in that case.
     constraints: Option<Vec<Constraint>>,
-    /// On one node at most; zero is unlimited.
+    /// The limit per node. Zero means unlimited.
     pub(crate) max_replicas: u64,
     pub(crate) platforms: Vec<Platform>,
     pub(crate) volume_drivers: Vec<String>,
@@ -33,17 +30,16 @@ pub(crate) struct Template {
     pub(crate) spread: Vec<SpreadKey>,
 }
 
-/// A port of a node.
 pub(crate) type HostPort = (PortProtocol, u32);
 
-/// When and how an ended task is replaced.
+/// A restart policy with its defaults filled in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RestartRules {
     pub(crate) condition: RestartCondition,
     pub(crate) delay: Duration,
-    /// Zero is unlimited.
+    /// Zero means unlimited.
     pub(crate) max_attempts: u64,
-    /// Zero is for ever.
+    /// Zero means that attempts never expire.
     pub(crate) window: Duration,
 }
 
@@ -97,7 +93,7 @@ impl Template {
     }
 }
 
-/// How much of each kind is asked for; a kind that is named twice is asked for twice.
+/// Sums the requested counts per kind.
 fn by_kind(resources: &[GenericResource]) -> Vec<(String, i64)> {
     let mut kinds: BTreeMap<String, i64> = BTreeMap::new();
     for (kind, count) in resources.iter().map(asked) {
@@ -110,7 +106,7 @@ fn by_kind(resources: &[GenericResource]) -> Vec<(String, i64)> {
 fn asked(resource: &GenericResource) -> (String, i64) {
     match resource {
         GenericResource::Discrete { kind, value } => (kind.clone(), *value),
-        // Validation refuses to ask for a piece by name; one piece of the kind is the nearest meaning.
+        // Validation rejects a request for a named resource. One resource of that kind is the closest meaning.
         GenericResource::Named { kind, .. } => (kind.clone(), 1),
     }
 }
@@ -126,7 +122,6 @@ fn volume_drivers(template: &TaskSpec) -> Vec<String> {
         .collect()
 }
 
-/// Every stored template.
 #[derive(Debug, Default)]
 pub(crate) struct Templates(IdMap<SpecId, Arc<Template>>);
 

@@ -1,10 +1,10 @@
-//! Whether a task is as its service wants it now, for those who only look.
+//! Compares a task's template with the current template of its service, to decide whether an update must replace the task.
 
 use crate::{template::Template, updater::Verdict};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 
-/// Whether an update of the task's service would leave the task alone. A task of a service that is gone is not up to date.
+/// Whether an update would keep the task. The tasks of a deleted service are not up to date.
 #[must_use]
 pub fn is_up_to_date(state: &State, task: &Task) -> bool {
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };

@@ -1,4 +1,4 @@
-//! Updates: which tasks are out of date, and how slots are replaced a few at a time, watched, halted and taken back.
+//! Runs rolling updates: replaces outdated tasks a few slots at a time, monitors the new tasks, and pauses or rolls back after failures.
 
 use crate::{
     addresses::drop_taken_ports,
@@ -18,19 +18,16 @@ use swarm_types::{
     FailureAction, HealthConfig, SharedSpec, TaskId, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, UpdateStatus, Version,
 };
 
-/// The engine's defaults of a health check.
+/// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 const HEALTH_RETRIES: u32 = 3;
 
-/// How a task's template stands to the service's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The same in all that matters.
     Clean,
-    /// Only the placement differs: the task may stay on a node that fits the new one.
+    /// The task may stay if its node satisfies the new constraints.
     Placement,
-    /// Different.
     Dirty,
 }
 
@@ -43,7 +40,7 @@ impl Verdict {
         if old.template == new.template {
             return Self::Clean;
         }
-        // Some clients write back what `insertDefaults` showed them: that changes nothing.
+        // Some clients write back the defaults that `insertDefaults` returned. That is not a change.
         let [old, new] = [old, new].map(|spec| meaning(&spec.template));
         if old == new {
             return Self::Clean;
@@ -54,12 +51,12 @@ impl Verdict {
 }
 
 impl Work<'_, '_> {
-    /// Whether the task was made by an update that is being taken back.
+    /// Whether the task belongs to an update that is being rolled back.
     pub(crate) fn is_taken_back(&self, task: &Task) -> bool {
         is_rolling_back(&self.service()) && task.by_update && self.is_dirty(task)
     }
 
-    /// Whether the task is not what the service asks for now.
+    /// Whether an update must replace the task.
     pub(crate) fn is_dirty(&self, task: &Task) -> bool {
         let current = self.service().current.template;
         if task.spec == current {
@@ -75,7 +72,7 @@ impl Work<'_, '_> {
     }
 }
 
-/// How an update goes, defaults filled in.
+/// The update or rollback configuration that currently applies to a service.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Settings {
     parallelism: usize,
@@ -84,7 +81,7 @@ struct Settings {
     failure_action: FailureAction,
     max_failure_ratio: f32,
     start_first: bool,
-    /// How long a new task may take until it runs.
+    /// A new task must run within this time.
     progress: Duration,
 }
 
@@ -98,14 +95,14 @@ impl Settings {
         let delay = duration(Some(config.delay)).unwrap_or_default();
         let container = spec.task_template.container_spec.as_ref();
         let health = health_span(container.and_then(|c| c.healthcheck.as_ref()));
-        // Docker's client writes the default out as soon as any update flag is given, so it tells nothing.
+        // The docker CLI sends the default as soon as any update flag is set, so the default value counts as unset.
         let chosen = duration(config.monitor).filter(|m| !m.is_zero() && *m != UPDATE_MONITOR);
         let monitor = chosen.unwrap_or_else(|| UPDATE_MONITOR.max(health));
         let grace = duration(container.and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE);
         Self {
             parallelism: if parallelism == 0 { usize::MAX } else { usize::try_from(parallelism).unwrap_or(usize::MAX) },
             delay,
-            // A monitor shorter than the delay would miss what happens while the update rests.
+            // A monitor period shorter than the delay would miss failures during the delay.
             monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
             failure_action: config.failure_action.unwrap_or_default(),
             max_failure_ratio: config.max_failure_ratio,
@@ -115,14 +112,13 @@ impl Settings {
     }
 }
 
-/// How many slots of the service may be without a running task on purpose, and whether a new task runs before the old goes.
 pub(crate) fn pace(service: &Service) -> (usize, bool) {
     let settings = Settings::of(service);
     (settings.parallelism, settings.start_first)
 }
 
-/// How long a health check that the spec names may take until it has found a container bad. What an image brings along is
-/// not known here.
+/// Returns the longest time that the spec's health check needs to declare a container unhealthy. The planner does not know the health check
+/// of the image.
 fn health_span(health: Option<&HealthConfig>) -> Duration {
     let Some(health) = health.filter(|h| h.test.first().is_none_or(|word| word != "NONE")) else { return Duration::ZERO };
     let or = |span, default| duration(Some(span)).filter(|s| !s.is_zero()).unwrap_or(default);
@@ -139,12 +135,11 @@ fn is_paused(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Paused | UpdateState::RollbackPaused))
 }
 
-/// Whether the running update made the task.
 fn is_own(task: &Task, service: &Service, rollout: &Rollout) -> bool {
     task.by_update && task.spec == service.current.template && task.created_at >= rollout.started
 }
 
-/// Counts the slot's tasks that failed the running update, and halts or takes back the update when they are too many.
+/// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if too many have failed.
 pub(crate) fn watch(work: &mut Work<'_, '_>, key: SlotKey) {
     if work.service().rollout.is_none() {
         return;
@@ -169,27 +164,25 @@ pub(crate) fn watch(work: &mut Work<'_, '_>, key: SlotKey) {
     }
 }
 
-/// Whether the slot is where nothing may be replaced: an update neither touches it nor waits for it.
+/// Whether the slot belongs to a global service and its node is not eligible. An update neither changes nor waits for such a slot.
 fn is_left_out(work: &Work<'_, '_>, key: SlotKey) -> bool {
     work.is_global && home(work, key) != Home::Open
 }
 
-/// Docker's words for what speaks against an update.
+/// The text is Docker's.
 fn ended_early(task: TaskId) -> String {
     format!("due to failure or early termination of task {task}")
 }
 
-/// Whether the task has had its time to get running and does not run.
 fn is_late(task: &Task, settings: Settings, pass: &Pass<'_>) -> bool {
     is_live(task) && task.status.state < TaskState::Running && pass.now >= late_at(task, settings, pass)
 }
 
-/// When a task has had its time. It does not run while no leader is there to hear that it runs.
+/// Returns the time by which the task must run. It counts from the start of this leadership at the earliest.
 fn late_at(task: &Task, settings: Settings, pass: &Pass<'_>) -> Timestamp {
     task.created_at.max(pass.led_since).after(settings.progress)
 }
 
-/// Why an update does not wait for such a task any longer.
 fn too_slow(task: &Task, settings: Settings) -> String {
     let why = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
     format!("because task {} did not run within {} s; it is {}: {why}", task.id, settings.progress.as_secs(), task.status.state)
@@ -206,14 +199,15 @@ fn fail(work: &mut Work<'_, '_>, service: &Service, task: TaskId, because: &str,
     give_up(work, because, settings);
 }
 
-/// Takes the update back if it is to be and can be, and otherwise leaves it where it is until the operator changes something.
+/// Starts a rollback if the failure action requests one and it is possible. Otherwise pauses the update until the operator changes the
+/// service.
 fn give_up(work: &mut Work<'_, '_>, because: &str, settings: Settings) {
     let (now, state) = (work.pass.now, work.pass.state);
     work.edit_service(|service| {
         service.rollout = None;
         let rolling_back = is_rolling_back(service);
         let goes_back = settings.failure_action == FailureAction::Rollback && !rolling_back;
-        // Going back to what cannot start would take down what runs, for good.
+        // A rollback to a spec that cannot start would stop the running tasks permanently.
         let missing = service.previous.as_ref().filter(|_| goes_back).map(|previous| missing(state, &previous.spec)).unwrap_or_default();
         let previous = if goes_back && missing.is_empty() { service.previous.take() } else { None };
         match previous {
@@ -234,7 +228,7 @@ fn give_up(work: &mut Work<'_, '_>, because: &str, settings: Settings) {
     });
     let service = work.service();
     if is_rolling_back(&service) {
-        // The failed task's slot is one of them: the rollback is not done before something runs there again.
+        // The count includes the failed task's slot, so the rollback completes only when that slot runs again.
         let settings = Settings::of(&service);
         let dirty = look_at(work, work.all_slots(), settings).iter().filter(|l| l.dirty).count();
         begin(work, dirty);
@@ -254,36 +248,35 @@ fn set_status(service: &mut Service, state: UpdateState, message: String, now: T
     }
 }
 
-/// What a slot is to an update.
+/// The progress of an update in one slot.
 struct Look {
     key: SlotKey,
-    /// It is not yet as it should be.
+    /// The slot has an outdated task, or more than one desired task.
     dirty: bool,
-    /// It has no task of the present template at all, so it still has to be begun.
+    /// The slot is outdated and has no up-to-date task yet.
     untouched: bool,
-    /// A task of this update is on its way to running.
+    /// A task of the update does not run yet.
     waiting: bool,
-    /// It leaves a drained node, which costs as much as replacing it.
+    /// The slot is moving off a drained node, which counts against the parallelism.
     moving: bool,
-    /// Why it is not waited for any longer, if a task of this update does not get to run.
+    /// The reason why the update no longer waits for the slot.
     stuck: Option<String>,
-    /// Until when the worker that did it rests.
+    /// The end of the update delay that follows this slot's replacement.
     rests_until: Option<Timestamp>,
     runs: bool,
-    /// When the task on its way is waited for no longer.
+    /// The progress deadline of the task that does not run yet.
     late_at: Option<Timestamp>,
-    /// When a task of this update was made or got running.
+    /// The last time at which a task of this update was created or started to run.
     moved_at: Option<Timestamp>,
 }
 
 impl Look {
-    /// Whether the update still has to do with the slot.
     fn is_left(&self) -> bool {
         self.waiting || self.dirty && self.stuck.is_none()
     }
 }
 
-/// Begins, moves on and ends the service's update.
+/// Starts, advances or ends the service's update.
 pub(crate) fn roll(work: &mut Work<'_, '_>, seen: &BTreeSet<SlotKey>) -> Seen {
     let service = work.service();
     if is_paused(&service) {
@@ -291,7 +284,7 @@ pub(crate) fn roll(work: &mut Work<'_, '_>, seen: &BTreeSet<SlotKey>) -> Seen {
     }
     let settings = Settings::of(&service);
     let is_under_way = service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Updating | UpdateState::RollbackStarted));
-    // Without an update under way only what was looked at can have become dirty.
+    // Without a running update, only the reconciled slots can have become outdated.
     let mut looks = if is_under_way { look_at(work, work.all_slots(), settings) } else { look_at(work, seen.clone(), settings) };
     if !is_under_way && looks.iter().any(|l| l.dirty) {
         looks = look_at(work, work.all_slots(), settings);
@@ -305,7 +298,7 @@ pub(crate) fn roll(work: &mut Work<'_, '_>, seen: &BTreeSet<SlotKey>) -> Seen {
             return Seen::All;
         }
         begin(work, dirty);
-        // Tasks of an earlier update with the same template are no part of this one.
+        // The tasks of an earlier update with the same template do not belong to this one.
         looks = look_at(work, looks.into_iter().map(|l| l.key), settings);
     }
     for l in looks.iter().filter(|l| l.dirty && !l.untouched) {
@@ -322,16 +315,15 @@ pub(crate) fn roll(work: &mut Work<'_, '_>, seen: &BTreeSet<SlotKey>) -> Seen {
     let is_open = looks.iter().any(Look::is_left);
     let undone = looks.iter().find(|l| l.dirty && l.stuck.is_some()).and_then(|l| l.stuck.clone());
     match undone.filter(|_| !is_open).or_else(|| no_progress(work, &looks, settings)) {
-        // However many failures are tolerated: an old task that has to stay leaves the update undone.
+        // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
         Some(because) => give_up(work, &because, settings),
         None => finish(work, is_open, settings),
     }
     seen
 }
 
-/// Why an update is given up in which nothing moves, whatever the reason: tasks that fail again and again before they run,
-/// or wait for each other. As long as slots are left, the update has to make a task, or one of its tasks to get running,
-/// within twice the time that one task has.
+/// Returns the reason to abort an update that has stalled, for example because its tasks keep failing or wait for each other. While slots
+/// remain, the update must create or start a task within twice the progress timeout, plus the delay.
 fn no_progress(work: &mut Work<'_, '_>, looks: &[Look], settings: Settings) -> Option<String> {
     let started = work.service().rollout.as_ref()?.started;
     let first = looks.iter().find(|l| l.is_left())?;
@@ -347,7 +339,7 @@ fn no_progress(work: &mut Work<'_, '_>, looks: &[Look], settings: Settings) -> O
     Some(format!("because it made no progress within {} s: {why}", patience.as_secs()))
 }
 
-/// What the slots are to an update; those that hold nothing that counts, or are where nothing may be replaced, are left out.
+/// Skips the slots that are free or excluded.
 fn look_at(work: &Work<'_, '_>, keys: impl IntoIterator<Item = SlotKey>, settings: Settings) -> Vec<Look> {
     let service = work.service();
     keys.into_iter().filter_map(|key| look(work, key, &service, settings)).collect()
@@ -382,7 +374,7 @@ fn look(work: &Work<'_, '_>, key: SlotKey, service: &Service, settings: Settings
         if !task.by_update || !is_current(task) {
             continue;
         }
-        // Also one that an update began which this one took over.
+        // This includes the tasks of an update that this one superseded.
         if is_late(task, settings, work.pass) {
             look.stuck = Some(too_slow(task, settings));
         } else if is_live(task) && task.status.state < TaskState::Running {
@@ -399,7 +391,7 @@ fn look(work: &Work<'_, '_>, key: SlotKey, service: &Service, settings: Settings
     let ended_dirty = wanted == 0 && tasks.last().is_some_and(|t| is_dirty(t));
     look.dirty = wanted > 1 || dirty > 0 || ended_dirty;
     look.untouched = dirty == wanted && (dirty > 0 || ended_dirty);
-    // What this update put beside an old task, or what followed that, has failed for good: another try would only fail again.
+    // The successor from this update has failed and is not restarted. Another attempt would fail too.
     let own = |task: &&Arc<Task>| is_current(task) && service.rollout.as_ref().is_some_and(|rollout| task.created_at >= rollout.started);
     if let Some(failed) = tasks.last().filter(|t| look.untouched && !is_wanted(t)).filter(own) {
         look.untouched = false;
@@ -432,7 +424,7 @@ fn complete(work: &mut Work<'_, '_>) {
     });
 }
 
-/// A slot that has a task of the present template besides others: the others go, with start-first only once it runs.
+/// Stops all tasks of the slot except the most advanced up-to-date one. With start-first, waits until that task runs.
 fn retire(work: &mut Work<'_, '_>, key: SlotKey, start_first: bool) {
     let tasks = work.tasks(key);
     let clean = tasks.iter().filter(|t| is_live(t) && !work.is_dirty(t));
@@ -454,7 +446,7 @@ fn retire(work: &mut Work<'_, '_>, key: SlotKey, start_first: bool) {
     }
 }
 
-/// Begins as many further slots as the parallelism allows: those that do not run anyway first.
+/// Starts replacements in as many slots as the parallelism allows. Slots without a running task go first.
 fn take_slots(work: &mut Work<'_, '_>, looks: &[Look], settings: Settings) -> Seen {
     let mut busy = 0;
     for l in looks.iter().filter(|l| l.waiting || l.moving || l.rests_until.is_some()) {
@@ -465,7 +457,7 @@ fn take_slots(work: &mut Work<'_, '_>, looks: &[Look], settings: Settings) -> Se
     }
     let mut untouched: Vec<(bool, bool, SlotKey)> = Vec::new();
     for l in looks.iter().filter(|l| l.untouched) {
-        // A slot that something else has taken down already costs nothing more, and is waited for.
+        // A slot that is already deliberately down costs no further replica, so it may exceed the parallelism.
         untouched.push((l.runs, down_until(work, l.key).is_none(), l.key));
     }
     untouched.sort_unstable();
@@ -478,12 +470,12 @@ fn take_slots(work: &mut Work<'_, '_>, looks: &[Look], settings: Settings) -> Se
             return Seen::Slots;
         }
         let tasks = work.tasks(key);
-        // Stop-first, only what runs is worth keeping until the new task has its image.
+        // With stop-first, only a running task is worth keeping while the new one pulls its image.
         let worth = |t: &&Arc<Task>| is_live(t) && (settings.start_first || t.status.state == TaskState::Running);
         let furthest = tasks.iter().filter(worth).max_by_key(|t| (t.status.state, t.created_at));
         for task in tasks.iter().filter(|t| is_wanted(t)) {
             if furthest.is_some_and(|f| f.id == task.id) {
-                // It stays until the new one runs or is prepared, but will go: where it is there is room for the new one.
+                // The task stays until its successor runs or is ready. Spreading no longer counts it.
                 work.edit(key, task.id, |task| task.replaced = true);
             } else {
                 work.stop(key, task.id, true);
@@ -500,7 +492,7 @@ fn take_slots(work: &mut Work<'_, '_>, looks: &[Look], settings: Settings) -> Se
     Seen::All
 }
 
-/// Ends the update when no slot is open any more and the last one was watched for long enough.
+/// Completes the update when all slots are finished and the last monitor period has passed.
 fn finish(work: &mut Work<'_, '_>, open: bool, settings: Settings) {
     let Some(rollout) = work.service().rollout.clone() else { return };
     let now = work.pass.now;

@@ -1,11 +1,11 @@
-//! What a node must offer, in the order in which a node that does not is charged.
+//! Checks whether a node can run a task, and explains why no node can.
 
 use super::loads::{Loads, NodeLoad};
 use crate::template::Template;
 use swarm_state::{Node, State};
 use swarm_types::{Availability, GenericResource, NodeId, NodeState, Platform, ServiceId};
 
-/// What a node must offer to a task. The order is the one in which nodes are charged.
+/// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Filter {
     Ready,
@@ -20,12 +20,11 @@ pub(crate) enum Filter {
 const FILTERS: [Filter; 7] =
     [Filter::Ready, Filter::Resource, Filter::Plugin, Filter::Constraint, Filter::Platform, Filter::HostPort, Filter::MaxReplicas];
 
-/// What a group of equal tasks asks of a node.
+/// The requirements of a group of identical tasks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Request<'a> {
     pub(crate) service: ServiceId,
     pub(crate) template: &'a Template,
-    /// The cluster's driver for tasks that name none.
     pub(crate) default_log_driver: Option<&'a str>,
 }
 
@@ -35,7 +34,7 @@ impl<'a> Request<'a> {
         Self { service, template, default_log_driver: driver.filter(|name| !name.is_empty()) }
     }
 
-    /// Whether the node can take one more task; if so the generic resources it gets, else what is missing.
+    /// Checks that the node fits one more task. Returns the task's generic resources, or the filter that fails.
     pub(crate) fn check(&self, id: NodeId, loads: &Loads) -> Result<Vec<GenericResource>, Filter> {
         let Some((load, node)) = loads.node(id).and_then(|load| Some((load, load.node.as_deref()?))) else {
             return Err(Filter::Ready);
@@ -82,14 +81,14 @@ impl<'a> Request<'a> {
             return false;
         }
         match self.template.log_driver.as_deref().or(self.default_log_driver) {
-            // An engine that lists no log drivers at all does not tell; it is tried.
+            // An engine that lists no log drivers may still have this one.
             Some(driver) if driver != "none" => has("Log", driver) || !plugins.iter().any(|p| p.kind == "Log"),
             _ => true,
         }
     }
 }
 
-/// Whether new tasks may go there.
+/// Whether the node accepts new tasks.
 pub(crate) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
         && node.api.spec.availability == Availability::Active
@@ -101,7 +100,7 @@ fn runs_on(wanted: &[Platform], node: &Platform) -> bool {
     wanted.is_empty() || wanted.iter().any(|w| same(&w.os, &node.os) && same(&w.architecture, &node.architecture))
 }
 
-/// The one name of an architecture that has two.
+/// Maps the kernel's name of an architecture to the name that images use.
 fn architecture(word: &str) -> &str {
     if word.eq_ignore_ascii_case("x86_64") {
         "amd64"
@@ -112,7 +111,7 @@ fn architecture(word: &str) -> &str {
     }
 }
 
-/// How many nodes each filter turned away.
+/// The number of nodes that each filter rejected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Charges([u32; FILTERS.len()]);
 
@@ -121,7 +120,7 @@ impl Charges {
         self.0[filter as usize] += 1;
     }
 
-    /// Why no node is left, as it stands in a task's status: most frequent reason first.
+    /// Returns the error for a task's status, with the most frequent reason first.
     pub(crate) fn explain(&self) -> String {
         let mut reasons: Vec<(u32, Filter)> =
             FILTERS.into_iter().map(|f| (self.0[f as usize], f)).filter(|(nodes, _)| *nodes > 0).collect();

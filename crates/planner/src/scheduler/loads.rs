@@ -1,4 +1,6 @@
-//! What each node carries, kept up to date task by task.
+//! Tracks the tasks, reservations and host ports on each node incrementally.
+//!
+//! A task is *staying* if it is desired and has no successor.
 
 use crate::{
     id_map::IdMap,
@@ -14,21 +16,20 @@ use std::{
 use swarm_state::{Node, Task};
 use swarm_types::{GenericResource, NodeId, ServiceId, SpecId, TaskState};
 
-/// What all nodes carry.
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
     nodes: IdMap<NodeId, NodeLoad>,
-    /// Nodes that exist, by how many tasks are there to stay as of [`Loads::sort`].
+    /// The existing nodes, ordered by their staying tasks as of the last [`Loads::sort`].
     by_staying: BTreeSet<Place>,
-    /// Nodes whose place there may have changed since.
+    /// The nodes whose position in `by_staying` may be stale.
     unsorted: Vec<NodeId>,
-    /// Where each service has wanted tasks, and how many; no zero entries.
+    /// The desired tasks per service and node, without zero entries.
     by_service: IdMap<ServiceId, IdMap<NodeId, Wanted>>,
     /// Whether anything changed since [`Loads::take_changed`].
     changed: bool,
 }
 
-/// A node in an order of ids. The same order as that of the ids alone, but mostly decided by comparing one number.
+/// A node id with a faster comparison. The order is the same, but one integer usually decides it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OrderedNode {
     head: u64,
@@ -42,39 +43,35 @@ impl From<NodeId> for OrderedNode {
     }
 }
 
-/// A node and how many tasks are there to stay.
+/// The number of staying tasks on a node, and the node.
 pub(crate) type Place = (u32, OrderedNode);
 
-/// A service's tasks on a node.
+/// The number of tasks that a service has on a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// All that are wanted: what a limit per node counts.
+    /// All desired tasks. The limit of replicas per node counts these.
     pub(crate) all: u32,
-    /// Those without a successor elsewhere already: what spreading counts.
+    /// Spreading counts only these.
     pub(crate) staying: u32,
 }
 
-/// What one node carries.
+/// The resources that tasks have reserved on one node.
 #[derive(Debug, Default)]
 pub(crate) struct NodeLoad {
-    /// The node; absent if it is gone but tasks still name it.
+    /// `None` if the node is deleted but still has tasks.
     pub(crate) node: Option<Arc<Node>>,
-    /// Reserved, in billionths of a core.
     pub(crate) nano_cpus: i64,
-    /// Reserved, in bytes.
     pub(crate) memory_bytes: i64,
-    /// Generic resources given out.
     pub(crate) generic: GenericUse,
-    /// Fixed host-mode ports in use, and by how many tasks.
+    /// The number of tasks that use each fixed host-mode port.
     pub(crate) ports: HashMap<HostPort, u32>,
-    /// Tasks that are there to stay.
     pub(crate) staying: u32,
-    /// Its place in [`Loads::by_staying`], if it has one.
+    /// The task count under which [`Loads::by_staying`] lists the node.
     sorted_as: Option<u32>,
     is_unsorted: bool,
 }
 
-/// What a task means to its node.
+/// The attributes of a task that affect the load of its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Footprint {
     node: NodeId,
@@ -85,7 +82,7 @@ struct Footprint {
 }
 
 impl Footprint {
-    /// `None` if the task is on no node or has ended. What is stopping still holds its resources.
+    /// Returns `None` if the task has no node or has ended. A stopping task still holds its resources.
     fn of(task: &Task) -> Option<Self> {
         let node = task.node_id.filter(|_| is_on_node(task))?;
         let wanted = task.desired_state <= TaskState::Complete;
@@ -94,18 +91,16 @@ impl Footprint {
 }
 
 impl Loads {
-    /// What a node carries; `None` for a node that neither exists nor is named by a task.
     pub(crate) fn node(&self, id: NodeId) -> Option<&NodeLoad> {
         self.nodes.get(&id)
     }
 
-    /// Nodes that exist, in no order.
+    /// Returns the existing nodes in no particular order.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeLoad)> {
         self.nodes.iter().filter(|(_, load)| load.node.is_some()).map(|(id, load)| (*id, load))
     }
 
-    /// Brings the order of nodes up to date. Most changes of a pass are taken back at its end and come again when its batch
-    /// is applied, so the order is made only when somebody asks for it.
+    /// Updates the order of the nodes. Sorting is lazy, because a pass reverts its changes and its batch then repeats them.
     pub(crate) fn sort(&mut self) {
         for id in std::mem::take(&mut self.unsorted) {
             let Some(load) = self.nodes.get_mut(&id) else { continue };
@@ -119,38 +114,34 @@ impl Loads {
         }
     }
 
-    /// The node after `cursor` in the order of tasks that stay, as of [`Self::sort`].
+    /// Returns the node after `cursor` in the order of the last [`Self::sort`].
     pub(crate) fn next_by_staying(&self, cursor: Option<Place>) -> Option<Place> {
         let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
         self.by_staying.range((from, Bound::Unbounded)).next().copied()
     }
 
-    /// Where a service has wanted tasks, and how many; in no order.
+    /// Returns the service's task counts per node, in no particular order.
     pub(crate) fn of_service(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, Wanted)> {
         self.by_service.get(&service).into_iter().flatten().map(|(node, tasks)| (*node, *tasks))
     }
 
-    /// How many wanted tasks of a service a node has.
     pub(crate) fn of_service_on(&self, service: ServiceId, node: NodeId) -> Wanted {
         self.by_service.get(&service).and_then(|nodes| nodes.get(&node)).copied().unwrap_or_default()
     }
 
-    /// Whether anything changed since this was asked last.
     pub(crate) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
 
-    /// Whether anything changed since [`Self::take_changed`].
     pub(crate) fn is_changed(&self) -> bool {
         self.changed
     }
 
-    /// Says that everything has to be looked at.
+    /// Causes the next pass to retry all unplaced tasks.
     pub(crate) fn set_changed(&mut self) {
         self.changed = true;
     }
 
-    /// The node appeared, changed or vanished.
     pub(crate) fn set_node(&mut self, id: NodeId, node: Option<Arc<Node>>) {
         self.changed = true;
         let load = self.nodes.entry(id).or_default();
@@ -159,7 +150,7 @@ impl Loads {
         self.forget_if_empty(id);
     }
 
-    /// Puts the weight of `new` in the place of that of `old`.
+    /// Subtracts the load of `old` and adds that of `new`.
     pub(crate) fn replace(&mut self, old: Option<&Task>, new: Option<&Task>, templates: &Templates) {
         let (before, after) = (old.and_then(Footprint::of), new.and_then(Footprint::of));
         if before == after {
@@ -174,13 +165,13 @@ impl Loads {
         }
     }
 
-    /// What `ask` finds with one task less.
+    /// Runs `query` on the loads as they would be without `task`.
     pub(crate) fn without<T>(&mut self, task: &Task, templates: &Templates, ask: impl FnOnce(&Self) -> T) -> T {
         let changed = self.changed;
         self.replace(Some(task), None, templates);
         let answer = ask(self);
         self.replace(None, Some(task), templates);
-        self.changed = changed; // All is as it was.
+        self.changed = changed;
         answer
     }
 
@@ -242,7 +233,6 @@ impl NodeLoad {
             && self.generic.is_empty()
     }
 
-    /// Whether more is reserved than the node has.
     pub(crate) fn is_over(&self) -> bool {
         let Some(node) = &self.node else { return false };
         let total = &node.api.description.resources;
@@ -261,5 +251,5 @@ fn count(ports: &mut HashMap<HostPort, u32>, port: HostPort, sign: i64) {
 }
 
 fn add(number: u32, sign: i64) -> u32 {
-    if sign < 0 { number.checked_sub(1).expect("a task leaves a node as often as it came") } else { number + 1 }
+    if sign < 0 { number.checked_sub(1).expect("a task is subtracted only after it was added") } else { number + 1 }
 }

@@ -1,4 +1,7 @@
-//! Chooses nodes for the tasks that have none.
+//! Assigns pending tasks to nodes.
+//!
+//! `filters` decides which nodes can run a task. `rank` and `spread` choose the best of them. A task gets a node only after the allocator
+//! has given it its addresses.
 
 pub(crate) mod filters;
 pub(crate) mod loads;
@@ -29,13 +32,13 @@ use swarm_types::{NodeId, ServiceId, SpecId, TaskId, TaskState, TaskStatus};
 const WAITING: &str = "pending task scheduling";
 const ASSIGNED: &str = "scheduler assigned task to node";
 const CONFIRMED: &str = "scheduler confirmed task can run on preassigned node";
-/// Failures within [`FAILURE_WINDOW`] from which on a node is tried last.
+/// A node with this many failures within [`FAILURE_WINDOW`] ranks last.
 const FAILURES_MAX: usize = 5;
-/// A task's reason for waiting is written at most this often: counts of nodes may change with every task elsewhere.
+/// A pending task's error is rewritten at most this often, because its node counts may change with every other task.
 const REASON_PERIOD: Duration = Duration::from_secs(1);
 
-/// Places what can be placed, and writes on the other tasks why not. Looks at services that are marked, changed in this
-/// pass, or wait while anything about any node changed.
+/// Places the pending tasks of the `marked` services, and also of the `waiting` services if any load changed. A task that cannot be placed
+/// gets the reason in its status.
 pub(crate) fn schedule(pass: &mut Pass<'_>, marked: &BTreeSet<ServiceId>, waiting: &BTreeSet<ServiceId>) -> (Vec<Refusal>, Seen) {
     let mut refusals = Vec::new();
     let mut seen = Seen::All;
@@ -56,12 +59,12 @@ pub(crate) fn schedule(pass: &mut Pass<'_>, marked: &BTreeSet<ServiceId>, waitin
 
 type Group = Vec<(SlotKey, Arc<Task>)>;
 
-/// The service's tasks without a node, by template: equal tasks are placed together.
+/// Groups the service's unplaced tasks by template, so that identical tasks are placed together.
 fn unplaced(pass: &Pass<'_>, service: ServiceId, seen: &mut Seen) -> BTreeMap<SpecId, Group> {
     let mut groups: BTreeMap<SpecId, Group> = BTreeMap::new();
     let full = pass.change_count() >= CHANGES_PER_PASS_MAX;
     for (key, task) in pass.unplaced(service) {
-        // What this pass made costs no further change.
+        // Placing a task that this pass created adds no change.
         if full && pass.state.task(task.id).is_some() {
             *seen = Seen::Part;
         } else {
@@ -71,7 +74,7 @@ fn unplaced(pass: &Pass<'_>, service: ServiceId, seen: &mut Seen) -> BTreeMap<Sp
     groups
 }
 
-/// The tasks of the group that have an address on each of their networks; the others wait, with the reason on them.
+/// Allocates addresses and returns the tasks that have all of theirs. The other tasks stay pending.
 fn with_addresses(
     pass: &mut Pass<'_>,
     service: ServiceId,
@@ -88,7 +91,7 @@ fn with_addresses(
             Ok(attachments) if attachments == task.attachments => ready.push((key, task)),
             Ok(attachments) => {
                 let id = task.id;
-                drop(task); // So that it can be changed in place.
+                drop(task); // An unshared task is edited in place.
                 pass.edit(service, key, id, |task| task.attachments = attachments);
                 ready.extend(pass.tasks(service, key).iter().find(|t| t.id == id).map(|t| (key, Arc::clone(t))));
             }
@@ -124,7 +127,7 @@ fn place(pass: &mut Pass<'_>, service: ServiceId, template: &Template, tasks: Gr
             let id = task.id;
             let Some(choice) = nodes.next(&request, pass, &mut charges) else { break };
             let Some((key, task)) = free.next() else { break };
-            drop(task); // So that it can be changed in place.
+            drop(task); // An unshared task is edited in place.
             assign(pass, service, key, id, choice, ASSIGNED);
         }
         let reason = charges.explain();
@@ -135,7 +138,7 @@ fn place(pass: &mut Pass<'_>, service: ServiceId, template: &Template, tasks: Gr
     refusals.extend(reasons.into_iter().map(|(reason, tasks)| Refusal { service, tasks, reason }));
 }
 
-/// Nodes in the order in which a group of tasks takes them.
+/// Yields the nodes for a group of tasks, best first.
 enum Nodes {
     Queue(Queue),
     Tree(Tree),
@@ -158,7 +161,7 @@ impl Nodes {
     }
 }
 
-/// Nodes on which this version of the service failed too often lately.
+/// Returns the nodes on which tasks of this template have recently failed too often.
 fn failing_nodes(pass: &Pass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
     let mut failures: BTreeMap<NodeId, usize> = BTreeMap::new();
     for key in pass.failing(service) {

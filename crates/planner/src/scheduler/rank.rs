@@ -1,4 +1,4 @@
-//! Which of the fitting nodes is best: no recent failures, then few tasks of the service, then few tasks.
+//! Ranks nodes by recent failures, then by the tasks of the service, then by all tasks.
 
 use super::{
     filters::{Charges, Request},
@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_types::{GenericResource, NodeId};
 
-/// Lower is better. The id decides at last, so that the same state always gives the same plan.
+/// Lower is better. The node id breaks ties, so that the same state always gives the same plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) failing: bool,
@@ -19,17 +19,17 @@ pub(crate) struct Rank {
     pub(crate) node: OrderedNode,
 }
 
-/// A node that can take the next task, and the generic resources that the task gets there.
+/// The node for the next task, and the generic resources that the task gets there.
 pub(crate) type Choice = (NodeId, Vec<GenericResource>);
 
-/// Nodes for a group of equal tasks, best first, without looking at more nodes than needed.
+/// Yields the nodes for a group of identical tasks, best first. Requires a preceding [`Loads::sort`].
 ///
-/// Nodes without a task of the service come straight from the order that [`Loads`] keeps ([`Loads::sort`] comes before), one at a time; those with one are
-/// few and sit in a heap. So a task costs a logarithm of the nodes, and a node that does not fit is looked at once per group.
+/// Nodes without a task of the service come lazily from the order in [`Loads`]. The other nodes are in a heap. Placing a task therefore
+/// takes logarithmic time, and an unsuitable node is checked once per group.
 #[derive(Debug)]
 pub(crate) struct Queue {
     heap: BinaryHeap<Reverse<Rank>>,
-    /// How far the order of nodes without a task of the service has been used up; `None` once it is.
+    /// The position in the order of [`Loads`], or `None` when that order is exhausted.
     cursor: Option<Option<Place>>,
     failing: BTreeSet<NodeId>,
 }
@@ -47,7 +47,7 @@ impl Queue {
         Self { heap: ranked.collect(), cursor: Some(None), failing }
     }
 
-    /// The best node that fits. Whoever takes it puts the task there before asking again.
+    /// Returns the best node that fits. The caller must assign the task before the next call.
     pub(crate) fn next(&mut self, request: &Request<'_>, loads: &Loads, charges: &mut Charges) -> Option<Choice> {
         while let Some((staying, node)) = self.next_fresh(request, loads) {
             match request.check(node.id, loads) {
@@ -61,8 +61,8 @@ impl Queue {
         next_in_heap(&mut self.heap, request, loads, charges)
     }
 
-    /// The next node without a task of the service and without failures. The order is not kept up while the group is placed;
-    /// only nodes that get one of its tasks change, and those are in the heap.
+    /// Returns the next node without a task of the service and without failures. The order may be stale, but only for nodes that got a task
+    /// of this group, and those are in the heap.
     fn next_fresh(&mut self, request: &Request<'_>, loads: &Loads) -> Option<Place> {
         loop {
             let place = loads.next_by_staying(self.cursor?);
@@ -75,7 +75,7 @@ impl Queue {
     }
 }
 
-/// The best node of a heap that fits; it goes back with one task more. Those that do not fit leave for good.
+/// Returns the best node of the heap that fits, and reinserts it with one more task. Drops the nodes that do not fit.
 pub(crate) fn next_in_heap(
     heap: &mut BinaryHeap<Reverse<Rank>>,
     request: &Request<'_>,

@@ -1,18 +1,18 @@
-//! Generic resources: counted ones, and named pieces that are handed out.
+//! Accounts for the discrete and named generic resources of a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::GenericResource;
 
-/// Generic resources of a node that tasks hold.
+/// The generic resources that tasks hold on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GenericUse {
     counts: BTreeMap<String, i64>,
-    /// Kind and name of a piece, and how many tasks hold it: more than one only after the node changed its mind.
+    /// The number of holders per kind and name. It exceeds one only after the node changed its description.
     pieces: BTreeMap<(String, String), u32>,
 }
 
 impl GenericUse {
-    /// Adds (or with a negative sign takes away) what a task holds.
+    /// Adds the resources of a task, or subtracts them if `sign` is negative.
     pub(crate) fn weigh(&mut self, held: &[GenericResource], sign: i64) {
         for resource in held {
             match resource {
@@ -39,7 +39,7 @@ impl GenericUse {
         self.counts.is_empty() && self.pieces.is_empty()
     }
 
-    /// Whether all that is held is among what the node has.
+    /// Whether the node has all the resources that its tasks hold.
     pub(crate) fn is_within(&self, total: &[GenericResource]) -> bool {
         if self.is_empty() {
             return true;
@@ -51,8 +51,7 @@ impl GenericUse {
             })
     }
 
-    /// What a task that asks for these counts gets of what is free; `None` if there is not enough. A kind that the node has
-    /// as a count is given as a count, one that it has in pieces is given piece by piece, in order of name.
+    /// Chooses free resources for the requested counts, or returns `None` if too few are free. Named resources are chosen in name order.
     pub(crate) fn claim(&self, total: &[GenericResource], asked: &[(String, i64)]) -> Option<Vec<GenericResource>> {
         if asked.is_empty() {
             return Some(Vec::new());

@@ -1,5 +1,5 @@
-//! Spread preferences: the service's tasks are shared out evenly over the values of a label, then of the next label, and
-//! only inside a leaf does the ranking of nodes decide. A branch that is full passes its share on.
+//! Implements spread preferences. Tasks are distributed evenly over the values of the first label, then of the next. The node ranking
+//! applies only within a leaf. The share of a full branch goes to the other branches.
 
 use super::{
     filters::{Charges, Request},
@@ -19,13 +19,12 @@ pub(crate) enum Tree {
     Leaf(BinaryHeap<Reverse<Rank>>),
     Branch {
         children: Vec<Tree>,
-        /// Tasks of the service and index of each child that may have room.
+        /// The service's task count and the index of each child that may have capacity.
         order: BinaryHeap<Reverse<(u64, usize)>>,
     },
 }
 
 impl Tree {
-    /// All nodes, grouped by the template's preferences.
     pub(crate) fn new(request: &Request<'_>, loads: &Loads, failing: &BTreeSet<NodeId>) -> Self {
         let all = loads.nodes().map(|(node, load)| Rank {
             failing: failing.contains(&node),
@@ -53,8 +52,8 @@ impl Tree {
         Self::Branch { children, order }
     }
 
-    /// The best node that fits, from the branch with the fewest tasks of the service. Whoever takes it puts the task there
-    /// before asking again.
+    /// Returns the best fitting node of the branch with the fewest tasks of the service. The caller must assign the task before the next
+    /// call.
     pub(crate) fn next(&mut self, request: &Request<'_>, loads: &Loads, charges: &mut Charges) -> Option<Choice> {
         match self {
             Self::Leaf(heap) => next_in_heap(heap, request, loads, charges),

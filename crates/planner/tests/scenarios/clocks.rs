@@ -1,4 +1,4 @@
-//! Clocks that were ahead, and are set right or give way to right ones.
+//! Tests the correction of timestamps after a leader's clock was ahead.
 
 use crate::world::World;
 use swarm_planner::{CHANGES_PER_PASS_MAX, Planner};
@@ -18,7 +18,7 @@ fn a_restart_waits_no_longer_because_the_last_leaders_clock_was_ahead() {
     assert_eq!(world.running("web"), 2, "{}", world.tasks("web"));
     let newest = world.state.tasks().map(|t| t.created_at.max(t.updated_at)).max();
     assert!(newest <= Some(world.now));
-    assert_eq!(world.tasks("web").lines().next(), Some("web.1 on n1 failed, wanted shutdown"), "tasks keep their order");
+    assert_eq!(world.tasks("web").lines().next(), Some("web.1 on n1 failed, desired shutdown"), "tasks keep their order");
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn an_update_goes_on_at_its_pace_when_the_clock_is_set_back() {
     let delay = |spec: &mut ServiceSpec| {
         spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
     };
-    // While slots are left, and while the last one is watched.
+    // The clock goes back while slots remain, or while the last slot is monitored.
     for seconds_before in [4, 10] {
         let mut world = World::with_nodes(2).service_with("web", 3, delay).settled();
         world.image("web", "image:2");
@@ -57,7 +57,7 @@ fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() 
         let (delay, monitor) = (30_000_000_000, Some(100_000_000_000));
         spec.update_config = Some(UpdateConfig { parallelism: 1, delay, monitor, ..UpdateConfig::default() });
     };
-    // The update's start is still ahead, but by so little that it is left alone; or it is past already.
+    // The update's start is either within the tolerated skew or already in the past.
     for (seconds_since, seconds_ahead, task) in [(65, 120, "web.3"), (95, 90, "web.2")] {
         let mut world = World::with_nodes(2).service_with("web", 5, slowly).settled();
         world.image("web", "image:2");
@@ -94,7 +94,7 @@ fn what_was_due_is_due_again_when_the_clock_goes_back_by_a_second() {
     world.image("web", "image:2");
     world.settle();
     world.advance(3);
-    // The first slot has rested, and the second one's task is on its way.
+    // The delay after the first slot has passed, and the second slot gets its new task.
     assert!(world.step().contains("prepare web."));
     assert_eq!(world.step(), "");
     world.set_clock_back(1);
@@ -111,7 +111,7 @@ fn many_times_are_set_back_in_several_passes() {
     assert_eq!(world.plan().plan.changes.len(), 1500 - CHANGES_PER_PASS_MAX);
     world.step();
     assert_eq!(world.step(), "");
-    // A minute is nothing to make so much of.
+    // A skew of one minute is tolerated.
     world.set_clock_back(60);
     assert_eq!(world.step(), "");
 }

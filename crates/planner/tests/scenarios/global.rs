@@ -1,4 +1,4 @@
-//! Global services.
+//! Tests global services.
 
 use crate::world::{World, constrain, host_port, restart};
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn drained_and_dead_nodes_get_their_task_again_when_they_are_back() {
     world.settle();
     world.activate("n1");
     assert_eq!(world.step(), "create agent.n1 on n1\n");
-    // On the dead node the old task may still run: it has to stop first.
+    // The old task may still run on the node that was down. It must stop first.
     world.node_state("n2", NodeState::Ready);
     assert_eq!(world.step(), "prepare agent.n2 on n2\n");
     world.agents_work();
@@ -56,8 +56,8 @@ fn a_removed_nodes_tasks_are_forgotten() {
     world.down("n2");
     world.step();
     world.remove_node("n2");
-    assert_eq!(world.step(), "forget agent.n2\n");
-    assert_eq!(world.tasks("agent"), "agent.n1 on n1 running, wanted running\n");
+    assert_eq!(world.step(), "delete agent.n2\n");
+    assert_eq!(world.tasks("agent"), "agent.n1 on n1 running, desired running\n");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn the_restart_policy_counts_per_node() {
         world.settle();
     }
     assert_eq!(world.spread("agent"), [0, 1]);
-    // Exhausted stays exhausted, whatever the node does.
+    // A drain does not reset the restart attempts.
     world.drain("n1");
     world.settle();
     world.activate("n1");

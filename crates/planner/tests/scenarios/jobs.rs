@@ -1,4 +1,4 @@
-//! Jobs: so many runs in all, some at a time, or one on every node.
+//! Tests replicated and global jobs.
 
 use crate::world::{World, restart};
 use proptest::prelude::*;
@@ -21,7 +21,7 @@ fn global(nodes: usize) -> World {
     world(nodes, ServiceMode { global_job: Some(GlobalJob {}), ..ServiceMode::default() })
 }
 
-/// Running, desired and completed, as lists of services show them.
+/// Returns the counts of running, desired and completed tasks.
 fn counts(world: &World) -> (u64, u64, u64) {
     let status = service_status(&world.state, world.get("job"));
     (status.running_tasks, status.desired_tasks, status.completed_tasks)
@@ -60,7 +60,7 @@ fn what_fails_is_tried_again_as_often_as_the_policy_says() {
             world.step();
         }
         assert_eq!(tried, tries, "{condition}");
-        // What is given up is not complete, but the others go on.
+        // The exhausted slot does not count as complete, and the other slot still runs.
         world.settle();
         world.report("job.2", TaskState::Complete);
         assert_eq!(world.step(), "");
@@ -76,8 +76,8 @@ fn every_update_is_another_run() {
     world.step();
     world.update("job", |spec| spec.task_template.force_update += 1);
     assert_eq!(counts(&world), (0, 2, 0));
-    // Of the first run one task is complete and forgotten, the other is stopped before the slot is used again.
-    assert_eq!(world.step(), "forget job.1\ncreate job.1 on n1\nremove job.2 on n2\nprepare job.2 on n2\n");
+    // The completed task of the first iteration is deleted. The other task stops before its slot is reused.
+    assert_eq!(world.step(), "delete job.1\ncreate job.1 on n1\nremove job.2 on n2\nprepare job.2 on n2\n");
     world.planner = Planner::new(&world.state);
     world.settle();
     assert_eq!(counts(&world), (2, 2, 0));
@@ -86,7 +86,7 @@ fn every_update_is_another_run() {
     world.report("job.2", TaskState::Complete);
     assert_eq!((world.step().as_str(), counts(&world)), ("", (0, 2, 2)));
     assert_eq!(world.update_status("job"), "none");
-    // Labels do it, too, and so does going back.
+    // A label change and a rollback each start an iteration too.
     world.update("job", |spec| drop(spec.labels.insert("a".into(), "b".into())));
     world.rollback("job");
     assert_eq!((world.get("job").job.map(|job| job.job_iteration.index), world.update_status("job").as_str()), (Some(3), "none"));

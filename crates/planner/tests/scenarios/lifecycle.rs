@@ -1,4 +1,4 @@
-//! Creating, scaling, removing and forgetting.
+//! Tests the creation, scaling and removal of services, and the task history.
 
 use crate::world::{World, reserve_memory};
 use swarm_types::{RestartCondition, TaskState};
@@ -17,7 +17,7 @@ fn tasks_are_born_assigned_and_spread() {
 #[test]
 fn new_slots_take_the_lowest_free_numbers() {
     let mut world = World::with_nodes(1).service("web", 3).settled();
-    // Slot 2 loses its task for good, so that its number is free.
+    // Scaling down frees the number of slot 3.
     world.update("web", |spec| spec.labels.clear());
     world.scale("web", 2);
     assert_eq!(world.step(), "remove web.3 on n1\n");
@@ -34,7 +34,7 @@ fn a_number_taken_again_waits_for_the_task_that_still_stops() {
     world.scale("web", 2);
     assert_eq!(world.step(), "prepare web.2 on n2\n");
     world.agents_work();
-    assert_eq!(world.step(), "forget web.2\nstart web.2 on n2\n");
+    assert_eq!(world.step(), "delete web.2\nstart web.2 on n2\n");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn scaling_down_takes_from_the_fullest_node_and_keeps_what_runs() {
     world.settle();
     assert_eq!(world.spread("web"), [4, 2]);
     world.scale("web", 4);
-    // The third and fourth copies on n1 go, not the highest numbers.
+    // The third and fourth replicas on n1 are removed, not the slots with the highest numbers.
     assert_eq!(world.step(), "remove web.3 on n1\nremove web.4 on n1\n");
     world.settle();
     assert_eq!(world.spread("web"), [2, 2]);
@@ -60,9 +60,9 @@ fn scaling_down_takes_waiting_tasks_first() {
     let mut world = World::with_nodes(1).service_with("web", 4, reserve_memory(3 << 30)).settled();
     assert_eq!(world.running("web"), 2);
     world.scale("web", 3);
-    assert_eq!(world.step(), "forget web.4\n");
+    assert_eq!(world.step(), "delete web.4\n");
     world.scale("web", 1);
-    assert_eq!(world.step(), "remove web.2 on n1\nforget web.3\n");
+    assert_eq!(world.step(), "remove web.2 on n1\ndelete web.3\n");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn scaling_to_none_and_back() {
     assert_eq!(world.tasks("web"), "");
     world.scale("web", 1);
     world.settle();
-    assert_eq!(world.tasks("web"), "web.1 on n1 running, wanted running\n");
+    assert_eq!(world.tasks("web"), "web.1 on n1 running, desired running\n");
 }
 
 #[test]
@@ -82,9 +82,9 @@ fn tasks_of_a_removed_service_stop_and_are_forgotten_with_its_templates() {
     world.image("web", "image:2");
     world.step();
     world.remove("web");
-    // The one that never found a node is forgotten at once.
+    // The task that never had a node is deleted at once.
     let text = world.step();
-    assert!(text.contains("remove web.1 on n1\n") && text.contains("forget web.3\n"), "{text}");
+    assert!(text.contains("remove web.1 on n1\n") && text.contains("delete web.3\n"), "{text}");
     world.settle();
     assert_eq!(world.state.task_count(), 0);
     assert_eq!(world.state.specs().count(), 0);
@@ -100,10 +100,10 @@ fn ended_tasks_are_kept_to_the_limit_with_the_running_one_counted_in() {
     assert_eq!(world.tasks("web").lines().count(), 5);
     assert_eq!(world.running("web"), 1);
     world.history_limit(2);
-    assert_eq!(world.step(), "forget web.1\nforget web.1\nforget web.1\n");
+    assert_eq!(world.step(), "delete web.1\ndelete web.1\ndelete web.1\n");
     world.history_limit(0);
-    assert_eq!(world.step(), "forget web.1\n");
-    assert_eq!(world.tasks("web"), "web.1 on n1 running, wanted running\n");
+    assert_eq!(world.step(), "delete web.1\n");
+    assert_eq!(world.tasks("web"), "web.1 on n1 running, desired running\n");
     world.history_limit(-1);
     for _ in 0..8 {
         world.report("web.1", TaskState::Failed);
@@ -131,7 +131,7 @@ fn the_last_task_of_a_slot_is_never_forgotten() {
     world.history_limit(0);
     world.report("once.1", TaskState::Complete);
     world.settle_for(10);
-    assert_eq!(world.tasks("once"), "once.1 on n1 complete, wanted shutdown\n");
+    assert_eq!(world.tasks("once"), "once.1 on n1 complete, desired shutdown\n");
 }
 
 #[test]

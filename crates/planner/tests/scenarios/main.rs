@@ -1,4 +1,4 @@
-//! Worlds in, plans out, asserted as text. Every plan is also checked to be what a full pass would decide.
+//! Runs the planner on model clusters and asserts its plans as text. Every incremental plan is also compared with a full pass.
 
 mod clocks;
 mod global;

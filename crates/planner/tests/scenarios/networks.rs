@@ -1,4 +1,4 @@
-//! Addresses: given at birth, never twice, free again when a task has ended.
+//! Tests the allocation and release of addresses and ingress ports.
 
 use crate::world::World;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
@@ -41,7 +41,7 @@ fn on(network: NetworkId) -> impl FnOnce(&mut ServiceSpec) {
     }
 }
 
-/// The addresses in use, checked to be those of the live tasks and the services, each once.
+/// Counts the allocated addresses. Asserts that each belongs to exactly one live task or service.
 fn in_use(world: &World, network: NetworkId) -> usize {
     let mut live: Vec<IpAddr> = Vec::new();
     for task in world.state.tasks().filter(|t| !t.status.state.is_terminal()) {
@@ -57,7 +57,7 @@ fn in_use(world: &World, network: NetworkId) -> usize {
 #[test]
 fn tasks_are_born_with_an_address_and_wait_when_there_is_none() {
     let mut world = World::with_nodes(2);
-    // Eight addresses: two ends, the gateway, a virtual one, four for tasks.
+    // Eight addresses: network, broadcast, gateway, one VIP and four for tasks.
     let blue = network(&mut world, "10.0.1.0/29", "10.0.1.1");
     let mut world = world.service_with("web", 6, on(blue)).settled();
     assert_eq!(world.running("web"), 4);
@@ -78,7 +78,7 @@ fn tasks_are_born_with_an_address_and_wait_when_there_is_none() {
     assert_eq!(numbers, BTreeSet::from([1, 2]));
 }
 
-/// Adds a subnet to a network that nobody is on yet.
+/// Adds a subnet to an unused network.
 fn widen(world: &mut World, network: NetworkId, cidr: &str, gateway: &str) {
     let mut wider = (**world.state.network(network).expect("is stored")).clone();
     let (subnet, gateway) = (cidr.parse().expect("a subnet"), gateway.parse().expect("an address"));
@@ -92,7 +92,7 @@ fn a_full_subnet_is_followed_by_the_next_and_all_have_both_kinds() {
     let blue = network(&mut world, "10.0.1.0/29", "10.0.1.1");
     widen(&mut world, blue, "fd00::/64", "fd00::1");
     widen(&mut world, blue, "10.0.9.0/29", "10.0.9.1");
-    // Five addresses in each IPv4 subnet, one of them virtual.
+    // Each IPv4 subnet has five addresses. One of the ten is the VIP.
     let mut world = world.service_with("web", 10, on(blue)).settled();
     assert_eq!((world.running("web"), in_use(&world, blue)), (9, 20));
     assert_eq!(world.newest("web.10").status.err, "network blue: 0 of 12 addresses free");
@@ -137,13 +137,13 @@ fn a_task_that_waits_for_one_network_takes_nothing_of_another() {
         let target = |id: NetworkId| NetworkAttachmentConfig { target: id.to_string(), ..NetworkAttachmentConfig::default() };
         spec.task_template.networks = vec![target(blue), target(full)];
     };
-    // Five addresses each: three tasks and two virtual ones take up the second network.
+    // Each network has five addresses. Three tasks and two VIPs fill the second one.
     let world = world.service_with("taker", 3, on(full)).settled();
     let world = world.service_with("a-waits", 3, on_both).settled();
     assert_eq!(world.running("a-waits"), 0);
     let mut world = world.service_with("db", 3, on(blue)).settled();
-    assert_eq!(world.running("db"), 3, "what waits elsewhere keeps no address from others");
-    assert_eq!(world.step(), "", "nothing is planned for what goes on waiting");
+    assert_eq!(world.running("db"), 3, "a pending task holds no partial allocation");
+    assert_eq!(world.step(), "", "pending tasks cause no further changes");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn churn_loses_no_address_and_gives_none_twice() {
 #[test]
 fn what_a_removed_node_may_still_use_is_given_last() {
     let mut world = World::with_nodes(3);
-    // Of fourteen addresses one is the gateway, one virtual.
+    // The gateway and the VIP use two of the fourteen addresses.
     let blue = network(&mut world, "10.0.1.0/28", "10.0.1.1");
     let mut world = world.service_with("web", 3, on(blue)).settled();
     let addresses = |world: &World, slot: &str| world.newest(slot).attachments[0].addresses.clone();
@@ -185,7 +185,7 @@ fn what_a_removed_node_may_still_use_is_given_last() {
     world.settle();
     assert_eq!((world.running("web"), in_use(&world, blue)), (3, 4));
     assert_ne!(addresses(&world, &slot), lost);
-    // All addresses have their turn more than once.
+    // The cursor wraps around the subnet.
     for round in 0..8 {
         world.image("web", &format!("image:{round}"));
         world.settle_for(10);
@@ -193,7 +193,7 @@ fn what_a_removed_node_may_still_use_is_given_last() {
     }
     world.scale("web", 12);
     world.settle();
-    assert_eq!((world.running("web"), in_use(&world, blue)), (12, 13), "it is better than none");
+    assert_eq!((world.running("web"), in_use(&world, blue)), (12, 13), "the quarantined address is the last resort");
 }
 
 fn meshed(port: u32) -> EndpointSpec {
@@ -201,7 +201,6 @@ fn meshed(port: u32) -> EndpointSpec {
     EndpointSpec { mode: None, ports: vec![port] }
 }
 
-/// A world with a routing mesh.
 fn with_ingress(nodes: usize) -> World {
     let mut world = World::with_nodes(nodes);
     let id = network(&mut world, "10.0.0.0/24", "10.0.0.1");
@@ -265,7 +264,7 @@ fn no_rollback_goes_to_a_network_that_is_gone() {
     world.update("web", |spec| spec.task_template.networks.clear());
     world.settle();
     let network = world.state.network(blue).expect("is there");
-    let (_, changes) = swarm_planner::remove_network(&world.state, network, world.now).expect("nobody is on it");
+    let (_, changes) = swarm_planner::remove_network(&world.state, network, world.now).expect("the network is unused");
     world.commit(Actor::Operator, changes);
     world.report("web.1", TaskState::Failed);
     world.settle_for(6);

@@ -1,4 +1,4 @@
-//! Nodes that come, go, and change.
+//! Tests how tasks react when nodes are drained, lost, removed or changed.
 
 use crate::world::{GIB, World, constrain, reserve_memory};
 use swarm_types::{Availability, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig, UpdateOrder};
@@ -15,12 +15,11 @@ fn draining_prepares_a_replacement_before_the_old_task_stops() {
     world.agents_work();
     assert_eq!(world.step(), "start web.2 on n1\n");
     world.settle();
-    assert_eq!(world.tasks("web").lines().nth(1), Some("web.2 on n2 shutdown, wanted shutdown"));
+    assert_eq!(world.tasks("web").lines().nth(1), Some("web.2 on n2 shutdown, desired shutdown"));
     world.activate("n2");
     assert_eq!(world.step(), "", "nothing moves back");
 }
 
-/// A service whose tasks are replaced start-first.
 fn start_first(spec: &mut ServiceSpec) {
     let order = Some(UpdateOrder::StartFirst);
     spec.update_config = Some(UpdateConfig { parallelism: 1, order, ..UpdateConfig::default() });
@@ -36,7 +35,7 @@ fn draining_goes_by_the_order_and_the_parallelism_of_updates() {
     assert_eq!(world.step(), "stop web.1 on n1\nsupersede web.3\ncreate web.3 on n2\n");
     world.settle();
     assert_eq!(world.spread("web"), [0, 4]);
-    assert_eq!(world.update_status("web"), "none", "that is no update");
+    assert_eq!(world.update_status("web"), "none", "a drain is not an update");
 }
 
 #[test]
@@ -46,7 +45,7 @@ fn a_drained_node_is_emptied_even_if_there_is_no_other() {
         world.drain("n1");
         world.settle();
         assert_eq!(world.running("web"), 0);
-        assert_eq!(world.tasks("web").matches("shutdown, wanted shutdown").count(), 3);
+        assert_eq!(world.tasks("web").matches("shutdown, desired shutdown").count(), 3);
         world.activate("n1");
         world.settle();
         assert_eq!(world.running("web"), 3);
@@ -124,11 +123,11 @@ fn a_dead_node_is_not_waited_for() {
     assert_eq!(world.step(), "stop web.3 on n3\ncreate web.3 on n1\n");
     world.settle();
     assert_eq!(world.running("web"), 3);
-    // The node is back with its old task, which is told to stop and then only history.
+    // The node returns with its old task, which stops and becomes history.
     world.node_state("n3", NodeState::Ready);
     world.settle();
     assert_eq!(world.spread("web"), [2, 1, 0]);
-    assert!(world.tasks("web").contains("web.3 on n3 shutdown, wanted shutdown\n"));
+    assert!(world.tasks("web").contains("web.3 on n3 shutdown, desired shutdown\n"));
 }
 
 #[test]
@@ -174,7 +173,7 @@ fn a_removed_nodes_tasks_are_orphaned_and_replaced() {
     world.down("n2");
     world.remove_node("n2");
     assert_eq!(world.step(), "stop web.2 on n2\ncreate web.2 on n1\n");
-    assert!(world.tasks("web").contains("web.2 on n2 orphaned, wanted shutdown\n"));
+    assert!(world.tasks("web").contains("web.2 on n2 orphaned, desired shutdown\n"));
     let orphan = world.state.tasks().find(|t| t.status.state == TaskState::Orphaned).expect("there is one");
     assert_eq!(orphan.status.message, "Task belonged to a node that has been deleted");
 }
@@ -220,13 +219,13 @@ fn after_a_day_the_tasks_of_a_dead_node_are_given_up() {
     world.advance(1);
     assert_eq!(world.step(), "orphan web.2 on n2: node has been down for 24 hours\n");
     assert_eq!(world.step(), "");
-    // A service's tasks on a dead node are forgotten only then.
+    // The tasks of a removed service on a down node are also deleted only after a day.
     let mut world = World::with_nodes(1).service("web", 1).settled();
     world.remove("web");
     world.step();
     world.down("n1");
     world.settle();
-    assert_eq!(world.tasks("web"), "web.1 on n1 running, wanted remove\n");
+    assert_eq!(world.tasks("web"), "web.1 on n1 running, desired remove\n");
     world.advance(24 * 3600);
     world.settle();
     assert_eq!(world.state.task_count(), 0);
@@ -270,7 +269,7 @@ fn a_node_that_loses_a_label_loses_the_tasks_that_ask_for_it() {
     world.label("n2", "ssd", "yes");
     world.label("n3", "ssd", "yes");
     world.settle();
-    assert_eq!(world.tasks("web"), "web.1 on n2 running, wanted running\n");
+    assert_eq!(world.tasks("web"), "web.1 on n2 running, desired running\n");
     world.label("n2", "ssd", "no");
     assert_eq!(world.step(), "reject web.1 on n2: assigned node no longer meets constraints\nprepare web.1 on n3\n");
     let rejected = world.state.tasks().find(|t| t.status.state == TaskState::Rejected).expect("there is one");

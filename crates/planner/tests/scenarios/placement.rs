@@ -1,4 +1,4 @@
-//! Which nodes tasks go to, and why not to others.
+//! Tests the scheduler's filters, ranking and spread preferences.
 
 use crate::world::{GIB, World, constrain, host_port, reserve_memory};
 use swarm_types::*;
@@ -17,7 +17,7 @@ fn reservations_are_what_counts() {
     assert_eq!(world.spread("web"), [2, 2]);
     assert_eq!(world.newest("web.5").status.err, "no suitable node (insufficient resources on 2 nodes)");
     assert_eq!(world.newest("web.5").status.message, "pending task scheduling");
-    // Room is used as soon as there is some.
+    // A pending task uses new capacity at once.
     world.scale("web", 4);
     world.settle();
     world.update("web", |spec| {
@@ -72,7 +72,7 @@ fn nothing_is_stopped_for_a_task_that_has_no_room_even_then() {
     assert_eq!(world.step(), format!("supersede web.1\nprepare web.1: {refused}\nservice web: update in progress\n"));
     world.settle_for(10);
     assert_eq!((world.running("web"), world.newest("web.1").status.err.as_str()), (1, refused));
-    // The task makes way as soon as that is enough: when the other service has given back its share.
+    // The old task stops once that frees enough memory, which is after the other service has released its share.
     world.scale("other", 0);
     assert_eq!(world.step(), "remove other.1 on n1\n");
     world.agents_work();
@@ -130,7 +130,7 @@ fn services_that_exchange_host_ports_make_way_for_each_other() {
             world.service_with("blue", 1, only_port(80)).service_with("green", 1, only_port(8080))
         };
         let mut world = world.service_with("big", 1, reserve_memory(GIB)).settled();
-        // An update that finds no room anyway is no obstacle.
+        // An update that can never be scheduled does not block the swap.
         world.update("big", reserve_memory(100 * GIB));
         world.update("blue", only_port(8080));
         world.settle_for(20);
@@ -172,7 +172,7 @@ fn nothing_is_stopped_for_an_exchange_that_leaves_one_without_room() {
     }
     world.settle_for(10);
     assert_eq!(["blue", "green", "red"].map(|name| world.running(name)), [1, 1, 1]);
-    // Once the third gives up its wish, the others go on.
+    // The swap proceeds once the third service returns to its old port.
     world.update("red", only_port(9000));
     world.settle_for(10);
     assert_eq!(["blue", "green", "red"].map(|name| world.update_status(name)), ["completed: update completed"; 3]);
@@ -280,7 +280,7 @@ fn generic_resources_are_handed_out() {
     assert_eq!(world.newest("train.2").status.err, "no suitable node (insufficient resources on 2 nodes)");
     world.report("train.1", TaskState::Failed);
     world.step();
-    // What an ended task gives back is there for the next, lower slots first.
+    // The resources of an ended task go to the lowest pending slot.
     assert_eq!(world.newest("train.1").generic_resources, [gpu("a"), gpu("b")]);
     world.scale("train", 1);
     world.settle_for(6);
@@ -321,7 +321,7 @@ fn preferences_share_tasks_out_over_label_values_first() {
     }
     let mut world = world.service_with("web", 9, spread_over(&["node.labels.zone"])).settled();
     assert_eq!(world.spread("web"), [3, 1, 1, 1, 3]);
-    // What a branch cannot take goes to the others.
+    // The share of an unavailable branch goes to the other branches.
     world.availability("n1", Availability::Pause);
     world.scale("web", 15);
     world.settle();

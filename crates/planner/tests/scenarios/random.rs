@@ -1,5 +1,4 @@
-//! Random worlds: whatever happens, no node is given too much, the incremental plan is the full one, and once everything is
-//! well again, everything runs.
+//! Checks properties under random events: no node is overcommitted, incremental plans equal full plans, and a healed cluster converges.
 
 use crate::world::{GIB, World, constrain, host_port, restart};
 use proptest::{prelude::*, test_runner::RngSeed};
@@ -11,7 +10,7 @@ use std::{
 use swarm_state::Task;
 use swarm_types::*;
 
-/// Something that happens. The numbers are taken modulo what there is.
+/// The numbers select from the existing objects, modulo their count.
 #[derive(Debug, Clone, Copy)]
 enum Event {
     AddService(u8, u8),
@@ -58,10 +57,9 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A world to which things happen.
 struct Chaos {
     world: World,
-    /// Nodes that shrank: they may hold too much until what has to leave has left.
+    /// The nodes that shrank. They may be overcommitted until their evicted tasks have stopped.
     shrunk: BTreeSet<NodeId>,
     nodes: usize,
     services: usize,
@@ -202,7 +200,7 @@ impl Chaos {
         self.world.commit(Actor::Agent, recorded.changes);
     }
 
-    /// Some tasks do what is asked of them.
+    /// Moves the tasks that the bit mask selects to their desired state.
     fn work(&mut self, which: u8) {
         for (index, task) in self.on_nodes().into_iter().enumerate() {
             if which >> (index % 8) & 1 == 1 {
@@ -218,7 +216,7 @@ impl Chaos {
         }
     }
 
-    /// What must hold at every moment.
+    /// Asserts the invariants that hold after every event.
     fn check(&self) {
         let mut memory: BTreeMap<NodeId, i64> = BTreeMap::new();
         let mut ports: BTreeSet<(NodeId, u32)> = BTreeSet::new();
@@ -243,7 +241,7 @@ impl Chaos {
         }
     }
 
-    /// Everything is well again: every node is there and has room, and tasks only do what is asked of them.
+    /// Gives every node the state `ready` and enough capacity, and lets all tasks reach their desired state.
     fn heal(&mut self) {
         for name in self.node_names() {
             self.world.edit_node(&name, |node| {
@@ -256,7 +254,7 @@ impl Chaos {
             self.world.label(&name, "zone", ["a", "b"][index % 2]);
         }
         for name in self.service_names() {
-            // A paused update stays as it is; and what cannot be anywhere cannot converge.
+            // A paused update needs a new one, and an unschedulable spec cannot converge.
             self.world.update(&name, |spec| {
                 spec.task_template.force_update += 1;
                 spec.endpoint_spec = None;
@@ -269,7 +267,7 @@ impl Chaos {
             self.world.settle();
             self.check();
         }
-        // The looks for tasks that do not get to run in time are over then.
+        // All progress deadlines expire within this time.
         self.world.advance(1300);
         self.world.settle();
     }
@@ -293,7 +291,7 @@ impl Chaos {
         }
         let planned = self.world.plan();
         assert_eq!(planned.text(), "");
-        // Timers that lost their reason may be left, but none that keeps it busy.
+        // Stale timers may remain, but none that fires soon.
         assert!(planned.plan.next_pass_in.is_none_or(|d| d > Duration::from_secs(3600)), "{:?}", planned.plan.next_pass_in);
         let in_use: BTreeSet<SpecId> = self.world.state.tasks().map(|t| t.spec).collect();
         for spec in self.world.state.specs() {
@@ -305,7 +303,6 @@ impl Chaos {
     }
 }
 
-/// One of many ways to change a service.
 fn change_spec(spec: &mut ServiceSpec, kind: u8) {
     let update = |spec: &mut ServiceSpec, edit: &dyn Fn(&mut UpdateConfig)| {
         edit(spec.update_config.get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() }));
@@ -335,8 +332,8 @@ fn change_spec(spec: &mut ServiceSpec, kind: u8) {
     }
 }
 
-/// So many cases, and the same ones each time: a change is judged by what it does and not by luck, and who sees a failure can see it
-/// again. With `PROPTEST_CASES` as many as that says, and others each time: a longer search for what these do not meet.
+/// Runs `count` cases with a fixed seed, so that results are reproducible. `PROPTEST_CASES` sets another count and a random seed, for a
+/// longer search.
 fn cases(count: u32) -> ProptestConfig {
     let config = ProptestConfig { failure_persistence: None, max_shrink_iters: 4000, ..ProptestConfig::default() };
     match std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()) {
@@ -360,7 +357,7 @@ proptest! {
     }
 }
 
-/// A step of an orderly life: updates and drains, and tasks that do what is asked at their own pace.
+/// A step without failures: an update, a drain, scaling, or progress of some tasks.
 #[derive(Debug, Clone, Copy)]
 enum Orderly {
     Update,
@@ -409,7 +406,7 @@ proptest! {
                     chaos.world.scale("web", replicas);
                 }
                 Orderly::Drain(which) => {
-                    // One at a time; the one before is back.
+                    // Only one node is drained at a time.
                     for name in ["n1", "n2", "n3", "n4"] {
                         chaos.world.activate(name);
                     }
@@ -431,7 +428,7 @@ proptest! {
             let allowed = if start_first { 0 } else { parallelism };
             prop_assert!(down <= allowed, "{down} slots are down on purpose:\n{}{log}", chaos.world.tasks("web"));
         }
-        // A drained node is emptied, whatever else went on.
+        // Every drained node ends up empty.
         chaos.world.settle_for(20);
         for node in chaos.world.state.nodes().filter(|n| n.api.spec.availability == Availability::Drain) {
             let left = chaos.world.state.tasks_of_node(node.api.id).filter(|t| !t.status.state.is_terminal()).count();
@@ -462,7 +459,7 @@ proptest! {
         let mut world = if is_global { world.global_with("web", configure) } else { world.service_with("web", 4, configure) }.settled();
         world.image("web", "image:2");
         let mut chaos = Chaos { world, shrunk: BTreeSet::new(), nodes: 3, services: 1 };
-        // Each new task ends badly, never gets anywhere, or works, as its fate has it; whatever is in the leader's memory is lost.
+        // Each new task fails, hangs or runs according to `outcomes`. The planner loses its cache regularly.
         let mut order_of_birth: Vec<TaskId> = Vec::new();
         for round in 0..200 {
             chaos.world.step();

@@ -1,4 +1,4 @@
-//! Ended tasks and their replacements.
+//! Tests restart policies and task status reports.
 
 use crate::world::{World, restart};
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn a_failed_task_is_replaced_after_five_seconds_by_one_that_is_prepared_at_once(
     assert_eq!(planned.text(), "stop web.1 on n1\nprepare web.1 on n1\n");
     world.step();
     world.agents_work();
-    assert_eq!(world.tasks("web").lines().nth(1), Some("web.1 on n1 ready, wanted ready"));
+    assert_eq!(world.tasks("web").lines().nth(1), Some("web.1 on n1 ready, desired ready"));
     assert_eq!(world.plan().plan.next_pass_in, Some(FIVE_SECONDS));
     world.advance(4);
     assert_eq!(world.step(), "");
@@ -65,7 +65,7 @@ fn a_task_that_cannot_be_prepared_is_tried_again_every_five_seconds_and_not_fast
     world.step();
     world.report("web.1", TaskState::Rejected);
     assert_eq!(world.step(), "stop web.1 on n1\nprepare web.1 on n1\n");
-    // It fails again at once, long before it was to start.
+    // The replacement fails during its restart delay.
     world.advance(1);
     world.report("web.1", TaskState::Rejected);
     assert_eq!(world.step(), "");
@@ -137,7 +137,7 @@ fn a_replacement_may_go_to_another_node() {
     world.scale("web", 1);
     world.settle();
     let mut world = world.service("other", 1).settled();
-    // n1 has web.1, n2 has other.1: n3 has least.
+    // n1 runs web.1 and n2 runs other.1, so n3 has the lowest load.
     world.report("web.1", TaskState::Failed);
     let text = world.step();
     assert!(text.starts_with("stop web.1 on n1\nprepare web.1 on n"), "{text}");
@@ -148,7 +148,7 @@ fn a_replacement_may_go_to_another_node() {
 fn a_node_where_a_service_fails_again_and_again_is_tried_last() {
     let policy = restart(RestartCondition::Any, Duration::ZERO, 0);
     let mut world = World::with_nodes(2).service("filler", 2).service_with("web", 1, policy).settled();
-    // The filler on n2 goes, so that n2 is the emptier node and web goes there.
+    // Removing the filler from n2 lowers its load, so web moves there.
     world.scale("filler", 1);
     world.settle();
     world.report("web.1", TaskState::Failed);
@@ -161,7 +161,7 @@ fn a_node_where_a_service_fails_again_and_again_is_tried_last() {
         world.settle();
     }
     assert_eq!(world.spread("web"), [1, 0]);
-    // Another version starts with a clean record.
+    // A new template starts with an empty failure history.
     world.image("web", "image:2");
     world.settle_for(10);
     assert_eq!(world.spread("web"), [0, 1]);
@@ -185,12 +185,12 @@ fn reports_from_the_past_or_from_strangers_change_nothing() {
     assert_eq!(refused, [(task.id, backward), (stranger, ReportError::Unknown)]);
     let recorded = record_statuses(&world.state, other, &[(task.id, status(TaskState::Failed))], world.now);
     assert_eq!(recorded.refused, [(task.id, ReportError::ForeignTask)]);
-    // The same report twice is one change; the last of several counts.
+    // The last report of a task wins, and an unchanged status causes no change.
     let reports = [(task.id, status(TaskState::Complete)), (task.id, task.status.clone())];
     assert_eq!(record_statuses(&world.state, own, &reports, world.now), swarm_planner::Recorded::default());
     world.remove_node("n1");
     let recorded = record_statuses(&world.state, own, &[(task.id, status(TaskState::Failed))], world.now);
-    assert_eq!(recorded.refused.len(), 1, "what the managers gave up stays given up");
+    assert_eq!(recorded.refused.len(), 1, "an orphaned task stays orphaned");
 }
 
 #[test]
@@ -211,6 +211,6 @@ fn a_report_of_any_size_is_stored_small() {
     };
     let recorded = record_statuses(&world.state, world.node_id("n1"), &[(task.id, status)], world.now);
     let [Change::Put { object: Object::Task(stored), .. }] = &recorded.changes[..] else { panic!("{recorded:?}") };
-    let bytes = serde_json::to_vec(&stored.status).expect("has a form").len();
+    let bytes = serde_json::to_vec(&stored.status).expect("serializes").len();
     assert!(bytes < 4 * STATUS_TEXT_BYTES_MAX, "{bytes} bytes");
 }

@@ -1,4 +1,4 @@
-//! Counts that lists of services show, and commands without a plan.
+//! Tests the task counts of services and the API commands.
 
 use crate::world::{World, reserve_memory};
 use swarm_planner::{remove_node, rollback_service, service_status, update_service};
@@ -39,7 +39,7 @@ fn a_new_template_is_stored_only_when_tasks_would_differ() {
     assert!(!touches_template(&update_service(&service, spec.clone(), world.now, &mut ids)));
     spec.task_template.force_update = 1;
     assert!(touches_template(&update_service(&service, spec, world.now, &mut ids)));
-    // Going back by an update finds the previous template again.
+    // An update back to the previous spec reuses its template.
     let first = service.current.template;
     world.image("web", "image:2");
     world.image("web", "image:1");
@@ -57,18 +57,18 @@ fn a_rollback_needs_a_previous_spec() {
 #[test]
 fn a_removed_node_is_remembered_as_long_as_its_certificate_could_be_shown() {
     let mut world = World::with_nodes(2);
-    world.history_limit(5); // Makes the cluster object.
+    world.history_limit(5); // Creates the cluster object.
     world.edit_node("n1", |n| n.certificate_until = swarm_types::Timestamp::from_nanos(1_700_000_100_000_000_000));
     let (n1, n2) = (world.node_id("n1"), world.node_id("n2"));
     world.remove_node("n1");
     world.remove_node("n2");
-    let removed = &world.state.cluster().expect("made above").removed_nodes;
+    let removed = &world.state.cluster().expect("the cluster exists").removed_nodes;
     assert_eq!(removed[&n1].to_string(), "2023-11-21T22:15:00Z");
     assert_eq!(removed[&n2].since(world.now).as_secs(), 97 * 24 * 3600);
     world.advance(8 * 24 * 3600);
     world.add_node("n3");
     world.remove_node("n3");
-    let removed = &world.state.cluster().expect("made above").removed_nodes;
+    let removed = &world.state.cluster().expect("the cluster exists").removed_nodes;
     assert!(!removed.contains_key(&n1) && removed.contains_key(&n2));
     assert_eq!(remove_node(&world.state, n1, world.now), []);
 }

@@ -1,4 +1,4 @@
-//! Updates and rollbacks.
+//! Tests rolling updates and rollbacks.
 
 use crate::world::{World, constrain, host_port, restart};
 use std::{sync::Arc, time::Duration};
@@ -13,7 +13,7 @@ fn seconds(seconds: i64) -> Nanos {
     seconds * 1_000_000_000
 }
 
-/// How many of the wanted tasks have the service's present image.
+/// Counts the desired tasks that have the service's current template.
 fn updated(world: &World, service: &str) -> usize {
     let current = world.get(service).current.template;
     let tasks = world.state.tasks_of_service(world.get(service).id);
@@ -25,7 +25,7 @@ fn slots_are_replaced_one_after_the_other() {
     let mut world = World::with_nodes(3).service("web", 3).settled();
     world.image("web", "image:2");
     assert_eq!(world.update_status("web"), "none");
-    // The old task runs until the new one has its image and its container, and that starts when the old one has ended.
+    // The old task runs until the new one is ready. The new task starts when the old one has ended.
     assert_eq!(world.step(), "supersede web.1\nprepare web.1 on n1\nservice web: update in progress\n");
     assert_eq!(world.step(), "");
     assert_eq!(world.running("web"), 3);
@@ -41,7 +41,7 @@ fn slots_are_replaced_one_after_the_other() {
     world.settle();
     assert_eq!(updated(&world, "web"), 3);
     assert_eq!(world.spread("web"), [1, 1, 1]);
-    // The last task is watched before the update counts as done.
+    // The update completes only after the last task's monitor period.
     assert_eq!(world.update_status("web"), "updating: update in progress");
     assert_eq!(world.plan().plan.next_pass_in, Some(Duration::from_secs(5)));
     world.advance(5);
@@ -76,7 +76,7 @@ fn between_two_slots_a_worker_rests() {
     assert_eq!(updated(&world, "web"), 2);
     world.settle_for(1);
     assert_eq!(updated(&world, "web"), 4);
-    // With a delay as long as the monitor the last watch outlasts the delay.
+    // The monitor period is extended to outlast the delay.
     world.settle_for(10);
     assert_eq!(world.update_status("web"), "updating: update in progress");
     world.settle_for(1);
@@ -107,7 +107,7 @@ fn start_first_keeps_the_old_task_when_the_new_one_fails() {
     let text = world.step();
     assert!(text.ends_with(&format!("service web: update paused due to failure or early termination of task {task}\n")), "{text}");
     assert_eq!(world.running("web"), 2);
-    // Going back by hand finds the old task as it was, and it is there to stay.
+    // A manual rollback keeps the old task.
     world.rollback("web");
     world.settle_for(6);
     assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
@@ -133,12 +133,11 @@ fn what_is_no_change_of_the_tasks_touches_none() {
         spec.labels.insert("team".into(), "a".into());
         spec.update_config = Some(UpdateConfig::default());
         spec.rollback_config = Some(UpdateConfig::default());
-        // Saying the default aloud is none either.
+        // An explicit default is not a change.
         spec.endpoint_spec = Some(EndpointSpec::default());
     });
     assert_eq!(world.step(), "");
-    // Nor is saying all of them, as docker-py does with whatever it changes, nor are the privileges without any that Docker's client
-    // gives the services of its stacks.
+    // docker-py sends all defaults with every update, and the docker CLI sends empty privileges for stacks. Neither is a change.
     world.update("web", |spec| {
         *spec = swarm_planner::insert_defaults(spec);
         spec.task_template.container_spec.as_mut().expect("has a container").privileges = Some(Privileges::default());
@@ -148,7 +147,7 @@ fn what_is_no_change_of_the_tasks_touches_none() {
     world.scale("web", 3);
     world.settle_for(10);
     assert_eq!(world.update_status("web"), "none");
-    // New tasks have the new labels, though old ones stay.
+    // New tasks get the new labels, and the old tasks keep running.
     let task = world.newest("web.3");
     assert_eq!(world.state.spec(task.spec).expect("stored").service_labels["team"], "a");
     world.update("web", |spec| spec.task_template.force_update = 1);
@@ -165,7 +164,7 @@ fn a_new_placement_moves_only_what_does_not_fit_it() {
     world.settle_for(10);
     assert_eq!(world.spread("web"), [2, 1, 0]);
     assert_eq!(updated(&world, "web"), 1);
-    // Tasks that stayed are held to what they were made with; what only the new placement forbids is moved as an update.
+    // A task that violates only the new constraints is moved by an update, not rejected.
     world.label("n2", "old", "yes");
     assert_eq!(world.step(), "supersede web.2\nprepare web.2 on n1\nservice web: update in progress\n");
 }
@@ -176,7 +175,7 @@ fn a_published_port_is_part_of_the_tasks() {
     world.update("web", host_port(80));
     assert!(world.step().starts_with("supersede web.1\nprepare web.1 on n1\n"));
     world.settle_for(6);
-    // The next task needs the port that the old one has: that has to go first.
+    // The new task needs the old task's port, so the old task must stop first.
     world.image("web", "image:2");
     let refused = "prepare web.1: no suitable node (host-mode port already in use on 1 node)";
     assert_eq!(world.step(), format!("supersede web.1\n{refused}\nservice web: update in progress\n"));
@@ -199,7 +198,7 @@ fn too_many_failures_pause_the_update_by_default() {
     world.settle_for(20);
     assert_eq!(world.update_status("web"), format!("paused: {message}"));
     assert_eq!(updated(&world, "web"), 1, "other slots are left alone, the failed one is tried again");
-    // The next update goes on, with the slot that does not run anyway first.
+    // The next update starts with the slot that has no running task.
     world.report("web.1", TaskState::Failed);
     world.step();
     world.image("web", "image:3");
@@ -275,7 +274,7 @@ fn a_slot_whose_new_task_failed_first_is_still_down_on_purpose_afterwards() {
     let mut world = World::with_nodes(1).service_with("web", 3, tolerant).settled();
     world.image("web", "image:2");
     world.step();
-    // The image cannot be had at first; the old task runs on.
+    // The first pull fails, and the old task keeps running.
     world.report("web.1", TaskState::Rejected);
     world.step();
     world.agents_work();
@@ -300,7 +299,7 @@ fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
     let text = world.step();
     let message = format!("update rolled back due to failure or early termination of task {task}");
     assert_eq!(text, format!("keep web.1\nstop web.1 on n1\nservice web: {message}\n"));
-    assert_eq!(world.running("web"), 3, "the image could not be had, so nothing was stopped");
+    assert_eq!(world.running("web"), 3, "the pull failed, so nothing was stopped");
     assert_eq!(world.get("web").previous, None);
     world.settle_for(12);
     assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
@@ -376,7 +375,7 @@ fn the_action_rollback_without_a_previous_spec_pauses() {
     world.report("web.1", TaskState::Failed);
     world.settle_for(10);
     assert!(world.update_status("web").starts_with("rollback_completed"));
-    // A node's label makes a task dirty without an update, and there is nothing to go back to.
+    // The rollback has consumed the previous spec. A new constraint starts another update.
     world.update("web", constrain(&["node.hostname!=n1"]));
     world.step();
     assert!(world.update_status("web").starts_with("updating"));
@@ -417,7 +416,7 @@ fn a_second_update_takes_over_from_the_first() {
     world.agents_work();
     world.step();
     world.image("web", "image:3");
-    // Slot 1 does not run: it is the first again, and nothing else stops meanwhile.
+    // Slot 1 has no running task, so it goes first again. No other task stops meanwhile.
     let text = world.step();
     assert!(text.starts_with("stop web.1 on n1\nprepare web.1 on n1\n"), "{text}");
     assert_eq!(world.running("web"), 2);
@@ -461,7 +460,7 @@ fn an_exhausted_slot_is_updated_too() {
     }
     assert_eq!(world.running("web"), 1);
     world.image("web", "image:2");
-    assert!(world.step().contains("create web.1 on n1\n"), "what does not run goes first");
+    assert!(world.step().contains("create web.1 on n1\n"), "the slot without a running task goes first");
     world.settle_for(6);
     assert_eq!(world.running("web"), 2);
 }
@@ -496,14 +495,14 @@ fn a_task_that_cannot_start_does_not_hang_the_update() {
     let (world, late) = stuck(FailureAction::Pause);
     let why = "it is pending: no suitable node (scheduling constraints not satisfied on 2 nodes)";
     assert_eq!(world.update_status("web"), format!("paused: update paused because task {late} did not run within 610 s; {why}"));
-    assert_eq!(world.running("web"), 2, "nothing is stopped for a task that has no place anyway");
+    assert_eq!(world.running("web"), 2, "nothing is stopped for an unschedulable task");
 
     let (world, late) = stuck(FailureAction::Rollback);
     assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
     assert!(world.state.task(late).is_none_or(|t| t.desired_state > TaskState::Running));
     assert_eq!((world.running("web"), updated(&world, "web")), (2, 2));
 
-    // Failures do not count, but the other slots do not wait for ever either; and what could not be replaced stays.
+    // With `continue`, the other slots proceed after the deadline. The tasks that could not be replaced keep running.
     let (mut world, _) = stuck(FailureAction::Continue);
     assert_eq!(updated(&world, "web"), 2);
     world.settle_for(620);

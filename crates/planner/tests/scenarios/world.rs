@@ -1,18 +1,18 @@
-//! A small world to plan in: a state, agents that do as they are told, and a clock that only moves when asked.
+//! Models a cluster for the planner: a state, agents that follow their assignments, and a manual clock.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{Plan, Planner, new_service, record_statuses, remove_node, remove_service, rollback_service, update_service};
 use swarm_state::{Applied, Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
 
-/// Ids in a row, so that the same steps always give the same plan.
+/// Generates deterministic ids, so that the same steps always give the same plan.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ids(pub(crate) u64);
 
 impl IdSource for Ids {
     fn random(&mut self) -> [u8; 16] {
         self.0 += 1;
-        // Spread over the whole range, so that the order of ids says nothing about the order of creation.
+        // Scatters the ids, so that their order is independent of the order of creation.
         let high = self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&high.to_be_bytes());
@@ -21,26 +21,23 @@ impl IdSource for Ids {
     }
 }
 
-/// Everything a test needs.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) planner: Planner,
     pub(crate) now: Timestamp,
-    /// Since when the present leader leads.
     pub(crate) led_since: Timestamp,
     pub(crate) ids: Ids,
     names: BTreeMap<NodeId, String>,
 }
 
-/// A plan in words.
 pub(crate) struct Planned {
     pub(crate) plan: Plan,
     text: String,
 }
 
 impl Planned {
-    /// One line per change, in order.
+    /// Returns one line per change, in order.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
@@ -49,7 +46,7 @@ impl Planned {
 pub(crate) const GIB: i64 = 1 << 30;
 
 impl World {
-    /// Nodes n1, n2 …, ready, with 4 cores and 8 GiB each.
+    /// Creates the ready nodes n1, n2 … with 4 CPUs and 8 GiB each.
     pub(crate) fn with_nodes(count: usize) -> Self {
         let state = State::default();
         let planner = Planner::new(&state);
@@ -67,7 +64,7 @@ impl World {
         world
     }
 
-    /// Adds a node whose id orders as its number does.
+    /// Adds a node whose id sorts by its number.
     pub(crate) fn add_node(&mut self, name: &str) -> NodeId {
         let number: u128 = name.trim_start_matches('n').parse().expect("nodes are called n1, n2 …");
         let id = NodeId::from_random((number << 64).to_be_bytes());
@@ -77,24 +74,22 @@ impl World {
         id
     }
 
-    /// A replicated service.
+    /// Adds a replicated service.
     pub(crate) fn service(self, name: &str, replicas: u64) -> Self {
         self.service_with(name, replicas, |_| {})
     }
 
-    /// A replicated service with more to say.
     pub(crate) fn service_with(mut self, name: &str, replicas: u64, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
         let mode = ServiceMode { replicated: Some(ReplicatedService { replicas: Some(replicas) }), ..ServiceMode::default() };
         self.add_service(name, mode, edit);
         self
     }
 
-    /// A global service.
+    /// Adds a global service.
     pub(crate) fn global(self, name: &str) -> Self {
         self.global_with(name, |_| {})
     }
 
-    /// A global service with more to say.
     pub(crate) fn global_with(mut self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
         self.add_service(name, ServiceMode { global: Some(GlobalService {}), ..ServiceMode::default() }, edit);
         self
@@ -116,13 +111,12 @@ impl World {
         id
     }
 
-    /// Everything runs as wanted.
     pub(crate) fn settled(mut self) -> Self {
         self.settle();
         self
     }
 
-    /// Plans and lets the agents work until nothing more happens without the clock.
+    /// Runs the planner and the agents until nothing changes, without advancing the clock.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100 {
             let planned = self.step();
@@ -133,7 +127,7 @@ impl World {
         panic!("the world does not settle:\n{}", self.step());
     }
 
-    /// Settles again and again while time passes.
+    /// Advances the clock second by second and settles after each step.
     pub(crate) fn settle_for(&mut self, seconds: u64) {
         self.settle();
         for _ in 0..seconds {
@@ -146,12 +140,11 @@ impl World {
         self.now = self.now.after(Duration::from_secs(seconds));
     }
 
-    /// The clock was ahead by so much, and is set right.
     pub(crate) fn set_clock_back(&mut self, seconds: i64) {
         self.now = Timestamp::from_nanos(self.now.as_nanos() - seconds * 1_000_000_000);
     }
 
-    /// What the next pass decides; checked to be what a full pass decides.
+    /// Returns the next plan, and asserts that a full pass returns the same.
     pub(crate) fn plan(&mut self) -> Planned {
         let full = Planner::new(&self.state).leading_since(self.led_since).plan(&self.state, self.now, &mut self.ids.clone());
         let plan = self.planner.plan(&self.state, self.now, &mut self.ids.clone());
@@ -163,11 +156,11 @@ impl World {
         Planned { plan, text }
     }
 
-    /// Plans and applies.
+    /// Plans, applies the plan and returns its text.
     pub(crate) fn step(&mut self) -> String {
         let Planned { plan, text } = self.plan();
         if !plan.changes.is_empty() {
-            // The ids that the plan used are used up.
+            // Skips the ids that the plan used.
             self.ids.0 += plan.changes.len() as u64;
             self.commit(Actor::Planner, plan.changes);
         }
@@ -187,7 +180,7 @@ impl World {
         applied
     }
 
-    /// Every agent that is heard of does one step with each of its tasks. Whether anything was done.
+    /// Lets the agent of every ready node advance each of its tasks by one step. Returns whether any task changed.
     pub(crate) fn agents_work(&mut self) -> bool {
         let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
         for task in self.state.tasks() {
@@ -196,7 +189,7 @@ impl World {
             };
             let heard = self.state.node(node).is_some_and(|n| n.api.status.state == NodeState::Ready);
             let next = match task.desired_state {
-                TaskState::Complete => TaskState::Running, // When it is done is for the test to say.
+                TaskState::Complete => TaskState::Running, // The test reports the completion.
                 desired if desired > TaskState::Running => TaskState::Shutdown,
                 TaskState::Ready => TaskState::Ready,
                 _ => TaskState::Running,
@@ -222,20 +215,19 @@ impl World {
         self.commit(Actor::Agent, recorded.changes);
     }
 
-    /// The agent of the slot's newest wanted task reports a state.
+    /// Reports a state for the slot's newest desired task.
     pub(crate) fn report(&mut self, task: &str, state: TaskState) {
         let task = self.newest(task);
         let node = task.node_id.expect("the task is on a node");
         self.take_reports(node, &[(task.id, self.status(state))]);
     }
 
-    /// The agent of a task reports a state.
     pub(crate) fn report_task(&mut self, task: &Task, state: TaskState) {
         let node = task.node_id.expect("the task is on a node");
         self.take_reports(node, &[(task.id, self.status(state))]);
     }
 
-    /// The newest wanted task of a slot such as `web.2`, or of a node such as `agent.n1`.
+    /// Returns the newest desired task of a slot such as `web.2` or `agent.n1`.
     pub(crate) fn newest(&self, name: &str) -> Arc<Task> {
         let tasks = self.state.tasks().filter(|t| t.desired_state <= TaskState::Complete && self.task_name(t) == name);
         let newest = tasks.max_by_key(|t| t.created_at).unwrap_or_else(|| panic!("no task {name}"));
@@ -296,7 +288,6 @@ impl World {
         self.state.service_named(service).expect("the service exists")
     }
 
-    /// Updates a service's spec.
     pub(crate) fn update(&mut self, service: &str, edit: impl FnOnce(&mut ServiceSpec)) {
         let service = Arc::clone(self.get(service));
         let mut spec = (*service.current.spec).clone();
@@ -346,18 +337,18 @@ impl World {
         id.map_or("no node", |id| self.names[&id].as_str())
     }
 
-    /// The service's tasks by slot and age: `web.1 on n1 running, wanted running`.
+    /// Lists the service's tasks by slot and age: `web.1 on n1 running, desired running`.
     pub(crate) fn tasks(&self, service: &str) -> String {
         let mut tasks: Vec<_> = self.state.tasks().filter(|t| self.state.spec(t.spec).is_some_and(|s| s.service_name == service)).collect();
         tasks.sort_by_key(|t| (t.slot, t.node_id.filter(|_| t.slot == 0), t.created_at));
         let line = |t: &&Arc<Task>| {
             let err = if t.status.err.is_empty() { String::new() } else { format!(": {}", t.status.err) };
-            format!("{} on {} {}, wanted {}{err}\n", self.task_name(t), self.node_name(t.node_id), t.status.state, t.desired_state)
+            format!("{} on {} {}, desired {}{err}\n", self.task_name(t), self.node_name(t.node_id), t.status.state, t.desired_state)
         };
         tasks.iter().map(line).collect()
     }
 
-    /// How many tasks are wanted running on each node, in order of name.
+    /// Counts the desired tasks on each node, in node order.
     pub(crate) fn spread(&self, service: &str) -> Vec<usize> {
         let mut counts: BTreeMap<NodeId, usize> = self.state.nodes().map(|n| (n.api.id, 0)).collect();
         for task in self.state.tasks_of_service(self.get(service).id).filter(|t| t.desired_state <= TaskState::Running) {
@@ -368,13 +359,12 @@ impl World {
         counts.into_values().collect()
     }
 
-    /// Tasks that run and should.
+    /// Counts the tasks whose desired and observed states are `running`.
     pub(crate) fn running(&self, service: &str) -> usize {
         let tasks = self.state.tasks_of_service(self.get(service).id);
         tasks.filter(|t| t.desired_state == TaskState::Running && t.status.state == TaskState::Running).count()
     }
 
-    /// The state and message of the service's update.
     pub(crate) fn update_status(&self, service: &str) -> String {
         self.get(service).update.as_ref().map_or("none".to_owned(), |u| format!("{}: {}", u.state, u.message))
     }
@@ -385,9 +375,9 @@ impl World {
 
     fn word(&self, change: &Change) -> String {
         match change {
-            Change::Delete { key: Key::Task(id), .. } => format!("forget {}", self.task_name(self.state.task(*id).expect("it was stored"))),
-            Change::Delete { key: Key::Spec(_), .. } => "forget template".to_owned(),
-            Change::Delete { key, .. } => format!("forget {key:?}"),
+            Change::Delete { key: Key::Task(id), .. } => format!("delete {}", self.task_name(self.state.task(*id).expect("it was stored"))),
+            Change::Delete { key: Key::Spec(_), .. } => "delete template".to_owned(),
+            Change::Delete { key, .. } => format!("delete {key:?}"),
             Change::Put { object: Object::Task(task), .. } => match self.state.task(task.id) {
                 None => self.birth(task),
                 Some(old) => self.move_of(old, task),
@@ -432,7 +422,6 @@ impl World {
     }
 }
 
-/// A reservation of memory.
 pub(crate) fn reserve_memory(bytes: i64) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         let reservations = Some(Resources { memory_bytes: bytes, ..Resources::default() });
@@ -440,13 +429,11 @@ pub(crate) fn reserve_memory(bytes: i64) -> impl FnOnce(&mut ServiceSpec) {
     }
 }
 
-/// Constraints.
 pub(crate) fn constrain(constraints: &[&str]) -> impl FnOnce(&mut ServiceSpec) {
     let constraints = constraints.iter().map(|c| (*c).to_owned()).collect();
     move |spec| spec.task_template.placement.get_or_insert_default().constraints = constraints
 }
 
-/// A host-mode port.
 pub(crate) fn host_port(port: u32) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         let port = PortConfig { target_port: 80, published_port: port, publish_mode: PublishMode::Host, ..PortConfig::default() };
@@ -454,7 +441,6 @@ pub(crate) fn host_port(port: u32) -> impl FnOnce(&mut ServiceSpec) {
     }
 }
 
-/// A restart policy.
 pub(crate) fn restart(condition: RestartCondition, delay: Duration, max_attempts: u64) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         spec.task_template.restart_policy =

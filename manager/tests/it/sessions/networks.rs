@@ -208,7 +208,10 @@ async fn a_container_of_its_own_gets_an_address_until_it_goes() {
     let again = world.dispatcher.attach(node(1), request("c1", &[])).await;
     assert!(matches!(again, AttachAnswer::Attached { task: same, .. } if same == task));
     assert_eq!(refused(world.dispatcher.attach(node(2), request("c2", &["10.0.1.4"])).await), "Address already in use");
-    assert_eq!(refused(world.dispatcher.attach(node(2), request("c2", &["10.9.9.9"])).await), "address 10.9.9.9 is none of network blue");
+    assert_eq!(
+        refused(world.dispatcher.attach(node(2), request("c2", &["10.9.9.9"])).await),
+        "address 10.9.9.9 does not belong to network blue"
+    );
     let fixed = world.dispatcher.attach(node(2), request("c2", &["10.0.1.77"])).await;
     assert!(matches!(fixed, AttachAnswer::Attached { .. }), "{fixed:?}");
 
