@@ -3,8 +3,17 @@
 //! An attachment is a task without a service. It is created in the state `running` on the requesting node and is never replaced. It is
 //! deleted when its container or its node is gone.
 
-use crate::addresses;
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use crate::{
+    allocator::addresses,
+    commands::orphaned_status,
+    orchestrator::orphans::{OrphanDecision, orphan_decision},
+    predicates::is_on_node,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 use swarm_state::{Attachment, Change, Guard, Key, Network, Object, State, Task};
 use swarm_types::{
     ContainerStatus, IdSource, NetworkAttachmentConfig, NetworkId, NodeId, SharedSpec, SpecId, TaskId, TaskSpec, TaskState, TaskStatus,
@@ -66,48 +75,50 @@ pub struct AttachPlan {
     pub changes: Vec<Change>,
 }
 
+/// Plans the attachment of a container on `node`. A repeated request returns the existing attachment.
 pub fn attach_container(
     state: &State,
     node: NodeId,
-    asked: &ContainerAttachment,
+    request: &ContainerAttachment,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<AttachPlan, AttachError> {
     if state.node(node).is_none() {
         return Err(AttachError::NoNode(node));
     }
-    let network = attachable_network(state, &asked.network).cloned()?;
-    if let Some(task) = attachments_of(state, node).find(|t| is_for(t, &asked.container, network.id)) {
+    let network = attachable_network(state, &request.network).cloned()?;
+    if let Some(task) = attachments_of(state, node).find(|t| is_for(t, &request.container, network.id)) {
         let attachment = task.attachments[0].clone();
         return Ok(AttachPlan { task: task.id, network, attachment, guards: Vec::new(), changes: Vec::new() });
     }
-    let names_bytes = asked.aliases.iter().chain([&asked.container, &asked.name]).map(String::len).sum();
+    let names_bytes = request.aliases.iter().chain([&request.container, &request.name]).map(String::len).sum();
     if names_bytes > NAMES_BYTES_MAX {
         return Err(AttachError::LongNames(names_bytes));
     }
     if attachments_of(state, node).map(|task| stored_bytes(state, task)).sum::<usize>() + names_bytes > NODE_BYTES_MAX {
         return Err(AttachError::NodeLimit);
     }
-    let addresses = addresses::choose(state, &network, &asked.addresses, now).map_err(AttachError::Address)?;
-    let spec = spec_of(asked, network.id, ids);
+    let addresses = addresses::choose_for_container(state, &network, &request.addresses, now).map_err(AttachError::Address)?;
+    let spec = spec_of(request, network.id, ids);
     let attachment = Attachment { network: network.id, addresses };
-    let task = task_of(asked, spec.id, node, attachment.clone(), now, ids);
+    let task = task_of(request, spec.id, node, attachment.clone(), now, ids);
     let guards = vec![Guard::At(Key::Network(network.id), network.version)];
     let id = task.id;
     let changes = vec![Change::create(Object::Spec(Arc::new(spec))), Change::create(Object::Task(Arc::new(task)))];
     Ok(AttachPlan { task: id, network, attachment, guards, changes })
 }
 
+/// Finds a network by id, name or id prefix, and checks that it is attachable.
 pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Network>, AttachError> {
     let not_found = || AttachError::NotFound(text.to_owned());
-    let whole = NetworkId::parse(text).ok().and_then(|id| state.live_network(id)).or_else(|| state.network_named(text));
-    let network = match whole {
+    let exact = NetworkId::parse(text).ok().and_then(|id| state.live_network(id)).or_else(|| state.network_named(text));
+    let network = match exact {
         Some(network) => network,
         None if text.is_empty() => return Err(not_found()),
         None => {
-            let mut begun = state.live_networks().filter(|network| network.id.as_str().starts_with(text));
-            let first = begun.next().ok_or_else(not_found)?;
-            match begun.count() {
+            let mut matches = state.live_networks().filter(|network| network.id.as_str().starts_with(text));
+            let first = matches.next().ok_or_else(not_found)?;
+            match matches.count() {
                 0 => first,
                 more => return Err(AttachError::Ambiguous { network: text.to_owned(), found: more + 1 }),
             }
@@ -121,8 +132,8 @@ pub fn attachable_network<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Ne
 
 /// Deletes the node's attachments that `should_detach` selects. Propose as `Actor::Planner`.
 #[must_use]
-pub fn detach_containers(state: &State, node: NodeId, goes: impl Fn(TaskId) -> bool) -> Vec<Change> {
-    attachments_of(state, node).filter(|t| goes(t.id)).map(|t| Change::delete(&Object::Task(Arc::clone(t)))).collect()
+pub fn detach_containers(state: &State, node: NodeId, should_detach: impl Fn(TaskId) -> bool) -> Vec<Change> {
+    attachments_of(state, node).filter(|t| should_detach(t.id)).map(|t| Change::delete(&Object::Task(Arc::clone(t)))).collect()
 }
 
 fn attachments_of(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
@@ -141,19 +152,19 @@ fn is_for(task: &Task, container: &str, network: NetworkId) -> bool {
     id == Some(container) && task.attachments.iter().any(|a| a.network == network)
 }
 
-fn spec_of(asked: &ContainerAttachment, network: NetworkId, ids: &mut dyn IdSource) -> SharedSpec {
-    let aliases: BTreeSet<String> = asked.aliases.iter().chain([&asked.name]).filter(|a| !a.is_empty()).cloned().collect();
-    let on = NetworkAttachmentConfig { target: network.to_string(), aliases: aliases.into_iter().collect(), ..Default::default() };
+fn spec_of(request: &ContainerAttachment, network: NetworkId, ids: &mut dyn IdSource) -> SharedSpec {
+    let aliases: BTreeSet<String> = request.aliases.iter().chain([&request.name]).filter(|a| !a.is_empty()).cloned().collect();
+    let config = NetworkAttachmentConfig { target: network.to_string(), aliases: aliases.into_iter().collect(), ..Default::default() };
     let template = TaskSpec {
-        network_attachment_spec: Some(serde_json::json!({ "ContainerID": asked.container })),
+        network_attachment_spec: Some(serde_json::json!({ "ContainerID": request.container })),
         runtime: RUNTIME.to_owned(),
-        networks: vec![on],
+        networks: vec![config],
         ..TaskSpec::default()
     };
     SharedSpec {
         id: SpecId::from_random(ids.random()),
         service_id: None,
-        service_name: asked.name.clone(),
+        service_name: request.name.clone(),
         service_labels: Default::default(),
         template,
         endpoint: None,
@@ -161,14 +172,14 @@ fn spec_of(asked: &ContainerAttachment, network: NetworkId, ids: &mut dyn IdSour
 }
 
 fn task_of(
-    asked: &ContainerAttachment,
+    request: &ContainerAttachment,
     spec: SpecId,
     node: NodeId,
     attachment: Attachment,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Task {
-    let container = ContainerStatus { container_id: asked.container.clone(), ..ContainerStatus::default() };
+    let container = ContainerStatus { container_id: request.container.clone(), ..ContainerStatus::default() };
     Task {
         node_id: Some(node),
         status: TaskStatus {
@@ -182,4 +193,29 @@ fn task_of(
         attachments: vec![attachment],
         ..Task::new(TaskId::from_random(ids.random()), spec, now)
     }
+}
+
+/// Orphans the attachments of lost nodes and deletes orphaned attachments. Returns the time of the next check.
+pub(crate) fn reap_attachments(
+    state: &State,
+    tasks: &BTreeMap<TaskId, Arc<Task>>,
+    now: Timestamp,
+    changes: &mut Vec<Change>,
+) -> Option<Timestamp> {
+    let mut next_check = None;
+    for task in tasks.values() {
+        if task.status.state == TaskState::Orphaned {
+            changes.push(Change::delete(&Object::Task(Arc::clone(task))));
+        } else if is_on_node(task) {
+            match orphan_decision(task.node_id.and_then(|id| state.node(id)).map(|n| &**n), now) {
+                OrphanDecision::Orphan(message) => {
+                    let task = Task { status: orphaned_status(task, message, now), updated_at: now, ..(**task).clone() };
+                    changes.push(Change::update(Object::Task(Arc::new(task))));
+                }
+                OrphanDecision::RecheckAt(at) => next_check = Some(next_check.map_or(at, |other: Timestamp| other.min(at))),
+                OrphanDecision::Keep => {}
+            }
+        }
+    }
+    next_check
 }

@@ -1,6 +1,6 @@
 //! Turns API commands on services and nodes into changes of the state. The caller has validated the request.
 
-use crate::{defaults::duration, restart::is_on_node};
+use crate::{defaults::duration, predicates::is_on_node};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{
@@ -14,7 +14,7 @@ pub const NODE_DELETED: &str = "Task belonged to a node that has been deleted";
 /// Applies if the cluster spec sets no validity.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 /// A removed node stays on the list this long after its certificate expires, to allow for clock skew.
-const REMOVED_NODE_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+const REMOVED_NODE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("service {name} does not have a previous spec")]
@@ -25,7 +25,7 @@ pub struct NoPreviousSpec {
 /// Creates a service and its template. Propose as `Actor::Operator`.
 pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> (ServiceId, Vec<Change>) {
     let id = ServiceId::from_random(ids.random());
-    let template = intern(id, &spec, ids);
+    let template = new_template(id, &spec, ids);
     let service = Service {
         id,
         version: Version::default(),
@@ -39,7 +39,7 @@ pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) ->
         rollout: None,
         job: None,
     };
-    let service = Service { job: next_run(&service, now), ..service };
+    let service = Service { job: next_iteration(&service, now), ..service };
     (id, vec![Change::create(Object::Spec(Arc::new(template))), Change::create(Object::Service(Arc::new(service)))])
 }
 
@@ -53,7 +53,7 @@ pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids:
     let template = match known {
         Some(stored) => stored.template,
         None => {
-            let template = intern(service.id, &spec, ids);
+            let template = new_template(service.id, &spec, ids);
             let id = template.id;
             changes.push(Change::create(Object::Spec(Arc::new(template))));
             id
@@ -67,7 +67,7 @@ pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids:
     updated.previous = Some(std::mem::replace(&mut updated.current, StoredSpec { spec: Arc::new(spec), template, registry_auth }));
     updated.update = None;
     updated.rollout = None;
-    updated.job = next_run(&updated, now);
+    updated.job = next_iteration(&updated, now);
     changes.push(Change::update(Object::Service(Arc::new(updated))));
     changes
 }
@@ -92,7 +92,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     updated.previous = Some(std::mem::replace(&mut updated.current, previous));
     updated.updated_at = now;
     updated.rollout = None;
-    updated.job = next_run(&updated, now);
+    updated.job = next_iteration(&updated, now);
     // A job has no update status: it runs again with the previous spec.
     updated.update = updated.job.is_none().then(|| UpdateStatus {
         state: UpdateState::RollbackStarted,
@@ -104,7 +104,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
 }
 
 /// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.
-fn next_run(service: &Service, now: Timestamp) -> Option<JobStatus> {
+fn next_iteration(service: &Service, now: Timestamp) -> Option<JobStatus> {
     let mode = &service.current.spec.mode;
     let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
     let index = service.job.map_or(0, |job| job.job_iteration.index + 1);
@@ -126,7 +126,7 @@ const ORPHANS_PER_REMOVAL_MAX: usize = 1000;
 pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     let Some(node) = state.node(id) else { return Vec::new() };
     let orphans = state.tasks_of_node(id).filter(|t| is_on_node(t)).map(|task| {
-        let status = TaskStatus { message: NODE_DELETED.to_owned(), ..orphaned(task, now) };
+        let status = orphaned_status(task, NODE_DELETED, now);
         Change::update(Object::Task(Arc::new(Task { status, updated_at: now, ..(**task).clone() })))
     });
     let mut changes: Vec<Change> = orphans.take(ORPHANS_PER_REMOVAL_MAX).collect();
@@ -141,42 +141,38 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
         };
         let until = first.max(cluster.certificates_until);
         cluster.removed_nodes.retain(|_, until| *until > now);
-        cluster.removed_nodes.insert(id, until.after(REMOVED_NODE_KEPT));
+        cluster.removed_nodes.insert(id, until.after(REMOVED_NODE_RETENTION));
         changes.push(Change::update(Object::Cluster(Arc::new(cluster))));
     }
     changes
 }
 
-pub(crate) fn orphaned(task: &Task, now: Timestamp) -> TaskStatus {
-    TaskStatus { state: TaskState::Orphaned, timestamp: now, ..task.status.clone() }
-}
-
 /// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic ingress ports.
 fn endpoint_of(spec: &ServiceSpec) -> Endpoint {
-    let wanted = spec.endpoint_spec.clone().unwrap_or_default();
-    Endpoint { ports: wanted.ports.clone(), spec: wanted, virtual_ips: Vec::new() }
+    let desired = spec.endpoint_spec.clone().unwrap_or_default();
+    Endpoint { ports: desired.ports.clone(), spec: desired, virtual_ips: Vec::new() }
 }
 
 /// Returns the endpoint for a new spec. It keeps every allocation that the spec still requests.
 pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoint {
-    if spec.endpoint_spec.as_ref().is_some_and(|wanted| *wanted == endpoint.spec) {
+    if spec.endpoint_spec.as_ref().is_some_and(|desired| *desired == endpoint.spec) {
         return endpoint.clone();
     }
     // The allocator releases the VIPs on networks that the service leaves.
     let mut after = Endpoint { virtual_ips: endpoint.virtual_ips.clone(), ..endpoint_of(spec) };
-    let chosen = |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
-    let named: Vec<(PortProtocol, u32)> = after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
-    for port in after.ports.iter_mut().filter(|p| chosen(p)) {
+    let is_dynamic = |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
+    let fixed_ports: Vec<(PortProtocol, u32)> = after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
+    for port in after.ports.iter_mut().filter(|p| is_dynamic(p)) {
         let same = |old: &&PortConfig| {
             (&old.name, old.protocol, old.target_port, old.publish_mode) == (&port.name, port.protocol, port.target_port, port.publish_mode)
         };
-        let kept = endpoint.ports.iter().find(same).filter(|old| !named.contains(&(old.protocol, old.published_port)));
+        let kept = endpoint.ports.iter().find(same).filter(|old| !fixed_ports.contains(&(old.protocol, old.published_port)));
         port.published_port = kept.map_or(0, |old| old.published_port);
     }
     after
 }
 
-fn intern(service: ServiceId, spec: &ServiceSpec, ids: &mut dyn IdSource) -> SharedSpec {
+fn new_template(service: ServiceId, spec: &ServiceSpec, ids: &mut dyn IdSource) -> SharedSpec {
     SharedSpec {
         id: SpecId::from_random(ids.random()),
         service_id: Some(service),
@@ -190,4 +186,8 @@ fn intern(service: ServiceId, spec: &ServiceSpec, ids: &mut dyn IdSource) -> Sha
 /// Whether both specs produce the same [`SharedSpec`].
 fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     a.task_template == b.task_template && a.endpoint_spec == b.endpoint_spec && a.name == b.name && a.labels == b.labels
+}
+
+pub(crate) fn orphaned_status(task: &Task, message: &str, now: Timestamp) -> TaskStatus {
+    TaskStatus { state: TaskState::Orphaned, timestamp: now, message: message.to_owned(), ..task.status.clone() }
 }

@@ -29,7 +29,7 @@ enum Subject {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Value {
     /// Stored in lower case, because the comparison ignores case.
-    Word(String),
+    Text(String),
     /// An address and a prefix length.
     Subnet(IpAddr, u8),
 }
@@ -74,16 +74,16 @@ impl Constraint {
                 let (address, bits) = parse_subnet(value).ok_or_else(|| ConstraintError::Value(value.to_owned()))?;
                 Value::Subnet(address, bits)
             }
-            _ => Value::Word(value.to_lowercase()),
+            _ => Value::Text(value.to_lowercase()),
         };
         Ok(Self { subject, equal, value })
     }
 
     /// Whether the node satisfies the constraint. An absent label counts as empty.
     #[must_use]
-    pub fn holds(&self, node: &Node) -> bool {
+    pub fn matches(&self, node: &Node) -> bool {
         let description = &node.api.description;
-        let word = match &self.subject {
+        let actual = match &self.subject {
             Subject::Id => node.api.id.as_str(),
             Subject::Hostname => &description.hostname,
             Subject::Ip => &node.api.status.addr,
@@ -94,8 +94,8 @@ impl Constraint {
             Subject::EngineLabel(label) => description.engine.labels.get(label).map_or("", String::as_str),
         };
         let same = match &self.value {
-            Value::Word(value) => equal_ignoring_case(word, value),
-            Value::Subnet(address, bits) => word.parse().is_ok_and(|node: IpAddr| in_subnet(node, *address, *bits)),
+            Value::Text(value) => equal_ignoring_case(actual, value),
+            Value::Subnet(address, bits) => actual.parse().is_ok_and(|node: IpAddr| in_subnet(node, *address, *bits)),
         };
         same == self.equal
     }
@@ -125,15 +125,14 @@ impl Subject {
 
 /// The label that a spread preference names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SpreadKey {
+pub(crate) enum SpreadKey {
     NodeLabel(String),
     EngineLabel(String),
 }
 
 impl SpreadKey {
     /// Parses a spread descriptor. Returns `None` unless it names a label.
-    #[must_use]
-    pub fn parse(descriptor: &str) -> Option<Self> {
+    pub(crate) fn parse(descriptor: &str) -> Option<Self> {
         match Subject::parse(descriptor) {
             Ok(Subject::NodeLabel(label)) => Some(Self::NodeLabel(label)),
             Ok(Subject::EngineLabel(label)) => Some(Self::EngineLabel(label)),
@@ -142,8 +141,7 @@ impl SpreadKey {
     }
 
     /// Returns the node's value. An absent label counts as the empty value and forms its own branch.
-    #[must_use]
-    pub fn value<'a>(&self, node: &'a Node) -> &'a str {
+    pub(crate) fn value<'a>(&self, node: &'a Node) -> &'a str {
         match self {
             Self::NodeLabel(label) => node.api.spec.labels.get(label),
             Self::EngineLabel(label) => node.api.description.engine.labels.get(label),
@@ -163,8 +161,8 @@ fn is_value(value: &str) -> bool {
     !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b.is_ascii_whitespace() || b":-_.*()?+[]\\^$|/".contains(&b))
 }
 
-fn equal_ignoring_case(word: &str, lower: &str) -> bool {
-    word.eq_ignore_ascii_case(lower) || !word.is_ascii() && word.to_lowercase() == lower
+fn equal_ignoring_case(actual: &str, lower: &str) -> bool {
+    actual.eq_ignore_ascii_case(lower) || !actual.is_ascii() && actual.to_lowercase() == lower
 }
 
 fn parse_subnet(text: &str) -> Option<(IpAddr, u8)> {
@@ -202,43 +200,43 @@ mod tests {
     }
 
     #[track_caller]
-    fn holds(text: &str) -> bool {
-        Constraint::parse(text).expect("parses").holds(&node())
+    fn matches(text: &str) -> bool {
+        Constraint::parse(text).expect("parses").matches(&node())
     }
 
     #[test]
     fn every_key_is_compared_whole_and_ignoring_case() {
-        assert!(holds(&format!("node.id == {}", NodeId::from_random([7; 16]))));
-        assert!(holds("node.hostname==ALPHA"));
-        assert!(!holds("node.hostname==alph"));
-        assert!(holds("node.role == manager"));
-        assert!(holds("NODE.ROLE != worker"));
-        assert!(holds("node.platform.os==linux"));
-        assert!(holds("node.platform.arch==x86_64"));
-        assert!(!holds("node.platform.arch==amd64"));
-        assert!(holds("node.labels.zone==east 1"));
-        assert!(holds("engine.labels.disk != hdd"));
+        assert!(matches(&format!("node.id == {}", NodeId::from_random([7; 16]))));
+        assert!(matches("node.hostname==ALPHA"));
+        assert!(!matches("node.hostname==alph"));
+        assert!(matches("node.role == manager"));
+        assert!(matches("NODE.ROLE != worker"));
+        assert!(matches("node.platform.os==linux"));
+        assert!(matches("node.platform.arch==x86_64"));
+        assert!(!matches("node.platform.arch==amd64"));
+        assert!(matches("node.labels.zone==east 1"));
+        assert!(matches("engine.labels.disk != hdd"));
     }
 
     #[test]
     fn an_absent_label_is_empty() {
-        assert!(holds("node.labels.missing!=x"));
-        assert!(!holds("node.labels.missing==x"));
-        assert!(!holds("node.labels.Zone==east 1"), "label names keep their case");
+        assert!(matches("node.labels.missing!=x"));
+        assert!(!matches("node.labels.missing==x"));
+        assert!(!matches("node.labels.Zone==east 1"), "label names keep their case");
     }
 
     #[test]
     fn addresses_match_themselves_and_their_subnets() {
-        assert!(holds("node.ip==10.1.2.3"));
-        assert!(holds("node.ip==10.1.0.0/16"));
-        assert!(!holds("node.ip==10.2.0.0/16"));
-        assert!(holds("node.ip!=10.2.0.0/16"));
-        assert!(holds("node.ip==0.0.0.0/0"));
-        assert!(!holds("node.ip==fe80::/64"));
+        assert!(matches("node.ip==10.1.2.3"));
+        assert!(matches("node.ip==10.1.0.0/16"));
+        assert!(!matches("node.ip==10.2.0.0/16"));
+        assert!(matches("node.ip!=10.2.0.0/16"));
+        assert!(matches("node.ip==0.0.0.0/0"));
+        assert!(!matches("node.ip==fe80::/64"));
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn malformed_constraints_name_their_error() {
         let error = |text: &str| Constraint::parse(text).expect_err("must fail").to_string();
         assert_eq!(error("node.role"), "constraint expected one operator from ==, !=");
         assert_eq!(error("node.role=manager"), "constraint expected one operator from ==, !=");

@@ -4,22 +4,25 @@ use std::time::Duration;
 use swarm_types::{FailureAction, Nanos, Privileges, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder};
 
 /// The time between the stop signal and SIGKILL.
-pub const STOP_GRACE: Duration = Duration::from_secs(10);
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The time before a replacement task starts.
-pub const RESTART_DELAY: Duration = Duration::from_secs(5);
+pub(crate) const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// The time for which an update monitors each new task.
-pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
+pub(crate) const UPDATE_MONITOR: Duration = Duration::from_secs(5);
 /// The number of slots that an update replaces at a time.
-pub const UPDATE_PARALLELISM: u64 = 1;
+pub(crate) const UPDATE_PARALLELISM: u64 = 1;
 /// A new task of an update counts as failed if it does not run within this time, plus the durations that its spec sets. The value allows
 /// for a large image on a slow link. Docker waits forever.
-pub const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
+pub(crate) const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 /// The number of tasks kept per slot, including the running one.
-pub const TASK_HISTORY_LIMIT: i64 = 5;
+pub(crate) const TASK_HISTORY_LIMIT: i64 = 5;
+/// The tasks of a node are orphaned when it has been down this long.
+pub(crate) const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// A failure lowers the rank of its node for this long.
+pub(crate) const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// Converts an API duration. A negative duration counts as unset.
-#[must_use]
-pub fn duration(nanos: Option<Nanos>) -> Option<Duration> {
+pub(crate) fn duration(nanos: Option<Nanos>) -> Option<Duration> {
     nanos.and_then(|n| u64::try_from(n).ok()).map(Duration::from_nanos)
 }
 
@@ -54,7 +57,7 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
 }
 
 /// Returns a canonical form. Templates with equal canonical forms produce the same tasks.
-pub(crate) fn meaning(template: &TaskSpec) -> TaskSpec {
+pub(crate) fn normalized(template: &TaskSpec) -> TaskSpec {
     let mut template = template_with_defaults(template);
     if let Some(container) = &mut template.container_spec {
         // The docker CLI writes empty privileges into every service of a stack. Other clients omit them.

@@ -13,59 +13,42 @@
 //!
 //! The planner has no clock, randomness or I/O: time and ids are arguments. The dispatcher decides whether a node is down.
 
-mod addresses;
-pub mod attachments;
-pub mod commands;
-pub mod constraint;
-pub mod defaults;
-mod doubtful;
-mod draft;
-mod exchange;
-mod global;
-mod id_map;
-mod job;
+// A pass and its stages.
+mod allocator;
+mod clock_skew;
 mod join_timeout;
-mod leaving;
-mod loose;
-mod lost;
-mod marks;
-mod missing;
-pub mod networks;
-mod orchestrate;
-pub mod plan;
-pub mod planner;
-mod quiet;
-mod reaper;
-mod replicated;
-mod restart;
+mod orchestrator;
+mod plan;
+mod planner;
+mod planning_pass;
 mod scheduler;
-pub mod service_status;
-mod set_back;
-mod slots;
-pub mod statuses;
-mod template;
-mod up_to_date;
-mod updater;
 
-pub use addresses::FreeAddresses;
+// Changes and queries for the API and the dispatcher.
+mod attachments;
+mod commands;
+mod service_status;
+mod task_reports;
+
+// Indexes and definitions that the stages share.
+mod constraint;
+mod defaults;
+mod dirty_set;
+mod id_map;
+mod predicates;
+mod slots;
+mod spec_diff;
+mod template;
+
+pub use allocator::addresses::FreeAddresses;
+pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, remove_node, remove_service, rollback_service, set_registry_auth, update_service,
 };
 pub use constraint::{Constraint, ConstraintError, parse_constraints};
 pub use defaults::insert_defaults;
-pub use job::size as job_size;
-pub use networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
-pub use plan::{CHANGES_PER_PASS_MAX, Plan, Refusal};
+pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
-pub use service_status::{replicas, service_status};
-pub use statuses::{Recorded, ReportError, bounded_status, record_statuses};
-pub use up_to_date::is_up_to_date;
-
-use swarm_state::State;
-use swarm_types::{IdSource, Timestamp};
-
-/// Runs one full pass with a new planner.
-pub fn plan(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
-    Planner::new(state).plan(state, now, ids)
-}
+pub use service_status::{job_size, replicas, service_status};
+pub use spec_diff::is_up_to_date;
+pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};

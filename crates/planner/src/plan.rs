@@ -15,12 +15,12 @@ pub struct Plan {
     pub changes: Vec<Change>,
     /// The time until the next pass if the state does not change. Zero if this pass was full.
     pub next_pass_in: Option<Duration>,
-    pub refusals: Vec<Refusal>,
+    pub placement_failures: Vec<PlacementFailure>,
 }
 
 /// The tasks of one service that this pass could not place. Each task also has the reason in its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct PlacementFailure {
     pub service: ServiceId,
     pub tasks: usize,
     /// For example `no suitable node (insufficient resources on 2 nodes)`.
@@ -33,4 +33,13 @@ impl Plan {
     pub fn into_batch(self) -> Option<Batch> {
         (!self.changes.is_empty()).then_some(Batch { by: Actor::Planner, guards: Vec::new(), changes: self.changes })
     }
+}
+
+/// How much of its work a stage finished before the pass reached [`CHANGES_PER_PASS_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Progress {
+    Complete,
+    /// The dirty slots are reconciled, but scaling or the update is unfinished.
+    SlotsOnly,
+    Partial,
 }

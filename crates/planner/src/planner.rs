@@ -1,21 +1,21 @@
 //! Maintains the planner's indexes from state events, and runs the stages of a pass in order.
 
 use crate::{
-    Plan, addresses,
-    doubtful::Doubts,
-    draft::Pass,
-    exchange::{exchanges, is_held_without_room},
+    allocator::{addresses, networks, quarantine::AddressQuarantine},
+    attachments::reap_attachments,
+    clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
+    dirty_set::DirtySet,
     join_timeout::{is_unregistered, remove_overdue},
-    leaving::is_drained,
-    loose,
-    lost::evictions,
-    marks::Marks,
-    networks,
-    orchestrate::{Seen, orchestrate},
-    plan::CHANGES_PER_PASS_MAX,
-    scheduler::{loads::Loads, schedule},
-    set_back::{LEAD_TOLERATED, noted_at, set_back, written_at},
-    slots::{ServiceView, SlotKey},
+    orchestrator::{orphans::evictions, reconcile_service},
+    plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
+    planning_pass::PlanningPass,
+    predicates::is_drained,
+    scheduler::{
+        loads::Loads,
+        schedule,
+        swaps::{find_swaps, is_handover_blocked},
+    },
+    slots::{ServiceView, SlotKey, set_membership},
     template::Templates,
 };
 use std::{
@@ -40,18 +40,18 @@ pub struct Planner {
     /// The services with unplaced tasks.
     waiting: BTreeSet<ServiceId>,
     /// The unschedulable tasks that fit once all their predecessors stop together.
-    exchanges: BTreeSet<TaskId>,
+    swappable: BTreeSet<TaskId>,
     /// The tasks without a service.
-    loose: BTreeMap<TaskId, Arc<Task>>,
-    marks: Marks,
+    attachments: BTreeMap<TaskId, Arc<Task>>,
+    dirty_set: DirtySet,
     /// The nodes without a data path index.
-    unnumbered: BTreeSet<NodeId>,
+    without_data_path_index: BTreeSet<NodeId>,
     /// The nodes whose agents have never registered.
     unregistered: BTreeSet<NodeId>,
     drained: BTreeSet<NodeId>,
-    doubts: Doubts,
+    quarantine: AddressQuarantine,
     /// The start of this leadership. Progress deadlines count from here at the earliest.
-    led_since: Timestamp,
+    leader_since: Timestamp,
     /// The latest known clock reading: the time of a pass, or a time that a leader stored.
     latest: Timestamp,
     /// The time of the last pass.
@@ -69,18 +69,18 @@ impl Planner {
             loads: Loads::default(),
             globals: BTreeSet::new(),
             waiting: BTreeSet::new(),
-            exchanges: BTreeSet::new(),
-            loose: BTreeMap::new(),
-            marks: Marks::default(),
-            unnumbered: state.nodes().filter(|n| n.data_path_index == 0).map(|n| n.api.id).collect(),
+            swappable: BTreeSet::new(),
+            attachments: BTreeMap::new(),
+            dirty_set: DirtySet::default(),
+            without_data_path_index: state.nodes().filter(|n| n.data_path_index == 0).map(|n| n.api.id).collect(),
             unregistered: state.nodes().filter(|n| is_unregistered(n)).map(|n| n.api.id).collect(),
             drained: state.nodes().filter(|n| is_drained(n)).map(|n| n.api.id).collect(),
-            doubts: Doubts::default(),
-            led_since: Timestamp::default(),
-            latest: state.services().filter_map(|s| s.rollout.as_ref()).map(noted_at).max().unwrap_or_default(),
+            quarantine: AddressQuarantine::default(),
+            leader_since: Timestamp::default(),
+            latest: state.services().filter_map(|s| s.rollout.as_ref()).map(rollout_written_at).max().unwrap_or_default(),
             planned_at: Timestamp::default(),
         };
-        planner.marks.all = true;
+        planner.dirty_set.all = true;
         for spec in state.specs() {
             planner.templates.insert(spec);
         }
@@ -91,7 +91,7 @@ impl Planner {
             planner.globals.insert(service.id);
         }
         for task in state.tasks() {
-            planner.doubts.note(task);
+            planner.quarantine.observe_task(task);
             planner.replace_task(None, Some(task));
         }
         planner
@@ -100,7 +100,7 @@ impl Planner {
     /// Sets the start of this leadership. Time without a leader does not count against a task, because its agent could not report.
     #[must_use]
     pub fn leading_since(self, at: Timestamp) -> Self {
-        Self { led_since: at, ..self }
+        Self { leader_since: at, ..self }
     }
 
     /// Updates the cache with the events of a log entry. `state` is the state after that entry.
@@ -113,14 +113,14 @@ impl Planner {
                 (Key::Node(id), old, new) => self.observe_node(*id, as_node(old.as_ref()), as_node(new.as_ref()), state),
                 (Key::Spec(_), _, Some(Object::Spec(spec))) => {
                     self.templates.insert(spec);
-                    self.marks.specs.insert(spec.id);
+                    self.dirty_set.specs.insert(spec.id);
                 }
                 (Key::Spec(id), ..) => specs_gone.push(*id),
                 (Key::Cluster, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
                     let (old, new) = (&old.api.spec, &new.api.spec);
-                    self.marks.all |= old.orchestration != new.orchestration || old.task_defaults != new.task_defaults;
+                    self.dirty_set.all |= old.orchestration != new.orchestration || old.task_defaults != new.task_defaults;
                 }
-                (Key::Cluster, ..) => self.marks.all = true,
+                (Key::Cluster, ..) => self.dirty_set.all = true,
                 // Secrets and configs do not affect placement.
                 (Key::Secret(_) | Key::Config(_), ..) => {}
                 // A network change affects only tasks that wait for an address. The scheduler retries them when the loads change.
@@ -138,66 +138,67 @@ impl Planner {
 
     /// Marks everything for the next pass. A failed batch does not need this: its slots stay dirty until a pass finds them reconciled.
     pub fn invalidate(&mut self) {
-        self.marks.all = true;
+        self.dirty_set.all = true;
     }
 
     /// Runs one pass over everything that changed or became due.
     ///
     /// Rebuilds the cache first if the planner missed events, or if the clock went back and invalidated the timers.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
-        let led_since = self.led_since.min(now);
-        if self.applied != state.applied() || self.latest.since(now) > LEAD_TOLERATED {
+        let leader_since = self.leader_since.min(now);
+        if self.applied != state.applied() || self.latest.since(now) > SKEW_MAX {
             *self = Self::new(state);
         }
-        self.led_since = led_since;
+        self.leader_since = leader_since;
         // After a rebuild, `latest` is the latest time in the state.
-        let lead = self.latest.since(now);
-        if lead > LEAD_TOLERATED {
-            let changes = set_back(state, &self.views, now, lead);
+        let skew = self.latest.since(now);
+        if skew > SKEW_MAX {
+            let changes = correct_timestamps(state, &self.views, now, skew);
             if !changes.is_empty() {
-                return Plan { changes, next_pass_in: Some(Duration::ZERO), refusals: Vec::new() };
+                return Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() };
             }
         }
         self.latest = self.latest.max(now);
         // After a small step back of the clock, timers that have already fired must be set again.
-        self.marks.all |= now < self.planned_at;
+        self.dirty_set.all |= now < self.planned_at;
         self.planned_at = now;
-        self.mark_all_if_asked(state);
-        self.mark_held_without_room(state);
-        self.marks.take_due(now);
+        self.mark_all_if_invalidated(state);
+        self.mark_blocked_handovers(state);
+        self.dirty_set.mark_due(now);
         let evicted = self.find_evictions(state);
-        let (loads, marks) = (&mut self.loads, &mut self.marks);
-        let mut pass = Pass::new(state, now, &self.drained, &self.templates, &self.views, loads, marks, ids, evicted, &self.exchanges);
-        pass.led_since = self.led_since;
-        pass.given.doubtful = self.doubts.news(state, now);
-        let mut seen = Seen::All;
-        let mut reached = BTreeSet::new();
-        while let Some((id, mark)) = pass.marks.take_service_after(reached.last().copied()) {
-            seen = orchestrate(&mut pass, id, &mark);
-            reached.insert(id);
-            match seen {
-                Seen::All => continue,
-                Seen::Slots => pass.marks.service(id),
-                Seen::Part => pass.marks.put_back(id, mark),
+        let (loads, dirty_set) = (&mut self.loads, &mut self.dirty_set);
+        let mut pass =
+            PlanningPass::new(state, now, &self.drained, &self.templates, &self.views, loads, dirty_set, ids, evicted, &self.swappable);
+        pass.leader_since = self.leader_since;
+        pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
+        let mut progress = Progress::Complete;
+        let mut reconciled = BTreeSet::new();
+        while let Some((id, dirty)) = pass.dirty_set.take_service_after(reconciled.last().copied()) {
+            progress = reconcile_service(&mut pass, id, &dirty);
+            reconciled.insert(id);
+            match progress {
+                Progress::Complete => continue,
+                Progress::SlotsOnly => pass.dirty_set.mark_service(id),
+                Progress::Partial => pass.dirty_set.put_back(id, dirty),
             }
             break;
         }
-        let (refusals, placed) = schedule(&mut pass, &reached, &self.waiting);
-        let room = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
+        let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
+        let changes_left = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
         let mut changes = pass.finish();
-        let is_bounded = seen != Seen::All || placed != Seen::All;
-        if is_bounded {
+        let is_full = progress != Progress::Complete || placed != Progress::Complete;
+        if is_full {
             self.loads.set_changed();
         } else {
             self.loads.take_changed();
         }
-        self.marks.loose_due = loose::tidy(state, &self.loose, now, &mut changes);
-        self.marks.networks_due = networks::forget_removed(state, now, &mut changes);
-        self.marks.join_timeout_due = remove_overdue(state, &self.unregistered, now, &mut changes);
-        addresses::number_nodes(state, &self.unnumbered, &mut changes);
-        self.forget_unused_specs(state, room.max(1), &mut changes);
-        let next_pass_in = if is_bounded { Some(Duration::ZERO) } else { self.marks.next_due(now) };
-        Plan { changes, next_pass_in, refusals }
+        self.dirty_set.attachments_due = reap_attachments(state, &self.attachments, now, &mut changes);
+        self.dirty_set.networks_due = networks::delete_removed(state, now, &mut changes);
+        self.dirty_set.join_timeout_due = remove_overdue(state, &self.unregistered, now, &mut changes);
+        addresses::allocate_data_path_indexes(state, &self.without_data_path_index, &mut changes);
+        self.delete_unused_specs(state, changes_left.max(1), &mut changes);
+        let next_pass_in = if is_full { Some(Duration::ZERO) } else { self.dirty_set.next_due(now) };
+        Plan { changes, next_pass_in, placement_failures }
     }
 
     /// Runs a pass that only stops and deletes the tasks and templates of deleted services. The leader uses it when it is short of disk
@@ -205,9 +206,9 @@ impl Planner {
     pub fn plan_removals(&mut self, state: &State, now: Timestamp, ids: &mut dyn IdSource) -> Plan {
         let is_removed = |id: &ServiceId| state.service(*id).is_none();
         // Other services must not fill the pass.
-        self.marks = Marks::default();
-        self.views.keys().copied().filter(is_removed).for_each(|id| self.marks.whole(id));
-        self.marks.specs.extend(state.unused_specs());
+        self.dirty_set = DirtySet::default();
+        self.views.keys().copied().filter(is_removed).for_each(|id| self.dirty_set.mark_all_slots(id));
+        self.dirty_set.specs.extend(state.unused_specs());
         let mut changes = self.plan(state, now, ids).changes;
         changes.retain(|change| {
             let service = match change {
@@ -219,29 +220,29 @@ impl Planner {
             service.as_ref().is_some_and(is_removed)
         });
         self.invalidate();
-        Plan { changes, next_pass_in: Some(Duration::ZERO), refusals: Vec::new() }
+        Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() }
     }
 
     fn observe_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         self.replace_task(old, new);
         if let Some(new) = new {
-            self.doubts.note(new);
+            self.quarantine.observe_task(new);
         }
         for task in old.into_iter().chain(new) {
             if let Some(service) = task.service_id {
-                self.marks.slot(service, SlotKey::of(task));
+                self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
         }
         let holds = |task: Option<&Arc<Task>>| task.is_some_and(|t| !t.attachments.is_empty() && !t.status.state.is_terminal());
-        let is_held = |task: Option<&Arc<Task>>| task.is_some_and(|t| is_held_without_room(t));
-        if holds(old) && !holds(new) || is_held(old) != is_held(new) {
+        let is_blocked = |task: Option<&Arc<Task>>| task.is_some_and(|t| is_handover_blocked(t));
+        if holds(old) && !holds(new) || is_blocked(old) != is_blocked(new) {
             // Another task may wait for the address or for a swap.
             self.loads.set_changed();
         }
-        if let Some(node) = new.and_then(|t| t.node_id).filter(|id| self.loads.node(*id).is_some_and(|load| load.is_over())) {
-            self.marks.nodes.insert(node);
+        if let Some(node) = new.and_then(|t| t.node_id).filter(|id| self.loads.node(*id).is_some_and(|load| load.is_overcommitted())) {
+            self.dirty_set.nodes.insert(node);
         }
-        self.marks.specs.extend(old.map(|t| t.spec).filter(|spec| new.is_none_or(|t| t.spec != *spec)));
+        self.dirty_set.specs.extend(old.map(|t| t.spec).filter(|spec| new.is_none_or(|t| t.spec != *spec)));
     }
 
     fn replace_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
@@ -249,118 +250,98 @@ impl Planner {
         let Some(any) = new.or(old) else { return };
         let Some(service) = any.service_id else {
             match new {
-                Some(task) => self.loose.insert(task.id, Arc::clone(task)),
-                None => self.loose.remove(&any.id),
+                Some(task) => self.attachments.insert(task.id, Arc::clone(task)),
+                None => self.attachments.remove(&any.id),
             };
             return;
         };
-        self.latest = new.map_or(self.latest, |task| self.latest.max(written_at(task)));
+        self.latest = new.map_or(self.latest, |task| self.latest.max(task_written_at(task)));
         let view = self.views.entry(service).or_default();
         view.replace(old.map(|t| &**t), new);
-        if view.unplaced().is_empty() {
-            self.waiting.remove(&service);
-        } else {
-            self.waiting.insert(service);
-        }
+        set_membership(&mut self.waiting, service, !view.unplaced().is_empty());
         if view.is_empty() {
             self.views.remove(&service);
         }
     }
 
     fn observe_service(&mut self, id: ServiceId, old: Option<&Arc<Service>>, new: Option<&Arc<Service>>) {
-        if new.is_some_and(|s| is_global(s)) {
-            self.globals.insert(id);
-        } else {
-            self.globals.remove(&id);
-        }
+        set_membership(&mut self.globals, id, new.is_some_and(|s| is_global(s)));
         if old.is_some_and(|old| new.is_none_or(|new| old.endpoint != new.endpoint)) {
             // Another service may wait for a released port or address.
             self.loads.set_changed();
         }
-        let only_notes =
+        let only_bookkeeping =
             old.zip(new).is_some_and(|(old, new)| old.current == new.current && old.update == new.update && old.job == new.job);
-        if only_notes {
-            self.marks.service(id)
+        if only_bookkeeping {
+            self.dirty_set.mark_service(id)
         } else {
-            self.marks.whole(id)
+            self.dirty_set.mark_all_slots(id)
         }
-        self.marks.specs.extend(old.into_iter().flat_map(|s| specs_of(s)));
+        self.dirty_set.specs.extend(old.into_iter().flat_map(|s| specs_of(s)));
     }
 
     fn observe_node(&mut self, id: NodeId, old: Option<&Arc<Node>>, new: Option<&Arc<Node>>, state: &State) {
-        let same = old.zip(new).is_some_and(|(old, new)| is_same_to_tasks(old, new));
+        let same = old.zip(new).is_some_and(|(old, new)| is_same_for_placement(old, new));
         self.loads.set_node(id, new.cloned());
-        if new.is_some_and(|n| n.data_path_index == 0) {
-            self.unnumbered.insert(id);
-        } else {
-            self.unnumbered.remove(&id);
-        }
-        if new.is_some_and(|n| is_unregistered(n)) {
-            self.unregistered.insert(id);
-        } else {
-            self.unregistered.remove(&id);
-        }
-        if new.is_some_and(|n| is_drained(n)) {
-            self.drained.insert(id);
-        } else {
-            self.drained.remove(&id);
-        }
+        set_membership(&mut self.without_data_path_index, id, new.is_some_and(|n| n.data_path_index == 0));
+        set_membership(&mut self.unregistered, id, new.is_some_and(|n| is_unregistered(n)));
+        set_membership(&mut self.drained, id, new.is_some_and(|n| is_drained(n)));
         if same {
             return;
         }
-        self.marks.nodes.insert(id);
+        self.dirty_set.nodes.insert(id);
         for task in state.tasks_of_node(id) {
             if let Some(service) = task.service_id {
-                self.marks.slot(service, SlotKey::of(task));
+                self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
         }
         for service in &self.globals {
-            self.marks.slot(*service, SlotKey::Node(id));
+            self.dirty_set.mark_slot(*service, SlotKey::Node(id));
         }
     }
 
-    fn mark_all_if_asked(&mut self, state: &State) {
-        if !std::mem::take(&mut self.marks.all) {
+    fn mark_all_if_invalidated(&mut self, state: &State) {
+        if !std::mem::take(&mut self.dirty_set.all) {
             return;
         }
         for id in state.services().map(|s| s.id).chain(self.views.keys().copied()) {
-            self.marks.whole(id);
+            self.dirty_set.mark_all_slots(id);
         }
-        self.marks.nodes.extend(self.loads.nodes().filter(|(_, load)| load.is_over()).map(|(id, _)| id));
-        self.marks.specs.extend(state.unused_specs());
+        self.dirty_set.nodes.extend(self.loads.nodes().filter(|(_, load)| load.is_overcommitted()).map(|(id, _)| id));
+        self.dirty_set.specs.extend(state.unused_specs());
         self.loads.set_changed();
     }
 
     /// Marks the services with a blocked handover, because any change of the loads may unblock it.
-    fn mark_held_without_room(&mut self, state: &State) {
+    fn mark_blocked_handovers(&mut self, state: &State) {
         if !self.loads.is_changed() {
             return;
         }
-        self.exchanges = exchanges(state, &self.views, &self.waiting, &self.templates);
+        self.swappable = find_swaps(state, &self.views, &self.waiting, &self.templates);
         for id in &self.waiting {
-            if self.views.get(id).is_some_and(|view| !view.held().is_disjoint(view.unplaced())) {
-                self.marks.service(*id);
+            if self.views.get(id).is_some_and(|view| !view.handovers().is_disjoint(view.unplaced())) {
+                self.dirty_set.mark_service(*id);
             }
         }
     }
 
     /// Returns the tasks to evict and marks their slots. A node stays dirty while it is overcommitted.
     fn find_evictions(&mut self, state: &State) -> BTreeSet<TaskId> {
-        let (loads, marks) = (&self.loads, &mut self.marks);
-        marks.nodes.retain(|id| loads.node(*id).is_some_and(|load| load.is_over()));
-        let evicted: BTreeSet<TaskId> = marks.nodes.iter().flat_map(|id| evictions(state, *id, &self.templates)).collect();
+        let (loads, dirty_set) = (&self.loads, &mut self.dirty_set);
+        dirty_set.nodes.retain(|id| loads.node(*id).is_some_and(|load| load.is_overcommitted()));
+        let evicted: BTreeSet<TaskId> = dirty_set.nodes.iter().flat_map(|id| evictions(state, *id, &self.templates)).collect();
         for task in evicted.iter().filter_map(|id| state.task(*id)) {
             if let Some(service) = task.service_id {
-                self.marks.slot(service, SlotKey::of(task));
+                self.dirty_set.mark_slot(service, SlotKey::of(task));
             }
         }
         evicted
     }
 
     /// Deletes unused templates. A template in use is marked again when a task or service releases it.
-    fn forget_unused_specs(&mut self, state: &State, count_max: usize, changes: &mut Vec<Change>) {
-        self.marks.specs.retain(|id| state.spec(*id).is_some() && state.spec_uses(*id) == 0);
-        let unused = self.marks.specs.iter().take(count_max);
+    fn delete_unused_specs(&mut self, state: &State, count_max: usize, changes: &mut Vec<Change>) {
+        self.dirty_set.specs.retain(|id| state.spec(*id).is_some() && state.spec_uses(*id) == 0);
+        let unused = self.dirty_set.specs.iter().take(count_max);
         changes.extend(unused.map(|id| Change::Delete { replaces: Version::default(), key: Key::Spec(*id) }));
     }
 }
@@ -375,7 +356,7 @@ fn specs_of(service: &Service) -> impl Iterator<Item = SpecId> {
 }
 
 /// Whether both versions of a node are equal in everything that affects placement.
-fn is_same_to_tasks(old: &Node, new: &Node) -> bool {
+fn is_same_for_placement(old: &Node, new: &Node) -> bool {
     let (a, b) = (&old.api, &new.api);
     let described = |n: &swarm_types::Node| {
         let d = &n.description;

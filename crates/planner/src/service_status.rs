@@ -1,28 +1,28 @@
 //! Counts the running, desired and completed tasks of a service for `service ls`.
 
-use crate::job;
 use swarm_state::{Service, State};
-use swarm_types::{ServiceStatus, TaskState};
+use swarm_types::{ReplicatedJob, ServiceStatus, TaskState};
 
 #[must_use]
 pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     let mut status = ServiceStatus::default();
-    let mut wanted = 0;
+    let mut desired_count = 0;
     // Only the current iteration of a job counts.
     let iteration = service.job.map(|job| job.job_iteration);
     for task in state.tasks_of_service(service.id).filter(|task| task.job_iteration == iteration) {
         let (observed, desired) = (task.status.state, task.desired_state);
-        let wants = matches!(desired, TaskState::Running | TaskState::Complete);
-        status.running_tasks += u64::from(observed == TaskState::Running && wants);
+        let should_run = matches!(desired, TaskState::Running | TaskState::Complete);
+        status.running_tasks += u64::from(observed == TaskState::Running && should_run);
         status.completed_tasks += u64::from(observed == TaskState::Complete && desired == TaskState::Complete);
         // A job's task that waits for its restart counts as desired.
         let waits = iteration.is_some() && desired < TaskState::Running;
-        wanted += u64::from(desired == TaskState::Running || waits || desired == TaskState::Complete && observed != TaskState::Complete);
+        desired_count +=
+            u64::from(desired == TaskState::Running || waits || desired == TaskState::Complete && observed != TaskState::Complete);
     }
     let mode = &service.current.spec.mode;
     status.desired_tasks = match (&mode.replicated_job, mode.global.is_some() || mode.global_job.is_some()) {
-        (Some(job), _) => job::size(job).0,
-        (None, true) => wanted,
+        (Some(job), _) => job_size(job).0,
+        (None, true) => desired_count,
         (None, false) => replicas(service),
     };
     status
@@ -32,4 +32,11 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
 #[must_use]
 pub fn replicas(service: &Service) -> u64 {
     service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1)
+}
+
+/// Returns a job's maximum concurrency and its total number of completions.
+#[must_use]
+pub fn job_size(job: &ReplicatedJob) -> (u64, u64) {
+    let concurrent = job.max_concurrent.unwrap_or(1);
+    (concurrent, job.total_completions.unwrap_or(concurrent))
 }

@@ -1,6 +1,6 @@
 //! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history of that task.
 
-use crate::template::Templates;
+use crate::predicates::{awaits_handover, is_desired, is_unplaced};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -29,9 +29,9 @@ impl SlotKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occupancy {
     /// The slot has a desired task, which may be pending, running or ended.
-    Live,
+    Active,
     /// The last task ended and the restart policy allows no replacement. The slot stays occupied until the next update.
-    Ended,
+    Exhausted,
     /// The slot has at most tasks that are replaced or being removed.
     Free,
 }
@@ -39,11 +39,11 @@ pub(crate) enum Occupancy {
 impl Occupancy {
     /// `tasks` must be ordered oldest first.
     pub(crate) fn of(tasks: &[Arc<Task>]) -> Self {
-        if tasks.iter().any(|t| is_wanted(t)) {
-            return Self::Live;
+        if tasks.iter().any(|t| is_desired(t)) {
+            return Self::Active;
         }
         match tasks.last() {
-            Some(newest) if newest.desired_state == TaskState::Shutdown && !newest.replaced => Self::Ended,
+            Some(newest) if newest.desired_state == TaskState::Shutdown && !newest.replaced => Self::Exhausted,
             _ => Self::Free,
         }
     }
@@ -52,26 +52,6 @@ impl Occupancy {
     pub(crate) fn is_taken(self) -> bool {
         self != Self::Free
     }
-}
-
-/// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have the desired state `complete`.
-pub(crate) fn is_wanted(task: &Task) -> bool {
-    task.desired_state <= TaskState::Complete
-}
-
-/// Whether the task is desired and has not ended.
-pub(crate) fn is_live(task: &Task) -> bool {
-    is_wanted(task) && !task.status.state.is_terminal()
-}
-
-/// Whether the task waits for a node.
-pub(crate) fn is_unplaced(task: &Task) -> bool {
-    is_live(task) && task.status.state < TaskState::Assigned
-}
-
-/// Whether the task's predecessor keeps running until this task is ready.
-pub(crate) fn is_held(task: &Task) -> bool {
-    is_live(task) && task.start_behind.is_some_and(|behind| behind.until.is_zero())
 }
 
 #[derive(Debug, Clone, Default)]
@@ -100,13 +80,13 @@ pub(crate) struct ServiceView {
     first_free: u64,
     unplaced: BTreeSet<SlotKey>,
     failing: BTreeSet<SlotKey>,
-    held: BTreeSet<SlotKey>,
+    handovers: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (slots, unplaced, failing, held) = Default::default();
-        Self { slots, taken: 0, first_free: 1, unplaced, failing, held }
+        let (slots, unplaced, failing, handovers) = Default::default();
+        Self { slots, taken: 0, first_free: 1, unplaced, failing, handovers }
     }
 }
 
@@ -118,15 +98,15 @@ impl ServiceView {
             slot.tasks.retain(|t| t.id != old.id);
         }
         if let Some(new) = new {
-            let place = slot.tasks.partition_point(|t| age(t) < age(new));
-            slot.tasks.insert(place, Arc::clone(new));
+            let index = slot.tasks.partition_point(|t| creation_order(t) < creation_order(new));
+            slot.tasks.insert(index, Arc::clone(new));
         }
         let was_taken = std::mem::replace(&mut slot.taken, Occupancy::of(&slot.tasks).is_taken());
         let is_taken = slot.taken;
         self.taken = self.taken + usize::from(is_taken) - usize::from(was_taken);
-        set(&mut self.unplaced, key, slot.tasks.iter().any(|t| is_unplaced(t)));
-        set(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
-        set(&mut self.held, key, slot.tasks.iter().any(|t| is_held(t)));
+        set_membership(&mut self.unplaced, key, slot.tasks.iter().any(|t| is_unplaced(t)));
+        set_membership(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
+        set_membership(&mut self.handovers, key, slot.tasks.iter().any(|t| awaits_handover(t)));
         if slot.tasks.is_empty() {
             self.slots.remove(&key);
         }
@@ -178,8 +158,8 @@ impl ServiceView {
     }
 
     /// Returns the slots with a task that awaits a handover.
-    pub(crate) fn held(&self) -> &BTreeSet<SlotKey> {
-        &self.held
+    pub(crate) fn handovers(&self) -> &BTreeSet<SlotKey> {
+        &self.handovers
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -188,19 +168,14 @@ impl ServiceView {
 }
 
 /// Orders the tasks of a slot. `PlanningPass::create` keeps their creation times distinct.
-fn age(task: &Task) -> (swarm_types::Timestamp, swarm_types::TaskId) {
+fn creation_order(task: &Task) -> (swarm_types::Timestamp, swarm_types::TaskId) {
     (task.created_at, task.id)
 }
 
-fn set(keys: &mut BTreeSet<SlotKey>, key: SlotKey, member: bool) {
-    if member {
-        keys.insert(key);
+pub(crate) fn set_membership<T: Ord>(set: &mut BTreeSet<T>, value: T, is_member: bool) {
+    if is_member {
+        set.insert(value);
     } else {
-        keys.remove(&key);
+        set.remove(&value);
     }
-}
-
-/// Whether the node violates the constraints of the task's own template.
-pub(crate) fn violates_own_placement(task: &Task, node: &swarm_state::Node, templates: &Templates) -> bool {
-    templates.get(task.spec).is_some_and(|template| !template.fits(node))
 }

@@ -6,7 +6,7 @@ use crate::{
     id_map::IdMap,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_state::Node;
+use swarm_state::{Node, Task};
 use swarm_types::{GenericResource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, SharedSpec, SpecId, TaskSpec};
 
 /// A parsed task template. The CPU, memory and generic amounts are reservations.
@@ -89,21 +89,21 @@ impl Template {
 
     /// Whether the node satisfies all constraints.
     pub(crate) fn fits(&self, node: &Node) -> bool {
-        self.constraints.as_ref().is_some_and(|all| all.iter().all(|c| c.holds(node)))
+        self.constraints.as_ref().is_some_and(|all| all.iter().all(|c| c.matches(node)))
     }
 }
 
 /// Sums the requested counts per kind.
 fn by_kind(resources: &[GenericResource]) -> Vec<(String, i64)> {
     let mut kinds: BTreeMap<String, i64> = BTreeMap::new();
-    for (kind, count) in resources.iter().map(asked) {
+    for (kind, count) in resources.iter().map(requested_count) {
         let sum = kinds.entry(kind).or_default();
         *sum = sum.saturating_add(count);
     }
     kinds.into_iter().collect()
 }
 
-fn asked(resource: &GenericResource) -> (String, i64) {
+fn requested_count(resource: &GenericResource) -> (String, i64) {
     match resource {
         GenericResource::Discrete { kind, value } => (kind.clone(), *value),
         // Validation rejects a request for a named resource. One resource of that kind is the closest meaning.
@@ -137,4 +137,9 @@ impl Templates {
     pub(crate) fn remove(&mut self, id: SpecId) {
         self.0.remove(&id);
     }
+}
+
+/// Whether the node violates the constraints of the task's own template.
+pub(crate) fn violates_own_placement(task: &Task, node: &Node, templates: &Templates) -> bool {
+    templates.get(task.spec).is_some_and(|template| !template.fits(node))
 }

@@ -1,35 +1,32 @@
-//! Applying a log entry: checks what each batch claims, stores it, and tells what changed.
+//! Applies a log entry: checks the preconditions of each batch, stores its objects and reports the changes as events.
 
-use crate::{Batch, Change, Conflict, Guard, Key, Object, Service, State, holds};
+use crate::{Batch, Change, Conflict, Guard, Key, Object, Service, State, claims};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{Actor, NetworkId, SpecId, Version};
 
-/// One changed object, for those who watch the state.
+/// The change of one object.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
-    /// Which object.
     pub key: Key,
-    /// Before; `None` when it was created.
+    /// `None` if the object was created.
     pub old: Option<Object>,
-    /// After; `None` when it was deleted.
+    /// `None` if the object was deleted.
     pub new: Option<Object>,
 }
 
-/// What applying one entry did.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Applied {
-    /// One result per batch, in order: the version its objects now have.
+pub struct ApplyOutcome {
+    /// One result per batch, in order: the new version of its objects.
     pub results: Vec<Result<Version, Conflict>>,
-    /// Every change, in order.
     pub events: Vec<Event>,
 }
 
 impl State {
-    /// Applies the entry at log index `index`. Batches that conflict leave no trace but their result.
-    pub fn apply(&mut self, index: u64, entry: Vec<Batch>) -> Applied {
-        let mut applied = Applied::default();
+    /// Applies the entry at log index `index`. A batch with a conflict changes nothing.
+    pub fn apply(&mut self, index: u64, entry: Vec<Batch>) -> ApplyOutcome {
+        let mut applied = ApplyOutcome::default();
         for batch in entry {
-            // One object to store is refused before it is stored, so there is nothing to take back.
+            // A single put is checked before it is stored, so it needs no copy for a rollback.
             let before = if matches!(batch.changes[..], [Change::Put { .. }]) { None } else { Some(self.clone()) };
             let events_before = applied.events.len();
             match self.apply_batch(index, batch, &mut applied) {
@@ -52,7 +49,7 @@ impl State {
         self.applied = index;
     }
 
-    fn apply_batch(&mut self, index: u64, batch: Batch, applied: &mut Applied) -> Result<(), Conflict> {
+    fn apply_batch(&mut self, index: u64, batch: Batch, applied: &mut ApplyOutcome) -> Result<(), Conflict> {
         for guard in &batch.guards {
             self.check_guard(*guard)?;
         }
@@ -63,10 +60,10 @@ impl State {
                     let key = object.key();
                     self.check_version(key, replaces, matches!(object, Object::Spec(_)))?;
                     self.check_object(&object, batch.by)?;
-                    if self.take_cursors(&object) {
+                    if self.store_allocator_hints(&object) {
                         continue;
                     }
-                    let new = stamped(object, index);
+                    let new = with_version(object, index);
                     (key, self.put(new.clone()), Some(new))
                 }
                 Change::Delete { replaces, key } => {
@@ -76,9 +73,9 @@ impl State {
                     }
                     if let Key::Spec(id) = key {
                         specs_deleted.push(id);
-                        // Its uses are checked when the whole batch is in, and need the count to survive until then.
+                        // The use count is checked at the end of the batch and must survive until then.
                         let uses = self.spec_uses.get(&id).copied();
-                        let old = self.take(key);
+                        let old = self.delete(key);
                         if let Some(uses) = uses {
                             self.spec_uses.insert(id, uses);
                         }
@@ -91,27 +88,27 @@ impl State {
                     {
                         return Err(Conflict::Network(id));
                     }
-                    (key, self.take(key), None)
+                    (key, self.delete(key), None)
                 }
             };
             self.changed.insert(key.table(), index);
             applied.events.push(Event { key, old, new });
         }
-        self.settle_deleted_specs(specs_deleted)
+        self.check_deleted_specs(specs_deleted)
     }
 
-    /// Stores a network of which only the cursors moved, under the version it has: whoever relies on the network, or on the
-    /// table of networks, is not concerned. Whether this was such a change.
-    fn take_cursors(&mut self, object: &Object) -> bool {
+    /// Stores a network whose cursors or quarantine alone changed, and returns whether that was the case. The version stays the same, so
+    /// guards on the network and on its table still hold.
+    fn store_allocator_hints(&mut self, object: &Object) -> bool {
         let Object::Network(new) = object else { return false };
-        let only_hints = self.network(new.id).is_some_and(|stored| stored.differs_in_cursors_only(new));
+        let only_hints = self.network(new.id).is_some_and(|stored| stored.differs_in_hints_only(new));
         if only_hints {
             self.put(object.clone());
         }
         only_hints
     }
 
-    fn settle_deleted_specs(&mut self, deleted: Vec<SpecId>) -> Result<(), Conflict> {
+    fn check_deleted_specs(&mut self, deleted: Vec<SpecId>) -> Result<(), Conflict> {
         for id in deleted {
             if self.spec_uses.get(&id).copied().unwrap_or(0) > 0 {
                 return Err(Conflict::Spec(id));
@@ -149,7 +146,7 @@ impl State {
             }
             Object::Task(task) => {
                 self.check_spec(task.spec)?;
-                for address in holds::addresses(task) {
+                for address in claims::addresses(task) {
                     self.check_address(address, Key::Task(task.id))?;
                 }
                 let Some(old) = self.tasks.get(&task.id) else { return Ok(()) };
@@ -180,12 +177,12 @@ impl State {
     }
 
     fn check_endpoint(&self, service: &Service) -> Result<(), Conflict> {
-        for (protocol, port) in holds::ports(service) {
+        for (protocol, port) in claims::ports(service) {
             if let Some(holder) = self.port_holder(protocol, port).filter(|id| *id != service.id) {
                 return Err(Conflict::PortTaken { port, protocol, holder });
             }
         }
-        holds::virtual_addresses(service).try_for_each(|address| self.check_address(address, Key::Service(service.id)))
+        service.virtual_addresses().try_for_each(|address| self.check_address(address, Key::Service(service.id)))
     }
 
     fn check_address(&self, (network, address): (NetworkId, IpAddr), holder: Key) -> Result<(), Conflict> {
@@ -202,8 +199,8 @@ impl State {
     }
 }
 
-/// The object with its version set to the log index, and that of its spec where the change asks for it.
-fn stamped(object: Object, index: u64) -> Object {
+/// Sets the object's version to the log index.
+fn with_version(object: Object, index: u64) -> Object {
     let version = Version { index };
     match object {
         Object::Cluster(mut c) => {
@@ -242,7 +239,7 @@ fn stamped(object: Object, index: u64) -> Object {
     }
 }
 
-/// Zero is how a change says that it is one of the spec.
+/// A change of the spec is marked by a zero `spec_version`.
 fn stamp_spec(spec_version: &mut Version, version: Version) {
     if *spec_version == Version::default() {
         *spec_version = version;

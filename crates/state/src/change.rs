@@ -1,4 +1,4 @@
-//! What a log entry is made of.
+//! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
 use crate::{Cluster, Network, Node, Service, Task};
 use serde::{Deserialize, Serialize};
@@ -7,104 +7,74 @@ use swarm_types::{
     Actor, Config, ConfigId, NetworkId, NodeId, PortProtocol, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, TaskState, Version,
 };
 
-/// One log entry: batches of several proposers, each with a result of its own.
+/// One log entry. Each batch succeeds or fails on its own.
 pub type Entry = Vec<Batch>;
 
 /// Changes that apply together or not at all.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Batch {
-    /// Who wants them; decides which moves of tasks are allowed.
+    /// Determines which task state transitions are allowed.
     pub by: Actor,
-    /// What must hold besides the versions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<Guard>,
     /// The changes, applied in order.
     pub changes: Vec<Change>,
 }
 
-/// A finished change: the object as it will be, and the version it replaces.
+/// A complete new object or a deletion, with the version that it replaces.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// Store the object. Its own version field is set by applying.
+    /// Applying sets the version inside the object.
     Put {
-        /// The stored version; zero when the object must not exist yet.
+        /// The stored version, or zero if the object must not exist yet.
         replaces: Version,
-        /// The object after the change.
         object: Object,
     },
-    /// Forget the object.
     Delete {
-        /// The stored version.
         replaces: Version,
-        /// Which object.
         key: Key,
     },
 }
 
-/// A stored object of any kind.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Object {
-    /// The cluster.
     Cluster(Arc<Cluster>),
-    /// A node.
     Node(Arc<Node>),
-    /// A service.
     Service(Arc<Service>),
-    /// A task.
     Task(Arc<Task>),
-    /// A task template. Never changes; always put with version zero.
+    /// A task template. Templates are immutable and always have version zero.
     Spec(Arc<SharedSpec>),
-    /// A cluster network.
     Network(Arc<Network>),
-    /// A secret.
     Secret(Arc<Secret>),
-    /// A config.
     Config(Arc<Config>),
 }
 
-/// Names an object.
+/// Identifies an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Key {
-    /// The cluster.
     Cluster,
-    /// A node.
     Node(NodeId),
-    /// A service.
     Service(ServiceId),
-    /// A task.
     Task(TaskId),
-    /// A task template.
     Spec(SpecId),
-    /// A cluster network.
     Network(NetworkId),
-    /// A secret.
     Secret(SecretId),
-    /// A config.
     Config(ConfigId),
 }
 
-/// A kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Table {
-    /// The cluster.
     Cluster,
-    /// Nodes.
     Nodes,
-    /// Services.
     Services,
-    /// Tasks.
     Tasks,
-    /// Task templates.
     Specs,
-    /// Cluster networks.
     Networks,
-    /// Secrets.
     Secrets,
-    /// Configs.
     Configs,
 }
 
-/// What a batch relies on besides the versions of what it changes.
+/// A precondition of a batch, in addition to the versions of the objects that it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guard {
     /// The object exists at exactly this version.
@@ -113,68 +83,32 @@ pub enum Guard {
     Unchanged(Table, u64),
 }
 
-/// Why a batch did not apply. Nothing of it was stored.
+/// The reason why a batch was rejected. No part of the batch was stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Conflict {
-    /// The object changed, appeared or vanished in between.
+    /// The object was changed, created or deleted concurrently. Version zero stands for an absent object.
     #[error("update out of sequence")]
-    Version {
-        /// Which object.
-        key: Key,
-        /// The version the batch replaces; zero for "must not exist".
-        expected: Version,
-        /// The stored version; zero for "does not exist".
-        stored: Version,
-    },
-    /// Another object of the kind has the name.
+    Version { key: Key, expected: Version, stored: Version },
     #[error("name conflicts with an existing object")]
-    NameTaken {
-        /// Who has it.
-        holder: Key,
-    },
-    /// A guard did not hold any more.
+    NameTaken { holder: Key },
     #[error("the state changed in between")]
     Guard(Guard),
-    /// The task may not move so.
+    /// The transition of the observed or the desired state is not allowed.
     #[error("task {task} may not move from {from} to {to}")]
-    Move {
-        /// The task.
-        task: TaskId,
-        /// Stored state (observed or desired).
-        from: TaskState,
-        /// State in the batch.
-        to: TaskState,
-    },
-    /// Another service has the port of the routing mesh.
+    Move { task: TaskId, from: TaskState, to: TaskState },
     #[error("port '{port}' is already in use by service '{holder}'")]
-    PortTaken {
-        /// The published port.
-        port: u32,
-        /// Its protocol.
-        protocol: PortProtocol,
-        /// Who has it.
-        holder: ServiceId,
-    },
-    /// Another task or service has the address.
+    PortTaken { port: u32, protocol: PortProtocol, holder: ServiceId },
     #[error("address {address} of network {network} is in use")]
-    AddressTaken {
-        /// The network.
-        network: NetworkId,
-        /// The address.
-        address: std::net::IpAddr,
-        /// Who has it.
-        holder: Key,
-    },
-    /// A task or service has an address on a network that is gone, or a network in use would be deleted.
+    AddressTaken { network: NetworkId, address: std::net::IpAddr, holder: Key },
+    /// An address belongs to a network that is not stored, or the batch deletes a network in use.
     #[error("network {0} is missing or in use")]
     Network(NetworkId),
-    /// A task or service names a template that is not stored, or a template in use would be deleted.
+    /// A task or service refers to a template that is not stored, or the batch deletes a template in use.
     #[error("template {0} is missing or in use")]
     Spec(SpecId),
 }
 
 impl Object {
-    /// The object's name.
     #[must_use]
     pub fn key(&self) -> Key {
         match self {
@@ -189,7 +123,6 @@ impl Object {
         }
     }
 
-    /// The version inside the object; zero for templates, which never change.
     #[must_use]
     pub fn version(&self) -> Version {
         match self {
@@ -206,7 +139,6 @@ impl Object {
 }
 
 impl Key {
-    /// The table the object is in.
     #[must_use]
     pub fn table(&self) -> Table {
         match self {
@@ -223,19 +155,17 @@ impl Key {
 }
 
 impl Change {
-    /// A new object.
     #[must_use]
     pub fn create(object: Object) -> Self {
         Self::Put { replaces: Version::default(), object }
     }
 
-    /// A changed object: `object` still carries the version it was read at.
+    /// `object` must still carry the version at which it was read.
     #[must_use]
     pub fn update(object: Object) -> Self {
         Self::Put { replaces: object.version(), object }
     }
 
-    /// A deleted object, as it was read.
     #[must_use]
     pub fn delete(object: &Object) -> Self {
         Self::Delete { replaces: object.version(), key: object.key() }

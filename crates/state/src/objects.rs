@@ -1,4 +1,4 @@
-//! The stored objects: what the API shows, and what the managers must remember besides.
+//! Defines the stored objects: their API fields, and the internal fields that managers keep in addition.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -8,61 +8,58 @@ use swarm_types::{
     ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
 };
 
-/// The cluster: one object. `api.join_tokens` is always set here and left out where the API hides it.
+/// The single cluster object. `api.join_tokens` is always set here, even though some API responses omit it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// What the API shows.
     pub api: Swarm,
     /// Private key of the root CA, PEM. Never leaves the managers.
     pub ca_key: String,
-    /// Removed nodes and until when their certificates could still be valid.
+    /// The removed nodes, each with the time until which its certificates may be valid.
     #[serde(default)]
     pub removed_nodes: BTreeMap<NodeId, Timestamp>,
-    /// When the last certificate ends that was ever renewed; for the list of removed nodes.
+    /// The latest expiry of any renewed certificate. It determines how long a removed node stays listed.
     #[serde(default)]
     pub certificates_until: Timestamp,
-    /// What locks the managers' data keys.
     #[serde(default)]
     pub autolock: Autolock,
-    /// A root that is on its way to replace the present one.
     #[serde(default)]
     pub root_rotation: Option<RootRotation>,
-    /// What former roots said of those that took their places, the newest last.
+    /// The replaced root CAs, newest last.
     #[serde(default)]
     pub former_roots: Vec<FormerRoot>,
-    /// When it was made anew of one manager, in seconds since 1970; zero if it never was. What nodes know of earlier epochs may go
-    /// beyond what the log still has.
+    /// The Unix time in seconds of the last `--force-new-cluster`, or zero. Nodes may hold log indexes of an earlier epoch that exceed the
+    /// current log.
     #[serde(default)]
     pub epoch: u64,
 }
 
-/// What locks the data keys of the managers at rest. Never leaves the managers but for an operator who asks.
+/// The key that protects the managers' data keys at rest. It leaves the managers only at an operator's request.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Autolock {
-    /// The unlock key as an operator gives it; `None` while managers are not locked.
+    /// The unlock key in its text form. `None` while autolock is off.
     pub key: Option<String>,
-    /// Counts the decisions about the key, so that a manager never goes back to an older one.
+    /// Increases with every change of the key, so that a manager never returns to an older one.
     pub version: u64,
 }
 
-/// A change of the root under way: nodes get certificates of the new key, which the present root vouches for, and once all
-/// of them have one the new root replaces the present one. The issuer in `api.tls_info` is the new root from the beginning.
+/// A root CA rotation in progress. Nodes get certificates from the new key, which the current root cross-signs. The new root takes over
+/// when every node has one. `api.tls_info` names the new root as issuer from the start.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct RootRotation {
     /// The new root, PEM.
     pub root: String,
-    /// Its key, PEM. Never leaves the managers.
+    /// The private key of the new root, PEM. Never leaves the managers.
     pub key: String,
-    /// The new root's name and key signed by the present root, PEM.
+    /// The new root's subject and public key, signed by the current root, PEM.
     pub cross_signed: String,
 }
 
-/// A root that was replaced. A node that was away meanwhile may trust only this one, and has to be convinced when it returns.
+/// A replaced root CA. A node that missed the end of the rotation trusts only this root, and needs the cross-signed certificate.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct FormerRoot {
-    /// The next root's name and key signed by this one, PEM.
+    /// The next root's subject and public key, signed by this root, PEM.
     pub cross_signed: String,
-    /// When the last certificate ends that a node had by then.
+    /// The latest expiry of the node certificates that existed when this root was replaced.
     pub until: Timestamp,
 }
 
@@ -73,7 +70,6 @@ impl std::fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// A cluster with this root key that has just been made.
     #[must_use]
     pub fn new(api: Swarm, ca_key: String) -> Self {
         Self {
@@ -88,105 +84,92 @@ impl Cluster {
         }
     }
 
-    /// Its id.
     #[must_use]
     pub fn id(&self) -> ClusterId {
         self.api.id
     }
 }
 
-/// A node. `api.manager_status` is never stored: who leads and who answers is known only when asked.
+/// A stored node. `api.manager_status` is never stored, because leadership and reachability are determined per request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
-    /// What the API shows; `api.spec.role` is the desired role.
+    /// `api.spec.role` is the desired role.
     pub api: ApiNode,
-    /// The role of its certificate.
+    /// The role for which the node's certificate is issued.
     pub role: Role,
-    /// `host:port` of its port 2377, only for managers.
+    /// The `host:port` of a manager's cluster port (2377).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manager_addr: Option<String>,
-    /// Its id in Raft, only for managers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_id: Option<u64>,
-    /// When the certificate ends that it was admitted with; for the list of removed nodes.
+    /// The expiry of the node's first certificate. It determines how long the node stays listed after its removal.
     #[serde(default)]
     pub certificate_until: Timestamp,
-    /// When its state became what it is; the planner's long timers count from here.
+    /// The time of the last change of `api.status.state`. The orphan and join timeouts count from here.
     #[serde(default)]
     pub state_since: Timestamp,
-    /// Log index of the last change of `api.spec`: what an operator's update has to know of. Statuses raise the version but
-    /// not this, so they do not make an update of the spec fail. Whoever changes the spec sets it to zero; applying fills it.
+    /// The log index of the last change of `api.spec`. An operator's update is checked against it, so status changes cause no conflict. A
+    /// writer that changes the spec sets it to zero, and applying fills it in.
     #[serde(default)]
     pub spec_version: Version,
-    /// Names the node in the data path: its VXLAN hardware address and its link addresses are made from it. Unique among
-    /// the nodes, from 1; zero until the planner chose one.
+    /// A unique number from 1, from which the node's VXLAN MAC address and link addresses derive. Zero until the planner allocates it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub data_path_index: u32,
-    /// Where it takes the other nodes' packets; `None` is its address in `api.status`.
+    /// The address for VXLAN traffic. `None` means the address in `api.status`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_path_addr: Option<std::net::IpAddr>,
-    /// Its end of the tunnels of encrypted networks; `None` until it told one.
+    /// The WireGuard endpoint for encrypted networks. `None` until the agent reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<swarm_types::TunnelEnd>,
 }
 
 impl Node {
-    /// Its id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.api.id
     }
 }
 
-/// A service spec together with the interned template made from it.
+/// A service spec and the id of its task template.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredSpec {
-    /// What the operator wants.
     pub spec: Arc<ServiceSpec>,
-    /// The template that new tasks get. Stays the same when a change does not touch the template, the endpoint or the name.
+    /// Changes only with the task template, the endpoint, or the service's name or labels.
     pub template: SpecId,
-    /// What its image is pulled with. Nodes get it with the tasks that need it; the API shows it to nobody.
+    /// The credentials for the image pull. Nodes receive them with their tasks. The API never returns them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry_auth: Option<Arc<swarm_types::RegistryAuth>>,
 }
 
-/// A service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Service {
-    /// Its id.
     pub id: ServiceId,
-    /// Log index of the last change.
     pub version: Version,
-    /// Log index of the last change of `current`: what an operator's update has to know of. The updater's notes raise the
-    /// version but not this, so they do not make such an update fail. Whoever changes `current` sets it to zero; applying
-    /// fills it.
+    /// The log index of the last change of `current`. An operator's update is checked against it, so the updater's bookkeeping causes no
+    /// conflict. A writer that changes `current` sets it to zero, and applying fills it in.
     #[serde(default)]
     pub spec_version: Version,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// What is wanted.
     pub current: StoredSpec,
-    /// What was wanted before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<StoredSpec>,
     /// Ports and virtual IPs as allocated.
     #[serde(default)]
     pub endpoint: Endpoint,
-    /// How the last update goes, for people and for the updater.
+    /// The status of the last update, as the API shows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateStatus>,
-    /// The updater's own memory of a running update; absent when none runs.
+    /// Present only while an update runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// Which run of a job this is; absent for services that run for ever.
+    /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,
 }
 
 impl Service {
-    /// Its virtual addresses, read.
+    /// Returns the parsed VIPs.
     pub fn virtual_addresses(&self) -> impl Iterator<Item = (NetworkId, std::net::IpAddr)> {
         let read = |vip: &swarm_types::VirtualIp| {
             let network = NetworkId::parse(&vip.network_id).ok()?;
@@ -196,83 +179,74 @@ impl Service {
     }
 }
 
-/// What the updater must remember across passes and leaders.
+/// The updater's record of a running update, which survives a leader change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// When it began; only tasks made since then are watched.
+    /// The update monitors only tasks created since this time.
     #[serde(default)]
     pub started: Timestamp,
-    /// Slots (or nodes) that were dirty when the update began; the denominator of the failure ratio.
+    /// The number of outdated slots at the start. It is the denominator of the failure ratio.
     pub slots_total: u64,
-    /// Tasks made by this update that failed.
+    /// The failed tasks of this update.
     #[serde(default)]
     pub failed: Vec<TaskId>,
-    /// When the last slot was seen finished; the last monitor counts from here. Unset while slots are left.
+    /// The start of the final monitor period. Unset while slots remain.
     #[serde(default)]
     pub last_slot_done: Timestamp,
 }
 
-/// A task: compact, because there are many. The template is named by `spec`.
+/// A stored task. It refers to its template by id to stay small.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its id.
     pub id: TaskId,
-    /// Log index of the last change.
     #[serde(default)]
     pub version: Version,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// Its service; `None` for attachments.
+    /// `None` for attachments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_id: Option<ServiceId>,
     /// 1…N for replicated services, 0 for global ones.
     #[serde(default)]
     pub slot: u64,
-    /// Its node, once chosen; preset for global services.
+    /// Set by the scheduler, or at creation for global services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<NodeId>,
-    /// Its template.
     pub spec: SpecId,
-    /// Where it is.
     pub status: TaskStatus,
-    /// Where it should be.
     pub desired_state: TaskState,
-    /// While desired is `ready`: not wanted running before this time (the restart delay). Unset: no such wait.
+    /// The end of the restart delay. The desired state stays `ready` until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Timestamp>,
-    /// While desired is `ready`: the task of the same slot that must have ended first, and until when to wait for that.
+    /// The desired state stays `ready` until the predecessor has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start_behind: Option<StartBehind>,
-    /// Its slot leaves a drained node: until then the old task may stay for the new one's sake, and tasks of other slots
-    /// wait for this one. Set on the old task and on those that are to take its place.
+    pub predecessor: Option<Predecessor>,
+    /// Set on the old task and its successors while the slot moves off a drained node. Until this time the old task may keep running, and
+    /// the move counts against the parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub moving_until: Option<Timestamp>,
-    /// When the slot was restarted under this template, oldest first, this task's own restart included. At most the
-    /// policy's attempts are kept, which is all that counting them needs.
+    pub drain_deadline: Option<Timestamp>,
+    /// The slot's restarts with this template, oldest first, including the one that created this task. Holds at most `max_attempts`
+    /// entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarts: Vec<Timestamp>,
-    /// Where the slot's tasks failed lately under this template, oldest first: nodes with many failures are tried last.
+    /// The slot's recent failures with this template, oldest first. The scheduler ranks nodes with many failures last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<NodeFailure>,
-    /// Whether its slot is free for another task: it was replaced, or stopped by the managers for reasons of their own.
-    /// An ended task without this keeps its slot, since the restart policy allows no other.
+    /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An ended task without this flag keeps its
+    /// slot, because the restart policy allows no replacement.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
-    /// Made by an update of the service (and so watched by it), rather than by scaling or restarting.
+    /// Whether an update created the task and therefore monitors it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_update: bool,
-    /// When it was first seen running; an update's monitor counts from here.
+    /// The leader's time of the first `running` report. An update's monitor period counts from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
-    /// Generic resources it was given.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
-    /// Only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
-    /// Its addresses, one entry per network. They are its own until it ended; kept after that for people to see.
+    /// One entry per network. The task releases the addresses when it ends, and the entries remain for display.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<Attachment>,
 }
@@ -280,78 +254,66 @@ pub struct Task {
 /// A task's addresses on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The network.
     pub network: NetworkId,
-    /// One per kind of address that the network has, with the length of its subnet's prefix.
+    /// One address per address family, with the prefix length of its subnet.
     pub addresses: Vec<IpNet>,
 }
 
-/// A cluster network. What it is never changes; it is only marked as removed, and `cursors` and `doubtful` move.
+/// A cluster network. Only `cursors`, `quarantined` and `removed_at` ever change.
 ///
-/// A removed network is gone for everybody who asks for networks, its name and its subnets by request included. It stays
-/// stored until no task has an address on it and some time more, so that nobody gets its VXLAN identifier or, unasked, its
-/// subnet while a node may still carry it.
+/// A removed network is hidden from the API, and an operator may request its name and subnets again. It stays stored until no task has an
+/// address on it and a retention time has passed. The allocator therefore does not reuse its VNI or subnets while a node may still carry
+/// it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Network {
-    /// Its id.
     pub id: NetworkId,
-    /// Log index of the last change.
     pub version: Version,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// What was asked for.
     pub spec: NetworkSpec,
-    /// Its subnets, chosen or asked for.
     pub subnets: Vec<Subnet>,
-    /// Its VXLAN network identifier. Unique among the networks.
+    /// The VXLAN network identifier, unique among the networks.
     pub vni: u32,
-    /// Per subnet the address that was given out last; the search for a free one begins behind it, so that freed ones
-    /// are used again late.
+    /// The last allocated address of each subnet. The search for a free address starts after it, so released addresses are reused late.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cursors: Vec<std::net::IpAddr>,
-    /// Addresses that may still be in use on nodes that were given up, each until when: given only when there is no other.
+    /// The addresses that a lost node may still use, each with the end of its quarantine. The allocator uses them last.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub doubtful: BTreeMap<std::net::IpAddr, Timestamp>,
-    /// When it was removed.
+    pub quarantined: BTreeMap<std::net::IpAddr, Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed_at: Option<Timestamp>,
 }
 
 impl Network {
-    /// Whether two versions are the same to everybody but who gives out addresses.
+    /// Whether both versions have the same spec, subnets and VNI.
     #[must_use]
     pub fn is_same_to_nodes(&self, other: &Self) -> bool {
         self.spec == other.spec && self.subnets == other.subnets && self.vni == other.vni
     }
 
-    /// Whether it was removed, and is stored only until nothing of it is left on any node.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.removed_at.is_some()
     }
 
-    /// Whether only the cursors and doubts differ: hints to who gives out addresses, and no change that a version would tell of.
-    pub(crate) fn differs_in_cursors_only(&self, other: &Self) -> bool {
+    /// Whether at most the cursors and the quarantine differ. They are hints for the allocator and do not raise the version.
+    pub(crate) fn differs_in_hints_only(&self, other: &Self) -> bool {
         self.is_same_to_nodes(other) && self.created_at == other.created_at && self.removed_at == other.removed_at
     }
 }
 
-/// A task of the slot failed on a node.
+/// A failure of one of the slot's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFailure {
-    /// Where.
     pub node: NodeId,
-    /// When the managers heard of it.
+    /// The time by the leader's clock.
     pub at: Timestamp,
 }
 
-/// What a task waits for before it is wanted running.
+/// The task of the same slot that must end before a new task starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StartBehind {
-    /// The task that must have ended.
+pub struct Predecessor {
     pub task: TaskId,
-    /// Not waited for longer than this. Unset while that task is still wanted: it is told to stop when the new one is
-    /// prepared.
+    /// The deadline of the wait. Unset while the predecessor is still desired: it stops when the new task is ready.
     pub until: Timestamp,
 }
 
@@ -371,8 +333,8 @@ impl Task {
             status: TaskStatus::default(),
             desired_state: TaskState::Running,
             start_after: None,
-            start_behind: None,
-            moving_until: None,
+            predecessor: None,
+            drain_deadline: None,
             restarts: Vec::new(),
             failures: Vec::new(),
             replaced: false,
@@ -384,7 +346,7 @@ impl Task {
         }
     }
 
-    /// Host-mode ports it holds on its node once known, else those its template asks for are meant.
+    /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of the template apply.
     #[must_use]
     pub fn open_ports(&self) -> &[PortConfig] {
         &self.status.port_status.ports

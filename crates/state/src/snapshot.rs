@@ -1,7 +1,7 @@
-//! The state as a stream of bytes, object by object, so that neither side holds it twice.
+//! Writes and reads the state as a stream of objects, so that neither side holds a second copy in memory.
 //!
-//! Layout: the format byte, then frames of a four-byte big-endian length and a MessagePack value with field names:
-//! first the header, then one per object, templates before what names them. The header's count tells a cut stream.
+//! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
+//! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
 use crate::{Object, State};
 use serde::{Deserialize, Serialize};
@@ -17,31 +17,23 @@ struct Header {
     changed: Vec<(crate::Table, u64)>,
 }
 
-/// A snapshot that cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The stream failed or ended early.
     #[error("snapshot stream failed")]
     Io(#[from] io::Error),
-    /// An unknown format byte.
     #[error("unknown snapshot format {0}")]
     Format(u8),
     /// An object is larger than [`SNAPSHOT_OBJECT_BYTES_MAX`], or the stream is not a snapshot.
     #[error("snapshot holds an object of {0} bytes")]
     Length(usize),
-    /// An object could not be written.
     #[error("could not encode an object of the snapshot")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// An object could not be read.
     #[error("could not decode an object of the snapshot")]
     Decode(#[from] rmp_serde::decode::Error),
 }
 
 impl State {
-    /// Writes the whole state.
-    ///
-    /// # Errors
-    /// [`SnapshotError`]; what was written then is of no use.
+    /// Writes the whole state. After an error the output is unusable.
     pub fn write_to(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
         out.write_all(&[FORMAT])?;
         let payloads = self.secrets.len() + self.configs.len();
@@ -76,20 +68,14 @@ impl State {
         Ok(())
     }
 
-    /// How much [`write_to`](Self::write_to) writes. Takes about as long as that.
-    ///
-    /// # Errors
-    /// As writing it.
+    /// Returns the size of a snapshot. Takes about as long as [`write_to`](Self::write_to).
     pub fn snapshot_bytes(&self) -> Result<u64, SnapshotError> {
-        let mut counted = Counted(0);
-        self.write_to(&mut counted)?;
-        Ok(counted.0)
+        let mut counter = ByteCounter(0);
+        self.write_to(&mut counter)?;
+        Ok(counter.0)
     }
 
-    /// Reads a whole state.
-    ///
-    /// # Errors
-    /// [`SnapshotError`]; nothing is half read.
+    /// Reads a whole state. Never returns a partial one.
     pub fn read_from(input: &mut impl Read) -> Result<Self, SnapshotError> {
         let mut format = [0];
         input.read_exact(&mut format)?;
@@ -106,10 +92,9 @@ impl State {
     }
 }
 
-/// Counts what is written to it.
-struct Counted(u64);
+struct ByteCounter(u64);
 
-impl Write for Counted {
+impl Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len() as u64;
         Ok(bytes.len())
@@ -140,7 +125,7 @@ fn read_frame<T: serde::de::DeserializeOwned>(input: &mut impl Read) -> Result<T
     Ok(rmp_serde::from_slice(&bytes)?)
 }
 
-/// Whether two states hold the same, for tests and self-checks.
+/// Compares tables and indexes, for tests and self-checks.
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
         self.applied == other.applied
@@ -162,10 +147,6 @@ impl PartialEq for State {
             && self.tasks_by_service == other.tasks_by_service
             && self.tasks_by_node == other.tasks_by_node
             && self.changed == other.changed
-            && self.specs.keys().all(|id| uses(self, id) == uses(other, id))
+            && self.specs.keys().all(|id| self.spec_uses(*id) == other.spec_uses(*id))
     }
-}
-
-fn uses(state: &State, id: &swarm_types::SpecId) -> u64 {
-    state.spec_uses.get(id).copied().unwrap_or(0)
 }

@@ -1,41 +1,39 @@
-//! The tables and their indexes.
+//! Stores the objects in tables and maintains the indexes. Iterators yield objects in id order. Lookups by name ignore case.
 
-use crate::{Cluster, Key, Network, Node, Object, Service, Table, Task, holds, name::NameKey};
+use crate::{Cluster, Key, Network, Node, Object, Service, Table, Task, claims, name::NameKey};
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{
     Config, ConfigId, NetworkId, NodeId, PayloadObject, PortProtocol, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
 };
 
-/// The whole replicated state at one log index. A value: cloning costs a few reference counts.
+/// The replicated state at one log index. A clone costs a few reference counts.
 ///
-/// Invariants: the indexes say exactly what the tables say; every task's and service's template is stored.
+/// Invariants: the indexes match the tables, and the template of every task and service is stored.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     pub(crate) applied: u64,
     pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
-    /// The nodes that have a manager's address: few of many.
+    /// The nodes that have a manager address.
     pub(crate) managers: OrdSet<NodeId>,
     pub(crate) services: OrdMap<ServiceId, Arc<Service>>,
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
     pub(crate) secrets: OrdMap<SecretId, Arc<Secret>>,
     pub(crate) configs: OrdMap<ConfigId, Arc<Config>>,
-    /// Name to service: names are unique ignoring case.
     pub(crate) services_by_name: OrdMap<NameKey, ServiceId>,
     pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
-    /// Name to network: names are unique ignoring case.
     pub(crate) networks_by_name: OrdMap<NameKey, NetworkId>,
-    /// Published ports of the routing mesh, by who has them.
+    /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
-    /// Addresses that are in use, by who has them.
+    /// The holder of each allocated address.
     pub(crate) addresses: OrdMap<(NetworkId, IpAddr), Key>,
     pub(crate) secrets_by_name: OrdMap<NameKey, SecretId>,
     pub(crate) configs_by_name: OrdMap<NameKey, ConfigId>,
     pub(crate) tasks_by_service: OrdMap<ServiceId, OrdSet<TaskId>>,
     pub(crate) tasks_by_node: OrdMap<NodeId, OrdSet<TaskId>>,
-    /// How many tasks and services name a template; zero entries are kept until the template is deleted.
+    /// The number of references to each template. A zero entry stays until the template is deleted.
     pub(crate) spec_uses: OrdMap<SpecId, u64>,
     /// Log index of the last change of each table.
     pub(crate) changed: OrdMap<Table, u64>,
@@ -54,200 +52,177 @@ impl State {
         self.changed.get(&table).copied().unwrap_or(0)
     }
 
-    /// The log index of the last change in any table. Entries after it, if there are some, changed nothing.
+    /// The log index of the last change in any table. Later entries changed nothing.
     #[must_use]
     pub fn last_change(&self) -> u64 {
         self.changed.values().copied().max().unwrap_or(0)
     }
 
-    /// The cluster, once it was made.
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref()
     }
 
-    /// A node.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(&id)
     }
 
-    /// All nodes by id.
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 
-    /// The nodes that have a manager's address, by id.
+    /// Returns the nodes that have a manager address.
     pub fn managers(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.managers.iter().filter_map(|id| self.nodes.get(id))
     }
 
-    /// How many nodes there are.
     #[must_use]
     pub fn node_count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// A service.
     #[must_use]
     pub fn service(&self, id: ServiceId) -> Option<&Arc<Service>> {
         self.services.get(&id)
     }
 
-    /// The service that has this name, ignoring case.
     #[must_use]
     pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
         self.services.get(self.services_by_name.get(&NameKey::of(name))?)
     }
 
-    /// All services by id.
     pub fn services(&self) -> impl DoubleEndedIterator<Item = &Arc<Service>> {
         self.services.values()
     }
 
-    /// A task.
     #[must_use]
     pub fn task(&self, id: TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(&id)
     }
 
-    /// All tasks by id.
     pub fn tasks(&self) -> impl DoubleEndedIterator<Item = &Arc<Task>> {
         self.tasks.values()
     }
 
-    /// How many tasks there are.
     #[must_use]
     pub fn task_count(&self) -> usize {
         self.tasks.len()
     }
 
-    /// The tasks of a service by id. The service itself may be gone already.
+    /// Returns the tasks of a service, even if the service is deleted.
     pub fn tasks_of_service(&self, id: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks_by_service.get(&id).into_iter().flatten().filter_map(|t| self.tasks.get(t))
     }
 
-    /// Services that have tasks, those that are gone included.
+    /// Includes deleted services.
     pub fn services_with_tasks(&self) -> impl Iterator<Item = ServiceId> {
         self.tasks_by_service.keys().copied()
     }
 
-    /// The tasks that name a node, ended ones included.
+    /// Includes ended tasks.
     pub fn tasks_of_node(&self, id: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks_by_node.get(&id).into_iter().flatten().filter_map(|t| self.tasks.get(t))
     }
 
-    /// A cluster network.
     #[must_use]
     pub fn network(&self, id: NetworkId) -> Option<&Arc<Network>> {
         self.networks.get(&id)
     }
 
-    /// The cluster network that has this name, ignoring case; none that was removed.
+    /// Ignores removed networks.
     #[must_use]
     pub fn network_named(&self, name: &str) -> Option<&Arc<Network>> {
         self.networks.get(self.networks_by_name.get(&NameKey::of(name))?)
     }
 
-    /// All cluster networks by id, removed ones included.
+    /// Includes removed networks.
     pub fn networks(&self) -> impl DoubleEndedIterator<Item = &Arc<Network>> {
         self.networks.values()
     }
 
-    /// A cluster network that was not removed.
+    /// Returns the network unless it is removed.
     #[must_use]
     pub fn live_network(&self, id: NetworkId) -> Option<&Arc<Network>> {
         self.networks.get(&id).filter(|n| !n.is_removed())
     }
 
-    /// The cluster networks that were not removed, by id.
+    /// Returns the networks that are not removed.
     pub fn live_networks(&self) -> impl DoubleEndedIterator<Item = &Arc<Network>> {
         self.networks.values().filter(|n| !n.is_removed())
     }
 
-    /// The network that carries the routing mesh.
     #[must_use]
     pub fn ingress(&self) -> Option<&Arc<Network>> {
         self.live_networks().find(|n| n.spec.ingress)
     }
 
-    /// Who has a port of the routing mesh.
+    /// Returns the service that holds an ingress port.
     #[must_use]
     pub fn port_holder(&self, protocol: PortProtocol, port: u32) -> Option<ServiceId> {
         self.ports.get(&(protocol, port)).copied()
     }
 
-    /// Who has an address.
     #[must_use]
     pub fn address_holder(&self, network: NetworkId, address: IpAddr) -> Option<Key> {
         self.addresses.get(&(network, address)).copied()
     }
 
-    /// The addresses in use on a network, in order, and who has them: services their virtual ones, tasks that have not
-    /// ended their own.
+    /// Returns the allocated addresses of a network in order, with their holders: services, and tasks that have not ended.
     pub fn addresses_of(&self, network: NetworkId) -> impl Iterator<Item = (IpAddr, Key)> {
         let lowest = IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED);
         let held = self.addresses.range((network, lowest)..).take_while(move |((id, _), _)| *id == network);
         held.map(|((_, address), holder)| (*address, *holder))
     }
 
-    /// A task template.
+    /// Returns a task template.
     #[must_use]
     pub fn spec(&self, id: SpecId) -> Option<&Arc<SharedSpec>> {
         self.specs.get(&id)
     }
 
-    /// All templates by id.
     pub fn specs(&self) -> impl DoubleEndedIterator<Item = &Arc<SharedSpec>> {
         self.specs.values()
     }
 
-    /// How many tasks and services name a template.
+    /// Counts the references of tasks and services to a template.
     #[must_use]
     pub fn spec_uses(&self, id: SpecId) -> u64 {
         self.spec_uses.get(&id).copied().unwrap_or(0)
     }
 
-    /// Templates that nothing names any more.
     pub fn unused_specs(&self) -> impl Iterator<Item = SpecId> {
         self.specs.keys().copied().filter(|id| self.spec_uses.get(id).copied().unwrap_or(0) == 0)
     }
 
-    /// A secret.
     #[must_use]
     pub fn secret(&self, id: SecretId) -> Option<&Arc<Secret>> {
         self.secrets.get(&id)
     }
 
-    /// The secret that has this name, ignoring case.
     #[must_use]
     pub fn secret_named(&self, name: &str) -> Option<&Arc<Secret>> {
         self.secrets.get(self.secrets_by_name.get(&NameKey::of(name))?)
     }
 
-    /// All secrets by id.
     pub fn secrets(&self) -> impl DoubleEndedIterator<Item = &Arc<Secret>> {
         self.secrets.values()
     }
 
-    /// A config.
     #[must_use]
     pub fn config(&self, id: ConfigId) -> Option<&Arc<Config>> {
         self.configs.get(&id)
     }
 
-    /// The config that has this name, ignoring case.
     #[must_use]
     pub fn config_named(&self, name: &str) -> Option<&Arc<Config>> {
         self.configs.get(self.configs_by_name.get(&NameKey::of(name))?)
     }
 
-    /// All configs by id.
     pub fn configs(&self) -> impl DoubleEndedIterator<Item = &Arc<Config>> {
         self.configs.values()
     }
 
-    /// An object of any kind.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Object> {
         match key {
@@ -262,7 +237,7 @@ impl State {
         }
     }
 
-    /// The stored version of an object; `None` if there is none. Templates are at zero.
+    /// Returns the stored version of an object. Templates have version zero.
     #[must_use]
     pub fn version(&self, key: Key) -> Option<Version> {
         match key {
@@ -277,7 +252,7 @@ impl State {
         }
     }
 
-    /// Stores an object and returns what it replaces, indexes included. The caller has checked everything.
+    /// Stores an object, updates the indexes and returns the replaced object. The caller has checked the change.
     pub(crate) fn put(&mut self, object: Object) -> Option<Object> {
         match object {
             Object::Cluster(new) => self.cluster.replace(new).map(Object::Cluster),
@@ -292,7 +267,7 @@ impl State {
             Object::Network(new) => {
                 let old = self.networks.insert(new.id, Arc::clone(&new));
                 if let Some(old) = &old {
-                    self.forget_network_name(old);
+                    self.unindex_network_name(old);
                 }
                 if !new.is_removed() {
                     self.networks_by_name.insert(NameKey::of(&new.spec.name), new.id);
@@ -331,8 +306,8 @@ impl State {
         }
     }
 
-    /// Forgets an object and returns it. The caller has checked everything.
-    pub(crate) fn take(&mut self, key: Key) -> Option<Object> {
+    /// Deletes an object and returns it. The caller has checked the change.
+    pub(crate) fn delete(&mut self, key: Key) -> Option<Object> {
         match key {
             Key::Cluster => self.cluster.take().map(Object::Cluster),
             Key::Node(id) => {
@@ -343,8 +318,8 @@ impl State {
                 self.spec_uses.remove(&id);
                 self.specs.remove(&id).map(Object::Spec)
             }
-            Key::Secret(id) => take_named(&mut self.secrets, &mut self.secrets_by_name, id).map(Object::Secret),
-            Key::Config(id) => take_named(&mut self.configs, &mut self.configs_by_name, id).map(Object::Config),
+            Key::Secret(id) => delete_named(&mut self.secrets, &mut self.secrets_by_name, id).map(Object::Secret),
+            Key::Config(id) => delete_named(&mut self.configs, &mut self.configs_by_name, id).map(Object::Config),
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.use_service_specs(&old, -1);
@@ -360,47 +335,47 @@ impl State {
             }
             Key::Network(id) => {
                 let old = self.networks.remove(&id)?;
-                self.forget_network_name(&old);
+                self.unindex_network_name(&old);
                 Some(Object::Network(old))
             }
         }
     }
 
-    /// The name of a removed network may be another's already.
-    fn forget_network_name(&mut self, network: &Network) {
+    /// Another network may already use the name of a removed one.
+    fn unindex_network_name(&mut self, network: &Network) {
         if !network.is_removed() {
             self.networks_by_name.remove(&NameKey::of(&network.spec.name));
         }
     }
 
     fn hold_endpoint(&mut self, service: &Service) {
-        for (protocol, port) in holds::ports(service) {
+        for (protocol, port) in claims::ports(service) {
             self.ports.insert((protocol, port), service.id);
         }
-        for address in holds::virtual_addresses(service) {
+        for address in service.virtual_addresses() {
             self.addresses.insert(address, Key::Service(service.id));
         }
     }
 
     fn release_endpoint(&mut self, service: &Service) {
-        for port in holds::ports(service) {
+        for port in claims::ports(service) {
             self.ports.remove(&port);
         }
-        for address in holds::virtual_addresses(service) {
+        for address in service.virtual_addresses() {
             self.addresses.remove(&address);
         }
     }
 
     fn move_addresses(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        let held = |task: Option<&Task>| task.is_some_and(holds::is_holding);
+        let held = |task: Option<&Task>| task.is_some_and(claims::is_holding);
         if held(old) == held(new) && old.map(|t| &t.attachments) == new.map(|t| &t.attachments) {
             return;
         }
-        for address in old.into_iter().flat_map(holds::addresses) {
+        for address in old.into_iter().flat_map(claims::addresses) {
             self.addresses.remove(&address);
         }
         if let Some(task) = new {
-            for address in holds::addresses(task) {
+            for address in claims::addresses(task) {
                 self.addresses.insert(address, Key::Task(task.id));
             }
         }
@@ -414,7 +389,7 @@ impl State {
 
     fn use_spec(&mut self, id: SpecId, by: i64) {
         let uses = self.spec_uses.entry(id).or_insert(0);
-        *uses = uses.checked_add_signed(by).expect("a template is given up as often as it was taken");
+        *uses = uses.checked_add_signed(by).expect("a template is released only after it was referenced");
     }
 
     fn index_task(&mut self, task: &Task) {
@@ -427,7 +402,7 @@ impl State {
         }
     }
 
-    /// Takes `old` out of the indexes, but for the places that `new` shares with it.
+    /// Removes the index entries of `old` that `new` does not share.
     fn unindex_task(&mut self, old: &Task, new: Option<&Task>) {
         self.use_spec(old.spec, -1);
         if let Some(service) = old.service_id.filter(|s| new.is_none_or(|n| n.service_id != Some(*s))) {
@@ -439,7 +414,6 @@ impl State {
     }
 }
 
-/// Stores a secret or config with its name.
 fn put_named<Id: Ord + Copy>(
     objects: &mut OrdMap<Id, Arc<PayloadObject<Id>>>,
     names: &mut OrdMap<NameKey, Id>,
@@ -454,8 +428,7 @@ fn put_named<Id: Ord + Copy>(
     old
 }
 
-/// Forgets a secret or config and its name.
-fn take_named<Id: Ord + Copy>(
+fn delete_named<Id: Ord + Copy>(
     objects: &mut OrdMap<Id, Arc<PayloadObject<Id>>>,
     names: &mut OrdMap<NameKey, Id>,
     id: Id,

@@ -1,14 +1,12 @@
-//! Stored objects as the API and the agents see them.
+//! Converts stored objects to their Engine API form.
 
-use crate::Network;
-use crate::{Service, State, Task};
-use swarm_types::{self as api, NodeId, SharedSpec};
+use crate::{Network, Service, State, Task};
+use swarm_types::{self as api, SharedSpec};
 
 impl Service {
-    /// As the API shows it.
     #[must_use]
     pub fn to_api(&self) -> api::Service {
-        // Docker shows what was given out, and to a service without ports and networks that is nothing.
+        // Docker shows an empty endpoint for a service without ports and networks.
         let is_bare = self.endpoint.ports.is_empty() && self.endpoint.virtual_ips.is_empty();
         let has_endpoint = !is_bare || !self.current.spec.task_template.networks.is_empty();
         api::Service {
@@ -27,7 +25,7 @@ impl Service {
 }
 
 impl Task {
-    /// As the API shows it. `spec` is the task's template.
+    /// `spec` is the task's template. The result has no network attachments: see [`State::api_task`].
     #[must_use]
     pub fn to_api(&self, spec: &SharedSpec) -> api::Task {
         api::Task {
@@ -50,8 +48,8 @@ impl Task {
         }
     }
 
-    /// The name users see, which is also its container's: `service.slot.id`, or `service.node.id` for global services. That of
-    /// an attachment is its container's own.
+    /// Returns the name of the task and its container: `service.slot.id`, or `service.node.id` for a global service. An attachment has the
+    /// name of its container.
     #[must_use]
     pub fn full_name(&self, spec: &SharedSpec) -> String {
         if spec.template.network_attachment_spec.is_some() {
@@ -65,7 +63,6 @@ impl Task {
 }
 
 impl Network {
-    /// As `/networks` shows it.
     #[must_use]
     pub fn to_api(&self) -> api::Network {
         let spec = &self.spec;
@@ -91,7 +88,7 @@ impl Network {
         }
     }
 
-    /// As a task's attachment shows it.
+    /// Returns the form that a task's `NetworksAttachments` use.
     #[must_use]
     pub fn to_attached(&self) -> api::AttachedNetwork {
         let driver = &self.spec.driver_configuration;
@@ -117,21 +114,15 @@ impl Network {
 }
 
 impl State {
-    /// A task as the API shows it.
+    /// Returns the API form of a task, including its network attachments.
     #[must_use]
     pub fn api_task(&self, task: &Task) -> Option<api::Task> {
-        let mut shown = task.to_api(self.spec(task.spec)?);
+        let mut api_task = task.to_api(self.spec(task.spec)?);
         let attached = task.attachments.iter().filter_map(|a| {
             let network = self.network(a.network)?.to_attached();
             Some(api::NetworkAttachment { network, addresses: a.addresses.iter().map(ToString::to_string).collect() })
         });
-        shown.networks_attachments = attached.collect();
-        Some(shown)
-    }
-
-    /// Whether the node may hold orders: it exists and was not removed.
-    #[must_use]
-    pub fn knows_node(&self, id: NodeId) -> bool {
-        self.nodes.contains_key(&id)
+        api_task.networks_attachments = attached.collect();
+        Some(api_task)
     }
 }

@@ -1,9 +1,9 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
 use super::loads::{Loads, NodeLoad};
-use crate::template::Template;
+use crate::{predicates::is_ready, template::Template};
 use swarm_state::{Node, State};
-use swarm_types::{Availability, GenericResource, NodeId, NodeState, Platform, ServiceId};
+use swarm_types::{GenericResource, NodeId, Platform, ServiceId};
 
 /// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,13 +22,13 @@ const FILTERS: [Filter; 7] =
 
 /// The requirements of a group of identical tasks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Request<'a> {
+pub(crate) struct PlacementRequest<'a> {
     pub(crate) service: ServiceId,
     pub(crate) template: &'a Template,
     pub(crate) default_log_driver: Option<&'a str>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> PlacementRequest<'a> {
     pub(crate) fn of(state: &'a State, service: ServiceId, template: &'a Template) -> Self {
         let driver = state.cluster().and_then(|c| c.api.spec.task_defaults.log_driver.as_ref()).map(|d| d.name.as_str());
         Self { service, template, default_log_driver: driver.filter(|name| !name.is_empty()) }
@@ -63,13 +63,13 @@ impl<'a> Request<'a> {
     }
 
     fn claim(&self, load: &NodeLoad, node: &Node) -> Option<Vec<GenericResource>> {
-        let (wanted, total) = (self.template, &node.api.description.resources);
-        let cpus = wanted.nano_cpus <= 0 || total.nano_cpus - load.nano_cpus >= wanted.nano_cpus;
-        let memory = wanted.memory_bytes <= 0 || total.memory_bytes - load.memory_bytes >= wanted.memory_bytes;
+        let (required, total) = (self.template, &node.api.description.resources);
+        let cpus = required.nano_cpus <= 0 || total.nano_cpus - load.nano_cpus >= required.nano_cpus;
+        let memory = required.memory_bytes <= 0 || total.memory_bytes - load.memory_bytes >= required.memory_bytes;
         if !(cpus && memory) {
             return None;
         }
-        load.generic.claim(&total.generic_resources, &wanted.generic)
+        load.generic.claim(&total.generic_resources, &required.generic)
     }
 
     fn has_plugins(&self, node: &Node) -> bool {
@@ -88,16 +88,9 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Whether the node accepts new tasks.
-pub(crate) fn is_ready(node: &Node) -> bool {
-    node.api.status.state == NodeState::Ready
-        && node.api.spec.availability == Availability::Active
-        && !node.api.description.engine.unresponsive
-}
-
-fn runs_on(wanted: &[Platform], node: &Platform) -> bool {
-    let same = |wanted: &str, has: &str| wanted.is_empty() || architecture(wanted).eq_ignore_ascii_case(architecture(has));
-    wanted.is_empty() || wanted.iter().any(|w| same(&w.os, &node.os) && same(&w.architecture, &node.architecture))
+fn runs_on(required: &[Platform], node: &Platform) -> bool {
+    let same = |required: &str, has: &str| required.is_empty() || architecture(required).eq_ignore_ascii_case(architecture(has));
+    required.is_empty() || required.iter().any(|w| same(&w.os, &node.os) && same(&w.architecture, &node.architecture))
 }
 
 /// Maps the kernel's name of an architecture to the name that images use.
@@ -113,10 +106,10 @@ fn architecture(word: &str) -> &str {
 
 /// The number of nodes that each filter rejected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Charges([u32; FILTERS.len()]);
+pub(crate) struct FilterFailures([u32; FILTERS.len()]);
 
-impl Charges {
-    pub(crate) fn charge(&mut self, filter: Filter) {
+impl FilterFailures {
+    pub(crate) fn record(&mut self, filter: Filter) {
         self.0[filter as usize] += 1;
     }
 
@@ -154,16 +147,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_come_most_frequent_first_and_in_dockers_words() {
-        let mut charges = Charges::default();
-        assert_eq!(charges.explain(), "no suitable node");
-        charges.charge(Filter::HostPort);
-        charges.charge(Filter::Ready);
-        assert_eq!(charges.explain(), "no suitable node (1 node not available for new tasks; host-mode port already in use on 1 node)");
-        charges.charge(Filter::HostPort);
-        charges.charge(Filter::MaxReplicas);
+    fn reasons_use_dockers_texts_and_are_sorted_by_frequency() {
+        let mut filter_failures = FilterFailures::default();
+        assert_eq!(filter_failures.explain(), "no suitable node");
+        filter_failures.record(Filter::HostPort);
+        filter_failures.record(Filter::Ready);
         assert_eq!(
-            charges.explain(),
+            filter_failures.explain(),
+            "no suitable node (1 node not available for new tasks; host-mode port already in use on 1 node)"
+        );
+        filter_failures.record(Filter::HostPort);
+        filter_failures.record(Filter::MaxReplicas);
+        assert_eq!(
+            filter_failures.explain(),
             "no suitable node (host-mode port already in use on 2 nodes; 1 node not available for new tasks; max replicas per node limit exceed)"
         );
     }

@@ -2,10 +2,10 @@
 //!
 //! A task is *staying* if it is desired and has no successor.
 
+use super::resources::GenericUsage;
 use crate::{
     id_map::IdMap,
-    restart::is_on_node,
-    scheduler::resources::GenericUse,
+    predicates::is_on_node,
     template::{HostPort, Templates},
 };
 use std::{
@@ -20,11 +20,11 @@ use swarm_types::{GenericResource, NodeId, ServiceId, SpecId, TaskState};
 pub(crate) struct Loads {
     nodes: IdMap<NodeId, NodeLoad>,
     /// The existing nodes, ordered by their staying tasks as of the last [`Loads::sort`].
-    by_staying: BTreeSet<Place>,
+    by_staying: BTreeSet<LoadKey>,
     /// The nodes whose position in `by_staying` may be stale.
     unsorted: Vec<NodeId>,
     /// The desired tasks per service and node, without zero entries.
-    by_service: IdMap<ServiceId, IdMap<NodeId, Wanted>>,
+    by_service: IdMap<ServiceId, IdMap<NodeId, TaskCounts>>,
     /// Whether anything changed since [`Loads::take_changed`].
     changed: bool,
 }
@@ -44,11 +44,11 @@ impl From<NodeId> for OrderedNode {
 }
 
 /// The number of staying tasks on a node, and the node.
-pub(crate) type Place = (u32, OrderedNode);
+pub(crate) type LoadKey = (u32, OrderedNode);
 
 /// The number of tasks that a service has on a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct TaskCounts {
     /// All desired tasks. The limit of replicas per node counts these.
     pub(crate) all: u32,
     /// Spreading counts only these.
@@ -62,7 +62,7 @@ pub(crate) struct NodeLoad {
     pub(crate) node: Option<Arc<Node>>,
     pub(crate) nano_cpus: i64,
     pub(crate) memory_bytes: i64,
-    pub(crate) generic: GenericUse,
+    pub(crate) generic: GenericUsage,
     /// The number of tasks that use each fixed host-mode port.
     pub(crate) ports: HashMap<HostPort, u32>,
     pub(crate) staying: u32,
@@ -77,7 +77,7 @@ struct Footprint {
     node: NodeId,
     spec: SpecId,
     service: Option<ServiceId>,
-    wanted: bool,
+    desired: bool,
     staying: bool,
 }
 
@@ -85,8 +85,8 @@ impl Footprint {
     /// Returns `None` if the task has no node or has ended. A stopping task still holds its resources.
     fn of(task: &Task) -> Option<Self> {
         let node = task.node_id.filter(|_| is_on_node(task))?;
-        let wanted = task.desired_state <= TaskState::Complete;
-        Some(Self { node, spec: task.spec, service: task.service_id, wanted, staying: wanted && !task.replaced })
+        let desired = task.desired_state <= TaskState::Complete;
+        Some(Self { node, spec: task.spec, service: task.service_id, desired, staying: desired && !task.replaced })
     }
 }
 
@@ -105,27 +105,27 @@ impl Loads {
         for id in std::mem::take(&mut self.unsorted) {
             let Some(load) = self.nodes.get_mut(&id) else { continue };
             load.is_unsorted = false;
-            let place = load.node.is_some().then_some(load.staying);
-            let before = std::mem::replace(&mut load.sorted_as, place);
-            if before != place {
+            let position = load.node.is_some().then_some(load.staying);
+            let before = std::mem::replace(&mut load.sorted_as, position);
+            if before != position {
                 before.map(|staying| self.by_staying.remove(&(staying, id.into())));
-                place.map(|staying| self.by_staying.insert((staying, id.into())));
+                position.map(|staying| self.by_staying.insert((staying, id.into())));
             }
         }
     }
 
     /// Returns the node after `cursor` in the order of the last [`Self::sort`].
-    pub(crate) fn next_by_staying(&self, cursor: Option<Place>) -> Option<Place> {
+    pub(crate) fn next_by_staying(&self, cursor: Option<LoadKey>) -> Option<LoadKey> {
         let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
         self.by_staying.range((from, Bound::Unbounded)).next().copied()
     }
 
     /// Returns the service's task counts per node, in no particular order.
-    pub(crate) fn of_service(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, Wanted)> {
+    pub(crate) fn of_service(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, TaskCounts)> {
         self.by_service.get(&service).into_iter().flatten().map(|(node, tasks)| (*node, *tasks))
     }
 
-    pub(crate) fn of_service_on(&self, service: ServiceId, node: NodeId) -> Wanted {
+    pub(crate) fn of_service_on(&self, service: ServiceId, node: NodeId) -> TaskCounts {
         self.by_service.get(&service).and_then(|nodes| nodes.get(&node)).copied().unwrap_or_default()
     }
 
@@ -147,7 +147,7 @@ impl Loads {
         let load = self.nodes.entry(id).or_default();
         load.node = node;
         self.set_unsorted(id);
-        self.forget_if_empty(id);
+        self.remove_if_empty(id);
     }
 
     /// Subtracts the load of `old` and adds that of `new`.
@@ -158,24 +158,24 @@ impl Loads {
         }
         self.changed = true;
         if let (Some(footprint), Some(task)) = (before, old) {
-            self.weigh(footprint, &task.generic_resources, -1, templates);
+            self.account(footprint, &task.generic_resources, -1, templates);
         }
         if let (Some(footprint), Some(task)) = (after, new) {
-            self.weigh(footprint, &task.generic_resources, 1, templates);
+            self.account(footprint, &task.generic_resources, 1, templates);
         }
     }
 
     /// Runs `query` on the loads as they would be without `task`.
-    pub(crate) fn without<T>(&mut self, task: &Task, templates: &Templates, ask: impl FnOnce(&Self) -> T) -> T {
+    pub(crate) fn without<T>(&mut self, task: &Task, templates: &Templates, query: impl FnOnce(&Self) -> T) -> T {
         let changed = self.changed;
         self.replace(Some(task), None, templates);
-        let answer = ask(self);
+        let result = query(self);
         self.replace(None, Some(task), templates);
         self.changed = changed;
-        answer
+        result
     }
 
-    fn weigh(&mut self, task: Footprint, generic: &[GenericResource], sign: i64, templates: &Templates) {
+    fn account(&mut self, task: Footprint, generic: &[GenericResource], sign: i64, templates: &Templates) {
         let load = self.nodes.entry(task.node).or_default();
         if let Some(template) = templates.get(task.spec) {
             load.nano_cpus += sign * template.nano_cpus;
@@ -184,12 +184,12 @@ impl Loads {
                 count(&mut load.ports, *port, sign);
             }
         }
-        load.generic.weigh(generic, sign);
+        load.generic.account(generic, sign);
         if task.staying {
             load.staying = add(load.staying, sign);
             self.set_unsorted(task.node);
         }
-        if let Some(service) = task.service.filter(|_| task.wanted) {
+        if let Some(service) = task.service.filter(|_| task.desired) {
             let nodes = self.by_service.entry(service).or_default();
             let tasks = nodes.entry(task.node).or_default();
             tasks.all = add(tasks.all, sign);
@@ -204,7 +204,7 @@ impl Loads {
             }
         }
         if sign < 0 {
-            self.forget_if_empty(task.node);
+            self.remove_if_empty(task.node);
         }
     }
 
@@ -215,8 +215,8 @@ impl Loads {
         }
     }
 
-    fn forget_if_empty(&mut self, id: NodeId) {
-        if let Some(load) = self.nodes.get(&id).filter(|load| load.is_nothing()) {
+    fn remove_if_empty(&mut self, id: NodeId) {
+        if let Some(load) = self.nodes.get(&id).filter(|load| load.is_empty()) {
             load.sorted_as.map(|staying| self.by_staying.remove(&(staying, id.into())));
             self.nodes.remove(&id);
         }
@@ -224,7 +224,7 @@ impl Loads {
 }
 
 impl NodeLoad {
-    fn is_nothing(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.node.is_none()
             && self.staying == 0
             && self.nano_cpus == 0
@@ -233,7 +233,7 @@ impl NodeLoad {
             && self.generic.is_empty()
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_overcommitted(&self) -> bool {
         let Some(node) = &self.node else { return false };
         let total = &node.api.description.resources;
         self.nano_cpus > 0 && self.nano_cpus > total.nano_cpus

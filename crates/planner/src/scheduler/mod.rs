@@ -5,22 +5,22 @@
 
 pub(crate) mod filters;
 pub(crate) mod loads;
-pub(crate) mod rank;
+mod rank;
 pub(crate) mod resources;
-pub(crate) mod spread;
+mod spread;
+pub(crate) mod swaps;
 
 use crate::{
-    addresses,
-    draft::Pass,
-    orchestrate::Seen,
-    plan::{CHANGES_PER_PASS_MAX, Refusal},
-    restart::FAILURE_WINDOW,
+    allocator::{addresses::allocate_task_addresses, endpoints::allocate_endpoint},
+    defaults::FAILURE_WINDOW,
+    plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
+    planning_pass::PlanningPass,
     slots::SlotKey,
     template::Template,
 };
-use filters::{Charges, Request};
-use rank::{Choice, Queue};
-use spread::Tree;
+use filters::{FilterFailures, PlacementRequest};
+use rank::{NodeChoice, NodeQueue};
+use spread::SpreadTree;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -39,34 +39,38 @@ const REASON_PERIOD: Duration = Duration::from_secs(1);
 
 /// Places the pending tasks of the `marked` services, and also of the `waiting` services if any load changed. A task that cannot be placed
 /// gets the reason in its status.
-pub(crate) fn schedule(pass: &mut Pass<'_>, marked: &BTreeSet<ServiceId>, waiting: &BTreeSet<ServiceId>) -> (Vec<Refusal>, Seen) {
-    let mut refusals = Vec::new();
-    let mut seen = Seen::All;
+pub(crate) fn schedule(
+    pass: &mut PlanningPass<'_>,
+    marked: &BTreeSet<ServiceId>,
+    waiting: &BTreeSet<ServiceId>,
+) -> (Vec<PlacementFailure>, Progress) {
+    let mut placement_failures = Vec::new();
+    let mut progress = Progress::Complete;
     let services: BTreeSet<ServiceId> = marked.iter().chain(waiting).copied().collect();
     for service in services {
         if !marked.contains(&service) && !pass.loads.is_changed() {
             continue;
         }
-        let settled = addresses::settle_service(pass, service);
-        for (spec, tasks) in unplaced(pass, service, &mut seen) {
+        let endpoint_result = allocate_endpoint(pass, service);
+        for (spec, tasks) in unplaced(pass, service, &mut progress) {
             let Some(template) = pass.template(spec).cloned() else { continue };
-            let tasks = with_addresses(pass, service, &template, &settled, tasks, &mut refusals);
-            place(pass, service, &template, tasks, &mut refusals);
+            let tasks = with_addresses(pass, service, &template, &endpoint_result, tasks, &mut placement_failures);
+            place_tasks(pass, service, &template, tasks, &mut placement_failures);
         }
     }
-    (refusals, seen)
+    (placement_failures, progress)
 }
 
 type Group = Vec<(SlotKey, Arc<Task>)>;
 
 /// Groups the service's unplaced tasks by template, so that identical tasks are placed together.
-fn unplaced(pass: &Pass<'_>, service: ServiceId, seen: &mut Seen) -> BTreeMap<SpecId, Group> {
+fn unplaced(pass: &PlanningPass<'_>, service: ServiceId, progress: &mut Progress) -> BTreeMap<SpecId, Group> {
     let mut groups: BTreeMap<SpecId, Group> = BTreeMap::new();
     let full = pass.change_count() >= CHANGES_PER_PASS_MAX;
     for (key, task) in pass.unplaced(service) {
         // Placing a task that this pass created adds no change.
         if full && pass.state.task(task.id).is_some() {
-            *seen = Seen::Part;
+            *progress = Progress::Partial;
         } else {
             groups.entry(task.spec).or_default().push((key, task));
         }
@@ -76,17 +80,17 @@ fn unplaced(pass: &Pass<'_>, service: ServiceId, seen: &mut Seen) -> BTreeMap<Sp
 
 /// Allocates addresses and returns the tasks that have all of theirs. The other tasks stay pending.
 fn with_addresses(
-    pass: &mut Pass<'_>,
+    pass: &mut PlanningPass<'_>,
     service: ServiceId,
     template: &Template,
-    settled: &Result<(), String>,
+    endpoint_result: &Result<(), String>,
     tasks: Group,
-    refusals: &mut Vec<Refusal>,
+    placement_failures: &mut Vec<PlacementFailure>,
 ) -> Group {
     let mut ready = Group::new();
     let mut reasons = BTreeMap::new();
     for (key, task) in tasks {
-        let attachments = settled.clone().and_then(|()| addresses::attach(pass, &template.spec, &task.attachments));
+        let attachments = endpoint_result.clone().and_then(|()| allocate_task_addresses(pass, &template.spec, &task.attachments));
         match attachments {
             Ok(attachments) if attachments == task.attachments => ready.push((key, task)),
             Ok(attachments) => {
@@ -95,15 +99,21 @@ fn with_addresses(
                 pass.edit(service, key, id, |task| task.attachments = attachments);
                 ready.extend(pass.tasks(service, key).iter().find(|t| t.id == id).map(|t| (key, Arc::clone(t))));
             }
-            Err(reason) => refuse(pass, service, key, &task, &reason, &mut reasons),
+            Err(reason) => keep_pending(pass, service, key, &task, &reason, &mut reasons),
         }
     }
-    refusals.extend(reasons.into_iter().map(|(reason, tasks)| Refusal { service, tasks, reason }));
+    placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure { service, tasks, reason }));
     ready
 }
 
-fn place(pass: &mut Pass<'_>, service: ServiceId, template: &Template, tasks: Group, refusals: &mut Vec<Refusal>) {
-    let request = Request::of(pass.state, service, template);
+fn place_tasks(
+    pass: &mut PlanningPass<'_>,
+    service: ServiceId,
+    template: &Template,
+    tasks: Group,
+    placement_failures: &mut Vec<PlacementFailure>,
+) {
+    let request = PlacementRequest::of(pass.state, service, template);
     let (preset, free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     for (key, task) in preset {
@@ -111,58 +121,63 @@ fn place(pass: &mut Pass<'_>, service: ServiceId, template: &Template, tasks: Gr
         match request.check(node, pass.loads) {
             Ok(generic) => assign(pass, service, key, task.id, (node, generic), CONFIRMED),
             Err(filter) => {
-                let mut charges = Charges::default();
-                charges.charge(filter);
-                refuse(pass, service, key, &task, &charges.explain(), &mut reasons);
+                let mut filter_failures = FilterFailures::default();
+                filter_failures.record(filter);
+                keep_pending(pass, service, key, &task, &filter_failures.explain(), &mut reasons);
             }
         }
     }
     let mut free = free.into_iter().peekable();
     if free.peek().is_some() {
         let failing = failing_nodes(pass, service, template.spec.id);
-        let mut charges = Charges::default();
+        let mut filter_failures = FilterFailures::default();
         pass.loads.sort();
-        let mut nodes = Nodes::new(&request, pass, failing);
+        let mut nodes = NodeSource::new(&request, pass, failing);
         while let Some((_, task)) = free.peek() {
             let id = task.id;
-            let Some(choice) = nodes.next(&request, pass, &mut charges) else { break };
+            let Some(choice) = nodes.next(&request, pass, &mut filter_failures) else { break };
             let Some((key, task)) = free.next() else { break };
             drop(task); // An unshared task is edited in place.
             assign(pass, service, key, id, choice, ASSIGNED);
         }
-        let reason = charges.explain();
+        let reason = filter_failures.explain();
         for (key, task) in free {
-            refuse(pass, service, key, &task, &reason, &mut reasons);
+            keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
     }
-    refusals.extend(reasons.into_iter().map(|(reason, tasks)| Refusal { service, tasks, reason }));
+    placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure { service, tasks, reason }));
 }
 
 /// Yields the nodes for a group of tasks, best first.
-enum Nodes {
-    Queue(Queue),
-    Tree(Tree),
+enum NodeSource {
+    Queue(NodeQueue),
+    Tree(SpreadTree),
 }
 
-impl Nodes {
-    fn new(request: &Request<'_>, pass: &Pass<'_>, failing: BTreeSet<NodeId>) -> Self {
+impl NodeSource {
+    fn new(request: &PlacementRequest<'_>, pass: &PlanningPass<'_>, failing: BTreeSet<NodeId>) -> Self {
         if request.template.spread.is_empty() {
-            Self::Queue(Queue::new(request, pass.loads, failing))
+            Self::Queue(NodeQueue::new(request, pass.loads, failing))
         } else {
-            Self::Tree(Tree::new(request, pass.loads, &failing))
+            Self::Tree(SpreadTree::new(request, pass.loads, &failing))
         }
     }
 
-    fn next(&mut self, request: &Request<'_>, pass: &Pass<'_>, charges: &mut Charges) -> Option<Choice> {
+    fn next(
+        &mut self,
+        request: &PlacementRequest<'_>,
+        pass: &PlanningPass<'_>,
+        filter_failures: &mut FilterFailures,
+    ) -> Option<NodeChoice> {
         match self {
-            Self::Queue(queue) => queue.next(request, pass.loads, charges),
-            Self::Tree(tree) => tree.next(request, pass.loads, charges),
+            Self::Queue(queue) => queue.next(request, pass.loads, filter_failures),
+            Self::Tree(tree) => tree.next(request, pass.loads, filter_failures),
         }
     }
 }
 
 /// Returns the nodes on which tasks of this template have recently failed too often.
-fn failing_nodes(pass: &Pass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
+fn failing_nodes(pass: &PlanningPass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<NodeId> {
     let mut failures: BTreeMap<NodeId, usize> = BTreeMap::new();
     for key in pass.failing(service) {
         let tasks = pass.tasks(service, key);
@@ -174,7 +189,7 @@ fn failing_nodes(pass: &Pass<'_>, service: ServiceId, spec: SpecId) -> BTreeSet<
     failures.into_iter().filter(|(_, count)| *count >= FAILURES_MAX).map(|(node, _)| node).collect()
 }
 
-fn assign(pass: &mut Pass<'_>, service: ServiceId, key: SlotKey, task: TaskId, (node, generic): Choice, message: &str) {
+fn assign(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, task: TaskId, (node, generic): NodeChoice, message: &str) {
     let now = pass.now;
     pass.edit(service, key, task, |task| {
         task.node_id = Some(node);
@@ -183,7 +198,14 @@ fn assign(pass: &mut Pass<'_>, service: ServiceId, key: SlotKey, task: TaskId, (
     });
 }
 
-fn refuse(pass: &mut Pass<'_>, service: ServiceId, key: SlotKey, task: &Task, reason: &str, reasons: &mut BTreeMap<String, usize>) {
+fn keep_pending(
+    pass: &mut PlanningPass<'_>,
+    service: ServiceId,
+    key: SlotKey,
+    task: &Task,
+    reason: &str,
+    reasons: &mut BTreeMap<String, usize>,
+) {
     *reasons.entry(reason.to_owned()).or_default() += 1;
     if task.status.err == reason && task.status.state == TaskState::Pending {
         return;
@@ -191,7 +213,7 @@ fn refuse(pass: &mut Pass<'_>, service: ServiceId, key: SlotKey, task: &Task, re
     let now = pass.now;
     let next = task.status.timestamp.after(REASON_PERIOD);
     if now < next && !task.status.err.is_empty() {
-        pass.marks.due(next, service, Some(key));
+        pass.dirty_set.mark_at(next, service, Some(key));
         return;
     }
     pass.edit(service, key, task.id, |task| {

@@ -1,8 +1,8 @@
 //! Ranks nodes by recent failures, then by the tasks of the service, then by all tasks.
 
 use super::{
-    filters::{Charges, Request},
-    loads::{Loads, OrderedNode, Place},
+    filters::{FilterFailures, PlacementRequest},
+    loads::{LoadKey, Loads, OrderedNode},
 };
 use std::{
     cmp::Reverse,
@@ -20,23 +20,23 @@ pub(crate) struct Rank {
 }
 
 /// The node for the next task, and the generic resources that the task gets there.
-pub(crate) type Choice = (NodeId, Vec<GenericResource>);
+pub(crate) type NodeChoice = (NodeId, Vec<GenericResource>);
 
 /// Yields the nodes for a group of identical tasks, best first. Requires a preceding [`Loads::sort`].
 ///
 /// Nodes without a task of the service come lazily from the order in [`Loads`]. The other nodes are in a heap. Placing a task therefore
 /// takes logarithmic time, and an unsuitable node is checked once per group.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct NodeQueue {
     heap: BinaryHeap<Reverse<Rank>>,
     /// The position in the order of [`Loads`], or `None` when that order is exhausted.
-    cursor: Option<Option<Place>>,
+    cursor: Option<Option<LoadKey>>,
     failing: BTreeSet<NodeId>,
 }
 
-impl Queue {
+impl NodeQueue {
     /// `failing` are the nodes to try last.
-    pub(crate) fn new(request: &Request<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
         let with_tasks = loads.of_service(request.service).filter(|(_, tasks)| tasks.staying > 0).map(|(node, _)| node);
         let others = failing.iter().copied().filter(|node| loads.of_service_on(request.service, *node).staying == 0);
         let ranked = with_tasks.chain(others).filter_map(|node| {
@@ -48,26 +48,31 @@ impl Queue {
     }
 
     /// Returns the best node that fits. The caller must assign the task before the next call.
-    pub(crate) fn next(&mut self, request: &Request<'_>, loads: &Loads, charges: &mut Charges) -> Option<Choice> {
-        while let Some((staying, node)) = self.next_fresh(request, loads) {
+    pub(crate) fn next(
+        &mut self,
+        request: &PlacementRequest<'_>,
+        loads: &Loads,
+        filter_failures: &mut FilterFailures,
+    ) -> Option<NodeChoice> {
+        while let Some((staying, node)) = self.next_unused(request, loads) {
             match request.check(node.id, loads) {
                 Ok(generic) => {
                     self.heap.push(Reverse(Rank { failing: false, of_service: 1, staying: staying + 1, node }));
                     return Some((node.id, generic));
                 }
-                Err(filter) => charges.charge(filter),
+                Err(filter) => filter_failures.record(filter),
             }
         }
-        next_in_heap(&mut self.heap, request, loads, charges)
+        next_in_heap(&mut self.heap, request, loads, filter_failures)
     }
 
     /// Returns the next node without a task of the service and without failures. The order may be stale, but only for nodes that got a task
     /// of this group, and those are in the heap.
-    fn next_fresh(&mut self, request: &Request<'_>, loads: &Loads) -> Option<Place> {
+    fn next_unused(&mut self, request: &PlacementRequest<'_>, loads: &Loads) -> Option<LoadKey> {
         loop {
-            let place = loads.next_by_staying(self.cursor?);
-            self.cursor = place.map(Some);
-            let (staying, node) = place?;
+            let position = loads.next_by_staying(self.cursor?);
+            self.cursor = position.map(Some);
+            let (staying, node) = position?;
             if loads.of_service_on(request.service, node.id).staying == 0 && !self.failing.contains(&node.id) {
                 return Some((staying, node));
             }
@@ -78,17 +83,17 @@ impl Queue {
 /// Returns the best node of the heap that fits, and reinserts it with one more task. Drops the nodes that do not fit.
 pub(crate) fn next_in_heap(
     heap: &mut BinaryHeap<Reverse<Rank>>,
-    request: &Request<'_>,
+    request: &PlacementRequest<'_>,
     loads: &Loads,
-    charges: &mut Charges,
-) -> Option<Choice> {
+    filter_failures: &mut FilterFailures,
+) -> Option<NodeChoice> {
     while let Some(Reverse(rank)) = heap.pop() {
         match request.check(rank.node.id, loads) {
             Ok(generic) => {
                 heap.push(Reverse(Rank { of_service: rank.of_service + 1, staying: rank.staying + 1, ..rank }));
                 return Some((rank.node.id, generic));
             }
-            Err(filter) => charges.charge(filter),
+            Err(filter) => filter_failures.record(filter),
         }
     }
     None

@@ -5,15 +5,15 @@ use swarm_types::GenericResource;
 
 /// The generic resources that tasks hold on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct GenericUse {
+pub(crate) struct GenericUsage {
     counts: BTreeMap<String, i64>,
     /// The number of holders per kind and name. It exceeds one only after the node changed its description.
-    pieces: BTreeMap<(String, String), u32>,
+    named: BTreeMap<(String, String), u32>,
 }
 
-impl GenericUse {
+impl GenericUsage {
     /// Adds the resources of a task, or subtracts them if `sign` is negative.
-    pub(crate) fn weigh(&mut self, held: &[GenericResource], sign: i64) {
+    pub(crate) fn account(&mut self, held: &[GenericResource], sign: i64) {
         for resource in held {
             match resource {
                 GenericResource::Discrete { kind, value } => {
@@ -24,11 +24,11 @@ impl GenericUse {
                     }
                 }
                 GenericResource::Named { kind, value } => {
-                    let piece = (kind.clone(), value.clone());
-                    let holders = self.pieces.entry(piece.clone()).or_default();
+                    let key = (kind.clone(), value.clone());
+                    let holders = self.named.entry(key.clone()).or_default();
                     *holders = if sign < 0 { holders.saturating_sub(1) } else { *holders + 1 };
                     if *holders == 0 {
-                        self.pieces.remove(&piece);
+                        self.named.remove(&key);
                     }
                 }
             }
@@ -36,7 +36,7 @@ impl GenericUse {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.counts.is_empty() && self.pieces.is_empty()
+        self.counts.is_empty() && self.named.is_empty()
     }
 
     /// Whether the node has all the resources that its tasks hold.
@@ -44,55 +44,56 @@ impl GenericUse {
         if self.is_empty() {
             return true;
         }
-        let (counts, pieces) = sort(total);
+        let (counts, named) = inventory(total);
         self.counts.iter().all(|(kind, held)| counts.get(kind.as_str()).is_some_and(|has| held <= has))
-            && self.pieces.iter().all(|((kind, name), holders)| {
-                *holders == 1 && pieces.get(kind.as_str()).is_some_and(|names| names.contains(name.as_str()))
-            })
+            && self
+                .named
+                .iter()
+                .all(|((kind, name), holders)| *holders == 1 && named.get(kind.as_str()).is_some_and(|names| names.contains(name.as_str())))
     }
 
     /// Chooses free resources for the requested counts, or returns `None` if too few are free. Named resources are chosen in name order.
-    pub(crate) fn claim(&self, total: &[GenericResource], asked: &[(String, i64)]) -> Option<Vec<GenericResource>> {
-        if asked.is_empty() {
+    pub(crate) fn claim(&self, total: &[GenericResource], requested: &[(String, i64)]) -> Option<Vec<GenericResource>> {
+        if requested.is_empty() {
             return Some(Vec::new());
         }
-        let (counts, pieces) = sort(total);
-        let mut given = Vec::new();
-        for (kind, wanted) in asked.iter().filter(|(_, wanted)| *wanted > 0) {
+        let (counts, named) = inventory(total);
+        let mut claimed = Vec::new();
+        for (kind, required) in requested.iter().filter(|(_, required)| *required > 0) {
             if let Some(has) = counts.get(kind.as_str()) {
                 let held = self.counts.get(kind).copied().unwrap_or(0);
-                if has - held < *wanted {
+                if has - held < *required {
                     return None;
                 }
-                given.push(GenericResource::Discrete { kind: kind.clone(), value: *wanted });
+                claimed.push(GenericResource::Discrete { kind: kind.clone(), value: *required });
             } else {
-                let names = pieces.get(kind.as_str())?;
-                let free = names.iter().filter(|name| !self.pieces.contains_key(&(kind.clone(), (**name).to_owned())));
-                let wanted = usize::try_from(*wanted).ok()?;
-                let taken: Vec<_> = free.take(wanted).collect();
-                if taken.len() < wanted {
+                let names = named.get(kind.as_str())?;
+                let free = names.iter().filter(|name| !self.named.contains_key(&(kind.clone(), (**name).to_owned())));
+                let required = usize::try_from(*required).ok()?;
+                let taken: Vec<_> = free.take(required).collect();
+                if taken.len() < required {
                     return None;
                 }
-                given.extend(taken.into_iter().map(|name| GenericResource::Named { kind: kind.clone(), value: (*name).to_owned() }));
+                claimed.extend(taken.into_iter().map(|name| GenericResource::Named { kind: kind.clone(), value: (*name).to_owned() }));
             }
         }
-        Some(given)
+        Some(claimed)
     }
 }
 
-type Sorted<'a> = (BTreeMap<&'a str, i64>, BTreeMap<&'a str, BTreeSet<&'a str>>);
+type Inventory<'a> = (BTreeMap<&'a str, i64>, BTreeMap<&'a str, BTreeSet<&'a str>>);
 
-fn sort(total: &[GenericResource]) -> Sorted<'_> {
-    let (mut counts, mut pieces) = Sorted::default();
+fn inventory(total: &[GenericResource]) -> Inventory<'_> {
+    let (mut counts, mut named) = Inventory::default();
     for resource in total {
         match resource {
             GenericResource::Discrete { kind, value } => *counts.entry(kind.as_str()).or_default() += value,
             GenericResource::Named { kind, value } => {
-                pieces.entry(kind.as_str()).or_default().insert(value.as_str());
+                named.entry(kind.as_str()).or_default().insert(value.as_str());
             }
         }
     }
-    (counts, pieces)
+    (counts, named)
 }
 
 #[cfg(test)]
@@ -103,25 +104,25 @@ mod tests {
         GenericResource::Discrete { kind: kind.into(), value }
     }
 
-    fn piece(kind: &str, value: &str) -> GenericResource {
+    fn named(kind: &str, value: &str) -> GenericResource {
         GenericResource::Named { kind: kind.into(), value: value.into() }
     }
 
     #[test]
-    fn counts_and_pieces_are_given_while_they_last() {
-        let total = [count("SSD", 3), piece("GPU", "b"), piece("GPU", "a"), piece("GPU", "c")];
-        let mut used = GenericUse::default();
-        let asked = [("SSD".to_owned(), 2), ("GPU".to_owned(), 2)];
-        let first = used.claim(&total, &asked).expect("there is enough");
-        assert_eq!(first, [count("SSD", 2), piece("GPU", "a"), piece("GPU", "b")]);
-        used.weigh(&first, 1);
-        assert_eq!(used.claim(&total, &asked), None);
-        assert_eq!(used.claim(&total, &[("GPU".to_owned(), 1)]), Some(vec![piece("GPU", "c")]));
+    fn discrete_and_named_resources_are_claimed_until_exhausted() {
+        let total = [count("SSD", 3), named("GPU", "b"), named("GPU", "a"), named("GPU", "c")];
+        let mut used = GenericUsage::default();
+        let requested = [("SSD".to_owned(), 2), ("GPU".to_owned(), 2)];
+        let first = used.claim(&total, &requested).expect("there is enough");
+        assert_eq!(first, [count("SSD", 2), named("GPU", "a"), named("GPU", "b")]);
+        used.account(&first, 1);
+        assert_eq!(used.claim(&total, &requested), None);
+        assert_eq!(used.claim(&total, &[("GPU".to_owned(), 1)]), Some(vec![named("GPU", "c")]));
         assert_eq!(used.claim(&total, &[("FPGA".to_owned(), 1)]), None);
         assert!(used.is_within(&total));
-        assert!(!used.is_within(&[count("SSD", 1), piece("GPU", "a"), piece("GPU", "b")]));
-        assert!(!used.is_within(&[count("SSD", 2), piece("GPU", "a")]));
-        used.weigh(&first, -1);
+        assert!(!used.is_within(&[count("SSD", 1), named("GPU", "a"), named("GPU", "b")]));
+        assert!(!used.is_within(&[count("SSD", 2), named("GPU", "a")]));
+        used.account(&first, -1);
         assert!(used.is_empty());
     }
 }

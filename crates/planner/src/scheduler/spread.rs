@@ -2,9 +2,9 @@
 //! applies only within a leaf. The share of a full branch goes to the other branches.
 
 use super::{
-    filters::{Charges, Request},
+    filters::{FilterFailures, PlacementRequest},
     loads::Loads,
-    rank::{Choice, Rank, next_in_heap},
+    rank::{NodeChoice, Rank, next_in_heap},
 };
 use crate::constraint::SpreadKey;
 use std::{
@@ -15,27 +15,27 @@ use swarm_types::NodeId;
 
 /// Nodes grouped by the values of labels.
 #[derive(Debug)]
-pub(crate) enum Tree {
+pub(crate) enum SpreadTree {
     Leaf(BinaryHeap<Reverse<Rank>>),
     Branch {
-        children: Vec<Tree>,
+        children: Vec<SpreadTree>,
         /// The service's task count and the index of each child that may have capacity.
         order: BinaryHeap<Reverse<(u64, usize)>>,
     },
 }
 
-impl Tree {
-    pub(crate) fn new(request: &Request<'_>, loads: &Loads, failing: &BTreeSet<NodeId>) -> Self {
+impl SpreadTree {
+    pub(crate) fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: &BTreeSet<NodeId>) -> Self {
         let all = loads.nodes().map(|(node, load)| Rank {
             failing: failing.contains(&node),
             of_service: loads.of_service_on(request.service, node).staying,
             staying: load.staying,
             node: node.into(),
         });
-        Self::grow(all.collect(), &request.template.spread, loads)
+        Self::build(all.collect(), &request.template.spread, loads)
     }
 
-    fn grow(nodes: Vec<Rank>, keys: &[SpreadKey], loads: &Loads) -> Self {
+    fn build(nodes: Vec<Rank>, keys: &[SpreadKey], loads: &Loads) -> Self {
         let Some((key, deeper)) = keys.split_first() else {
             return Self::Leaf(nodes.into_iter().map(Reverse).collect());
         };
@@ -47,19 +47,24 @@ impl Tree {
         let (mut children, mut order) = (Vec::new(), BinaryHeap::new());
         for nodes in by_value.into_values() {
             order.push(Reverse((nodes.iter().map(|rank| u64::from(rank.of_service)).sum(), children.len())));
-            children.push(Self::grow(nodes, deeper, loads));
+            children.push(Self::build(nodes, deeper, loads));
         }
         Self::Branch { children, order }
     }
 
     /// Returns the best fitting node of the branch with the fewest tasks of the service. The caller must assign the task before the next
     /// call.
-    pub(crate) fn next(&mut self, request: &Request<'_>, loads: &Loads, charges: &mut Charges) -> Option<Choice> {
+    pub(crate) fn next(
+        &mut self,
+        request: &PlacementRequest<'_>,
+        loads: &Loads,
+        filter_failures: &mut FilterFailures,
+    ) -> Option<NodeChoice> {
         match self {
-            Self::Leaf(heap) => next_in_heap(heap, request, loads, charges),
+            Self::Leaf(heap) => next_in_heap(heap, request, loads, filter_failures),
             Self::Branch { children, order } => {
                 while let Some(Reverse((tasks, child))) = order.pop() {
-                    if let Some(choice) = children[child].next(request, loads, charges) {
+                    if let Some(choice) = children[child].next(request, loads, filter_failures) {
                         order.push(Reverse((tasks + 1, child)));
                         return Some(choice);
                     }

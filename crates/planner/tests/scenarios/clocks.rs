@@ -7,7 +7,7 @@ use swarm_types::{ServiceSpec, TaskState, UpdateConfig};
 const TWO_HOURS: i64 = 2 * 3600;
 
 #[test]
-fn a_restart_waits_no_longer_because_the_last_leaders_clock_was_ahead() {
+fn clock_skew_does_not_extend_a_restart_delay() {
     let mut world = World::with_nodes(1).service("web", 2).settled();
     world.report("web.1", TaskState::Failed);
     world.settle();
@@ -22,7 +22,7 @@ fn a_restart_waits_no_longer_because_the_last_leaders_clock_was_ahead() {
 }
 
 #[test]
-fn an_update_goes_on_at_its_pace_when_the_clock_is_set_back() {
+fn an_update_keeps_its_delay_when_the_clock_is_set_back() {
     let delay = |spec: &mut ServiceSpec| {
         spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
     };
@@ -73,7 +73,7 @@ fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() 
 }
 
 #[test]
-fn a_leader_whose_clock_is_a_little_behind_goes_on_with_an_update_as_its_own() {
+fn a_leader_with_a_slightly_slow_clock_still_monitors_the_update() {
     let mut world = World::with_nodes(2).service("web", 3).settled();
     world.advance(100);
     world.image("web", "image:2");
@@ -86,7 +86,7 @@ fn a_leader_whose_clock_is_a_little_behind_goes_on_with_an_update_as_its_own() {
 }
 
 #[test]
-fn what_was_due_is_due_again_when_the_clock_goes_back_by_a_second() {
+fn timers_are_set_again_when_the_clock_goes_back_by_a_second() {
     let delay = |spec: &mut ServiceSpec| {
         spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 3_000_000_000, ..UpdateConfig::default() });
     };
@@ -102,7 +102,7 @@ fn what_was_due_is_due_again_when_the_clock_goes_back_by_a_second() {
 }
 
 #[test]
-fn many_times_are_set_back_in_several_passes() {
+fn many_timestamps_are_corrected_in_several_passes() {
     let mut world = World::with_nodes(3).service("web", 1500).settled();
     world.set_clock_back(TWO_HOURS);
     let plan = world.plan().plan;

@@ -46,12 +46,12 @@ fn drained_and_dead_nodes_get_their_task_again_when_they_are_back() {
     // The old task may still run on the node that was down. It must stop first.
     world.node_state("n2", NodeState::Ready);
     assert_eq!(world.step(), "prepare agent.n2 on n2\n");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "start agent.n2 on n2\n");
 }
 
 #[test]
-fn a_removed_nodes_tasks_are_forgotten() {
+fn a_removed_nodes_tasks_are_deleted() {
     let mut world = World::with_nodes(2).global("agent").settled();
     world.down("n2");
     world.step();
@@ -124,7 +124,7 @@ fn a_rollback_returns_at_once_to_nodes_that_the_update_left() {
 }
 
 #[test]
-fn an_update_blames_no_late_task_on_a_node_that_it_leaves_out() {
+fn an_update_ignores_an_overdue_task_on_an_excluded_node() {
     let slowly = |spec: &mut ServiceSpec| {
         spec.update_config = Some(UpdateConfig { parallelism: 1, delay: 700_000_000_000, ..UpdateConfig::default() });
     };

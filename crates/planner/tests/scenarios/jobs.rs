@@ -28,7 +28,7 @@ fn counts(world: &World) -> (u64, u64, u64) {
 }
 
 #[test]
-fn as_many_run_at_once_as_allowed_until_all_are_complete() {
+fn a_job_runs_at_its_concurrency_until_all_tasks_complete() {
     let mut world = world(2, replicated(2, 3));
     assert_eq!(world.step(), "create job.1 on n1\ncreate job.2 on n2\n");
     assert!(world.state.tasks().all(|task| task.desired_state == TaskState::Complete && task.job_iteration == Some(Version { index: 0 })));
@@ -45,7 +45,7 @@ fn as_many_run_at_once_as_allowed_until_all_are_complete() {
 }
 
 #[test]
-fn what_fails_is_tried_again_as_often_as_the_policy_says() {
+fn failed_job_tasks_are_retried_by_the_restart_policy() {
     for (condition, tries) in [(RestartCondition::Any, 3), (RestartCondition::OnFailure, 3), (RestartCondition::None, 1)] {
         let mut world = World::with_nodes(1);
         world.add_service("job", replicated(1, 2), restart(condition, Duration::from_secs(5), 2));
@@ -69,7 +69,7 @@ fn what_fails_is_tried_again_as_often_as_the_policy_says() {
 }
 
 #[test]
-fn every_update_is_another_run() {
+fn every_update_starts_a_new_iteration() {
     let mut world = world(2, replicated(2, 2));
     world.settle();
     world.report("job.1", TaskState::Complete);
@@ -152,20 +152,20 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 impl Event {
-    fn happen(self, world: &mut World) {
+    fn apply(self, world: &mut World) {
         match self {
             Self::Report(which, state) => {
                 let tasks: Vec<_> = world.state.tasks().filter(|t| t.status.state == TaskState::Running).cloned().collect();
                 let Some(task) = tasks.get(usize::from(which) % tasks.len().max(1)) else { return };
                 let state = [TaskState::Complete, TaskState::Complete, TaskState::Failed][usize::from(state % 3)];
-                let heard = world.state.node(task.node_id.expect("it runs")).is_some_and(|n| n.api.status.state == NodeState::Ready);
-                if heard {
+                let is_ready = world.state.node(task.node_id.expect("it runs")).is_some_and(|n| n.api.status.state == NodeState::Ready);
+                if is_ready {
                     world.report_task(task, state);
                 }
             }
-            Self::Node(which, wish) => {
+            Self::Node(which, choice) => {
                 let name = format!("n{}", which % 3 + 1);
-                match wish % 4 {
+                match choice % 4 {
                     0 => world.drain(&name),
                     1 => world.down(&name),
                     _ => {
@@ -178,7 +178,7 @@ impl Event {
             Self::NewLeader => world.planner = Planner::new(&world.state),
             Self::LostPass => drop(world.plan()),
             Self::Seconds(seconds) => world.advance(seconds.into()),
-            Self::Agents => drop(world.agents_work()),
+            Self::Agents => drop(world.run_agents()),
         }
     }
 }
@@ -187,19 +187,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn never_more_run_than_allowed_and_all_is_done_in_the_end(
+    fn a_job_never_exceeds_its_concurrency_and_eventually_completes(
         (concurrent, total) in (1_u64..4, 0_u64..7),
         events in prop::collection::vec(event(), 0..60),
     ) {
         let mut world = world(3, replicated(concurrent, total));
         for event in events {
-            event.happen(&mut world);
+            event.apply(&mut world);
             world.step();
             let iteration = world.get("job").job.map(|job| job.job_iteration);
-            let wanted: Vec<_> = world.state.tasks().filter(|t| t.desired_state <= TaskState::Complete).cloned().collect();
-            let live = wanted.iter().filter(|t| !t.status.state.is_terminal()).count() as u64;
+            let desired: Vec<_> = world.state.tasks().filter(|t| t.desired_state <= TaskState::Complete).cloned().collect();
+            let live = desired.iter().filter(|t| !t.status.state.is_terminal()).count() as u64;
             prop_assert!(live <= concurrent, "{live} are live:\n{}", world.tasks("job"));
-            prop_assert!(wanted.iter().all(|t| t.job_iteration == iteration && t.slot <= total), "{}", world.tasks("job"));
+            prop_assert!(desired.iter().all(|t| t.job_iteration == iteration && t.slot <= total), "{}", world.tasks("job"));
         }
         for name in ["n1", "n2", "n3"] {
             world.activate(name);

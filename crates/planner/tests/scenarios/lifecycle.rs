@@ -4,7 +4,7 @@ use crate::world::{World, reserve_memory};
 use swarm_types::{RestartCondition, TaskState};
 
 #[test]
-fn tasks_are_born_assigned_and_spread() {
+fn new_tasks_are_assigned_and_spread_in_one_pass() {
     let mut world = World::with_nodes(3).service("web", 4);
     assert_eq!(world.step(), "create web.1 on n1\ncreate web.2 on n2\ncreate web.3 on n3\ncreate web.4 on n1\n");
     assert_eq!(world.step(), "");
@@ -27,18 +27,18 @@ fn new_slots_take_the_lowest_free_numbers() {
 }
 
 #[test]
-fn a_number_taken_again_waits_for_the_task_that_still_stops() {
+fn a_reused_slot_waits_for_its_stopping_task() {
     let mut world = World::with_nodes(2).service("web", 2).settled();
     world.scale("web", 1);
     assert_eq!(world.step(), "remove web.2 on n2\n");
     world.scale("web", 2);
     assert_eq!(world.step(), "prepare web.2 on n2\n");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "delete web.2\nstart web.2 on n2\n");
 }
 
 #[test]
-fn scaling_down_takes_from_the_fullest_node_and_keeps_what_runs() {
+fn scaling_down_removes_tasks_from_the_fullest_node() {
     let mut world = World::with_nodes(2).service("web", 2).settled();
     world.drain("n2");
     world.settle();
@@ -77,7 +77,7 @@ fn scaling_to_none_and_back() {
 }
 
 #[test]
-fn tasks_of_a_removed_service_stop_and_are_forgotten_with_its_templates() {
+fn a_removed_services_tasks_and_templates_are_deleted() {
     let mut world = World::with_nodes(2).service_with("web", 3, reserve_memory(6 << 30)).settled();
     world.image("web", "image:2");
     world.step();
@@ -91,7 +91,7 @@ fn tasks_of_a_removed_service_stop_and_are_forgotten_with_its_templates() {
 }
 
 #[test]
-fn ended_tasks_are_kept_to_the_limit_with_the_running_one_counted_in() {
+fn the_history_limit_includes_the_running_task() {
     let mut world = World::with_nodes(1).service("web", 1).settled();
     for _ in 0..8 {
         world.report("web.1", TaskState::Failed);
@@ -113,7 +113,7 @@ fn ended_tasks_are_kept_to_the_limit_with_the_running_one_counted_in() {
 }
 
 #[test]
-fn limited_attempts_keep_a_place_for_each() {
+fn limited_attempts_keep_one_task_per_attempt() {
     let policy = crate::world::restart(RestartCondition::Any, std::time::Duration::ZERO, 7);
     let mut world = World::with_nodes(1).service_with("web", 1, policy).settled();
     for _ in 0..8 {
@@ -125,7 +125,7 @@ fn limited_attempts_keep_a_place_for_each() {
 }
 
 #[test]
-fn the_last_task_of_a_slot_is_never_forgotten() {
+fn the_last_task_of_a_slot_is_never_deleted() {
     let policy = crate::world::restart(RestartCondition::None, std::time::Duration::ZERO, 0);
     let mut world = World::with_nodes(1).service_with("once", 1, policy).settled();
     world.history_limit(0);

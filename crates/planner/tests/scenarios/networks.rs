@@ -28,7 +28,7 @@ fn named(world: &mut World, name: &str, number: u8, cidr: &str, gateway: &str) -
         subnets: vec![subnet],
         vni: 4089 + u32::from(number),
         cursors: vec![],
-        doubtful: Default::default(),
+        quarantined: Default::default(),
         removed_at: None,
     };
     world.commit(Actor::Operator, vec![Change::create(Object::Network(Arc::new(network)))]);
@@ -55,7 +55,7 @@ fn in_use(world: &World, network: NetworkId) -> usize {
 }
 
 #[test]
-fn tasks_are_born_with_an_address_and_wait_when_there_is_none() {
+fn new_tasks_get_an_address_or_stay_pending() {
     let mut world = World::with_nodes(2);
     // Eight addresses: network, broadcast, gateway, one VIP and four for tasks.
     let blue = network(&mut world, "10.0.1.0/29", "10.0.1.1");
@@ -79,7 +79,7 @@ fn tasks_are_born_with_an_address_and_wait_when_there_is_none() {
 }
 
 /// Adds a subnet to an unused network.
-fn widen(world: &mut World, network: NetworkId, cidr: &str, gateway: &str) {
+fn add_subnet(world: &mut World, network: NetworkId, cidr: &str, gateway: &str) {
     let mut wider = (**world.state.network(network).expect("is stored")).clone();
     let (subnet, gateway) = (cidr.parse().expect("a subnet"), gateway.parse().expect("an address"));
     wider.subnets.push(Subnet { subnet, gateway, range: None, reserved: std::collections::BTreeMap::new() });
@@ -87,11 +87,11 @@ fn widen(world: &mut World, network: NetworkId, cidr: &str, gateway: &str) {
 }
 
 #[test]
-fn a_full_subnet_is_followed_by_the_next_and_all_have_both_kinds() {
+fn allocation_continues_in_the_next_subnet_and_covers_both_families() {
     let mut world = World::with_nodes(2);
     let blue = network(&mut world, "10.0.1.0/29", "10.0.1.1");
-    widen(&mut world, blue, "fd00::/64", "fd00::1");
-    widen(&mut world, blue, "10.0.9.0/29", "10.0.9.1");
+    add_subnet(&mut world, blue, "fd00::/64", "fd00::1");
+    add_subnet(&mut world, blue, "10.0.9.0/29", "10.0.9.1");
     // Each IPv4 subnet has five addresses. One of the ten is the VIP.
     let mut world = world.service_with("web", 10, on(blue)).settled();
     assert_eq!((world.running("web"), in_use(&world, blue)), (9, 20));
@@ -113,10 +113,10 @@ fn a_full_subnet_is_followed_by_the_next_and_all_have_both_kinds() {
 }
 
 #[test]
-fn a_service_from_before_gets_the_virtual_address_that_it_lacks() {
+fn a_service_from_an_earlier_version_gets_its_missing_vip() {
     let mut world = World::with_nodes(1);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
-    widen(&mut world, blue, "fd00::/64", "fd00::1");
+    add_subnet(&mut world, blue, "fd00::/64", "fd00::1");
     let mut world = world.service_with("web", 1, on(blue)).settled();
     let mut old = (**world.get("web")).clone();
     old.endpoint.virtual_ips.truncate(1);
@@ -147,7 +147,7 @@ fn a_task_that_waits_for_one_network_takes_nothing_of_another() {
 }
 
 #[test]
-fn churn_loses_no_address_and_gives_none_twice() {
+fn churn_neither_leaks_nor_duplicates_addresses() {
     let mut world = World::with_nodes(3);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
     let mut world = world.service_with("web", 5, on(blue)).service_with("db", 3, on(blue)).settled();
@@ -171,7 +171,7 @@ fn churn_loses_no_address_and_gives_none_twice() {
 }
 
 #[test]
-fn what_a_removed_node_may_still_use_is_given_last() {
+fn addresses_of_a_removed_node_are_quarantined() {
     let mut world = World::with_nodes(3);
     // The gateway and the VIP use two of the fourteen addresses.
     let blue = network(&mut world, "10.0.1.0/28", "10.0.1.1");
@@ -196,7 +196,7 @@ fn what_a_removed_node_may_still_use_is_given_last() {
     assert_eq!((world.running("web"), in_use(&world, blue)), (12, 13), "the quarantined address is the last resort");
 }
 
-fn meshed(port: u32) -> EndpointSpec {
+fn ingress_endpoint(port: u32) -> EndpointSpec {
     let port = PortConfig { target_port: 80, published_port: port, ..PortConfig::default() };
     EndpointSpec { mode: None, ports: vec![port] }
 }
@@ -211,10 +211,10 @@ fn with_ingress(nodes: usize) -> World {
 }
 
 #[test]
-fn ports_that_nobody_chose_come_from_the_range_and_stay() {
-    let mut world = with_ingress(2).service_with("web", 1, |s| s.endpoint_spec = Some(meshed(0)));
+fn dynamic_ports_come_from_the_range_and_survive_updates() {
+    let mut world = with_ingress(2).service_with("web", 1, |s| s.endpoint_spec = Some(ingress_endpoint(0)));
     world.update("web", |_| ());
-    let mut world = world.service_with("db", 1, |s| s.endpoint_spec = Some(meshed(0))).settled();
+    let mut world = world.service_with("db", 1, |s| s.endpoint_spec = Some(ingress_endpoint(0))).settled();
     let port = |world: &World, name: &str| world.get(name).endpoint.ports[0].published_port;
     let ports = BTreeSet::from([port(&world, "web"), port(&world, "db")]);
     assert_eq!(ports, BTreeSet::from([30_000, 30_001]));
@@ -225,19 +225,19 @@ fn ports_that_nobody_chose_come_from_the_range_and_stay() {
 }
 
 #[test]
-fn going_back_by_itself_to_a_port_that_another_has_waits_for_it() {
+fn an_automatic_rollback_waits_for_a_taken_port() {
     let on_failure = |spec: &mut ServiceSpec| {
-        spec.endpoint_spec = Some(meshed(8080));
+        spec.endpoint_spec = Some(ingress_endpoint(8080));
         spec.update_config =
             Some(UpdateConfig { parallelism: 1, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() });
     };
     let mut world = with_ingress(2).service_with("web", 1, on_failure).settled();
     world.update("web", |spec| {
-        spec.endpoint_spec = Some(meshed(9090));
+        spec.endpoint_spec = Some(ingress_endpoint(9090));
         spec.task_template.force_update = 1;
     });
     world.step();
-    let mut world = world.service_with("other", 1, |s| s.endpoint_spec = Some(meshed(8080)));
+    let mut world = world.service_with("other", 1, |s| s.endpoint_spec = Some(ingress_endpoint(8080)));
     world.settle();
     world.report("web.1", TaskState::Failed);
     world.settle();
@@ -294,7 +294,7 @@ fn a_removed_network_is_kept_until_its_tasks_are_gone_and_some_time_more() {
 }
 
 #[test]
-fn giving_addresses_is_no_change_of_the_network() {
+fn address_allocation_does_not_change_the_network_version() {
     let mut world = World::with_nodes(1);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
     let (version, changed) = (world.state.network(blue).map(|n| n.version), world.state.changed(Table::Networks));

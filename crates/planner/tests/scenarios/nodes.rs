@@ -9,10 +9,10 @@ fn draining_prepares_a_replacement_before_the_old_task_stops() {
     world.drain("n2");
     assert_eq!(world.step(), "supersede web.2\nprepare web.2 on n1\n");
     assert_eq!(world.step(), "");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "stop web.2 on n2\nwait web.2: \n");
     assert_eq!(world.step(), "", "nothing starts before the old one has ended");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "start web.2 on n1\n");
     world.settle();
     assert_eq!(world.tasks("web").lines().nth(1), Some("web.2 on n2 shutdown, desired shutdown"));
@@ -31,7 +31,7 @@ fn draining_goes_by_the_order_and_the_parallelism_of_updates() {
     world.drain("n1");
     assert_eq!(world.step(), "supersede web.1\ncreate web.1 on n2\n");
     assert_eq!(world.step(), "");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "stop web.1 on n1\nsupersede web.3\ncreate web.3 on n2\n");
     world.settle();
     assert_eq!(world.spread("web"), [0, 4]);
@@ -53,7 +53,7 @@ fn a_drained_node_is_emptied_even_if_there_is_no_other() {
 }
 
 #[test]
-fn an_old_task_leaves_at_last_though_the_new_one_never_runs() {
+fn a_drained_task_stops_at_the_deadline_if_its_successor_never_runs() {
     for edit in [|_: &mut ServiceSpec| {}, start_first] {
         let mut world = World::with_nodes(2).service_with("web", 1, edit).settled();
         world.drain("n1");
@@ -65,7 +65,7 @@ fn an_old_task_leaves_at_last_though_the_new_one_never_runs() {
         }
         world.advance(10);
         world.step();
-        world.agents_work();
+        world.run_agents();
         let left = world.state.tasks_of_node(world.node_id("n1")).filter(|t| !t.status.state.is_terminal()).count();
         assert_eq!(left, 0, "{}", world.tasks("web"));
         world.settle_for(6);
@@ -74,7 +74,7 @@ fn an_old_task_leaves_at_last_though_the_new_one_never_runs() {
 }
 
 #[test]
-fn a_node_that_is_active_again_keeps_what_has_not_moved_yet() {
+fn a_reactivated_node_keeps_its_remaining_tasks() {
     let mut world = World::with_nodes(2).service("web", 4).settled();
     world.drain("n1");
     world.step();
@@ -90,7 +90,7 @@ fn a_task_that_does_not_stop_holds_its_successor_for_a_minute_only() {
     world.node_state("n1", NodeState::Disconnected);
     world.drain("n1");
     assert_eq!(world.step(), "supersede web.1\nprepare web.1 on n2\n");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "stop web.1 on n1\nwait web.1: \n");
     world.advance(59);
     assert_eq!(world.step(), "");
@@ -108,7 +108,7 @@ fn a_long_stop_grace_is_waited_for() {
         .settled();
     world.drain("n1");
     world.step();
-    world.agents_work();
+    world.run_agents();
     world.step();
     world.advance(300);
     assert_eq!(world.step(), "");
@@ -131,7 +131,7 @@ fn a_dead_node_is_not_waited_for() {
 }
 
 #[test]
-fn a_node_that_is_not_heard_of_keeps_its_tasks_and_gets_no_new_ones() {
+fn a_disconnected_node_keeps_its_tasks_and_gets_no_new_ones() {
     for state in [NodeState::Unknown, NodeState::Disconnected] {
         let mut world = World::with_nodes(2).service("web", 2).settled();
         world.node_state("n1", state);
@@ -209,7 +209,7 @@ fn a_task_planned_for_a_node_that_was_just_removed_is_orphaned() {
 }
 
 #[test]
-fn after_a_day_the_tasks_of_a_dead_node_are_given_up() {
+fn tasks_of_a_down_node_are_orphaned_after_a_day() {
     let mut world = World::with_nodes(2).service("web", 2).settled();
     world.down("n2");
     world.settle();
@@ -279,7 +279,7 @@ fn a_node_that_loses_a_label_loses_the_tasks_that_ask_for_it() {
 }
 
 #[test]
-fn a_label_that_the_service_asks_for_no_more_can_go() {
+fn removing_a_label_of_an_old_constraint_keeps_the_task() {
     let mut world = World::with_nodes(2).service_with("web", 1, constrain(&["node.labels.zone==east"]));
     world.label("n1", "zone", "east");
     world.settle();
@@ -305,7 +305,7 @@ fn a_paused_node_is_left_alone_whatever_its_labels() {
 }
 
 #[test]
-fn a_node_that_shrinks_gives_up_its_youngest_tasks() {
+fn a_node_that_shrinks_evicts_its_newest_tasks() {
     let mut world = World::with_nodes(2).service_with("web", 1, reserve_memory(3 * GIB)).settled();
     world.advance(1);
     let mut world = world.service_with("api", 1, reserve_memory(5 * GIB)).settled();

@@ -5,12 +5,12 @@ use swarm_types::*;
 
 fn reason(world: &mut World) -> String {
     let planned = world.plan();
-    let refusal = planned.plan.refusals.first().expect("something is refused");
-    refusal.reason.clone()
+    let failure = planned.plan.placement_failures.first().expect("something is refused");
+    failure.reason.clone()
 }
 
 #[test]
-fn reservations_are_what_counts() {
+fn reservations_limit_placement() {
     let mut world = World::with_nodes(2).service_with("web", 5, reserve_memory(3 * GIB));
     world.step();
     world.settle();
@@ -50,7 +50,7 @@ fn limits_reserve_nothing() {
 }
 
 #[test]
-fn a_stopping_task_still_holds_what_it_has() {
+fn a_stopping_task_still_holds_its_resources() {
     let mut world = World::with_nodes(1).service_with("web", 1, reserve_memory(5 * GIB)).settled();
     world.image("web", "image:2");
     let text = world.step();
@@ -59,12 +59,12 @@ fn a_stopping_task_still_holds_what_it_has() {
         "supersede web.1\nprepare web.1: no suitable node (insufficient resources on 1 node)\nservice web: update in progress\n"
     );
     assert_eq!(world.step(), "stop web.1 on n1\nwait web.1: no suitable node (insufficient resources on 1 node)\n");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "assign web.1 to n1 and start it\n");
 }
 
 #[test]
-fn nothing_is_stopped_for_a_task_that_has_no_room_even_then() {
+fn no_task_stops_for_a_successor_that_would_not_fit() {
     let mut world =
         World::with_nodes(1).service_with("other", 1, reserve_memory(5 * GIB)).service_with("web", 1, reserve_memory(3 * GIB)).settled();
     world.update("web", reserve_memory(6 * GIB));
@@ -75,7 +75,7 @@ fn nothing_is_stopped_for_a_task_that_has_no_room_even_then() {
     // The old task stops once that frees enough memory, which is after the other service has released its share.
     world.scale("other", 0);
     assert_eq!(world.step(), "remove other.1 on n1\n");
-    world.agents_work();
+    world.run_agents();
     let text = world.step();
     assert!(text.contains("stop web.1 on n1\n"), "{text}");
     world.settle_for(6);
@@ -83,7 +83,7 @@ fn nothing_is_stopped_for_a_task_that_has_no_room_even_then() {
 }
 
 #[test]
-fn nothing_is_stopped_for_a_host_port_or_a_piece_that_another_service_has() {
+fn no_task_stops_for_a_port_or_resource_that_another_service_holds() {
     let gpus = |count: i64| {
         move |spec: &mut ServiceSpec| {
             let generic_resources = vec![GenericResource::Discrete { kind: "GPU".into(), value: count }];
@@ -121,7 +121,7 @@ fn only_port(port: u32) -> impl Fn(&mut ServiceSpec) {
 }
 
 #[test]
-fn services_that_exchange_host_ports_make_way_for_each_other() {
+fn services_can_swap_host_ports() {
     for is_global in [false, true] {
         let world = World::with_nodes(if is_global { 2 } else { 1 });
         let world = if is_global {
@@ -145,7 +145,7 @@ fn services_that_exchange_host_ports_make_way_for_each_other() {
 }
 
 #[test]
-fn services_that_trade_processors_for_memory_make_way_for_each_other() {
+fn services_can_swap_cpu_for_memory() {
     let reserve = |cores: i64, gib: i64| {
         move |spec: &mut ServiceSpec| {
             let reservations = Some(Resources { nano_cpus: cores * 1_000_000_000, memory_bytes: gib * GIB, ..Resources::default() });
@@ -161,7 +161,7 @@ fn services_that_trade_processors_for_memory_make_way_for_each_other() {
 }
 
 #[test]
-fn nothing_is_stopped_for_an_exchange_that_leaves_one_without_room() {
+fn no_task_stops_for_a_swap_that_does_not_fit() {
     let mut world = World::with_nodes(1);
     for (name, port) in [("blue", 80), ("green", 8080), ("red", 9000)] {
         world = world.service_with(name, 1, only_port(port));
@@ -190,7 +190,7 @@ fn constraints_must_all_hold() {
 }
 
 #[test]
-fn nodes_are_charged_to_the_first_filter_that_fails_and_reasons_come_most_frequent_first() {
+fn nodes_count_for_the_first_failing_filter_and_reasons_are_sorted() {
     let mut world = World::with_nodes(4).service_with("web", 1, |spec| {
         constrain(&["node.labels.zone==east"])(spec);
         reserve_memory(9 * GIB)(spec);
@@ -293,7 +293,7 @@ fn generic_resources_are_handed_out() {
 }
 
 #[test]
-fn few_tasks_of_the_service_count_before_few_tasks_in_all() {
+fn the_services_task_count_ranks_before_the_total_count() {
     let mut world = World::with_nodes(3).service_with("big", 6, constrain(&["node.hostname!=n3"])).settled();
     world = world.service("web", 1).settled();
     assert_eq!(world.spread("web"), [0, 0, 1]);
@@ -340,7 +340,7 @@ fn preferences_nest_in_the_order_given() {
 }
 
 #[test]
-fn preferences_for_what_is_no_label_are_passed_over() {
+fn preferences_without_a_label_are_ignored() {
     let mut world = World::with_nodes(4);
     for (node, zone) in [("n1", "a"), ("n2", "b"), ("n3", "b"), ("n4", "b")] {
         world.label(node, "zone", zone);
@@ -370,7 +370,7 @@ fn a_full_branch_passes_its_share_on() {
 }
 
 #[test]
-fn a_kind_that_is_named_twice_is_asked_for_twice() {
+fn repeated_generic_reservations_add_up() {
     let gpu = |value: &str| GenericResource::Named { kind: "GPU".into(), value: value.into() };
     let mut world = World::with_nodes(1);
     world.edit_node("n1", |n| n.api.description.resources.generic_resources = vec![gpu("a"), gpu("b"), gpu("c")]);

@@ -25,12 +25,12 @@ enum Event {
     Label(u8, u8),
     Resize(u8, u8),
     Report(u8, u8),
-    Work(u8),
+    AdvanceTasks(u8),
     Pass,
     LostPass,
     NewLeader,
     Advance(u8),
-    SetBack(u8),
+    SetClockBack(u8),
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -48,12 +48,12 @@ fn event() -> impl Strategy<Value = Event> {
         2 => any::<(u8, u8)>().prop_map(|(a, b)| Label(a, b)),
         1 => any::<(u8, u8)>().prop_map(|(a, b)| Resize(a, b)),
         5 => any::<(u8, u8)>().prop_map(|(a, b)| Report(a, b)),
-        8 => any::<u8>().prop_map(Work),
+        8 => any::<u8>().prop_map(AdvanceTasks),
         12 => Just(Pass),
         1 => Just(LostPass),
         1 => Just(NewLeader),
         5 => any::<u8>().prop_map(Advance),
-        1 => any::<u8>().prop_map(SetBack),
+        1 => any::<u8>().prop_map(SetClockBack),
     ]
 }
 
@@ -87,7 +87,7 @@ impl Chaos {
         names
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply(&mut self, event: Event) {
         match event {
             Event::AddService(kind, size) => self.add_service(kind, size),
             Event::RemoveService(which) => {
@@ -125,9 +125,9 @@ impl Chaos {
             Event::LostPass => drop(self.world.plan()),
             Event::NewLeader => self.world.planner = swarm_planner::Planner::new(&self.world.state),
             Event::Advance(time) => self.world.advance([1, 1, 2, 5, 10, 70, 400, 90_000][usize::from(time % 8)]),
-            Event::SetBack(time) => self.world.set_clock_back([1, 70, 700, 40_000][usize::from(time % 4)]),
+            Event::SetClockBack(time) => self.world.set_clock_back([1, 70, 700, 40_000][usize::from(time % 4)]),
             Event::Report(which, state) => self.report(which, state),
-            Event::Work(which) => self.work(which),
+            Event::AdvanceTasks(which) => self.advance_tasks(which),
             _ => self.change_node(event),
         }
     }
@@ -141,10 +141,10 @@ impl Chaos {
                     self.world.node_state(&name, [Ready, Ready, Down, Down, Disconnected, Unknown][usize::from(state % 6)]);
                 }
             }
-            Event::Availability(which, wish) => {
+            Event::Availability(which, choice) => {
                 if let Some(name) = pick(&names, which) {
                     use swarm_types::Availability::{Active, Drain, Pause};
-                    self.world.availability(&name, [Active, Active, Drain, Pause][usize::from(wish % 4)]);
+                    self.world.availability(&name, [Active, Active, Drain, Pause][usize::from(choice % 4)]);
                 }
             }
             Event::Label(which, value) => {
@@ -190,10 +190,10 @@ impl Chaos {
         use TaskState::{Complete, Failed, Preparing, Rejected, Running, Shutdown};
         let Some(task) = pick(&self.on_nodes(), which) else { return };
         let state = [Failed, Failed, Rejected, Complete, Running, Preparing, Shutdown][usize::from(state % 7)];
-        self.tell(&task, state);
+        self.report_state(&task, state);
     }
 
-    fn tell(&mut self, task: &Task, state: TaskState) {
+    fn report_state(&mut self, task: &Task, state: TaskState) {
         let Some(node) = task.node_id else { return };
         let status = TaskStatus { state, timestamp: self.world.now, ..TaskStatus::default() };
         let recorded = swarm_planner::record_statuses(&self.world.state, node, &[(task.id, status)], self.world.now);
@@ -201,7 +201,7 @@ impl Chaos {
     }
 
     /// Moves the tasks that the bit mask selects to their desired state.
-    fn work(&mut self, which: u8) {
+    fn advance_tasks(&mut self, which: u8) {
         for (index, task) in self.on_nodes().into_iter().enumerate() {
             if which >> (index % 8) & 1 == 1 {
                 let next = match task.desired_state {
@@ -210,7 +210,7 @@ impl Chaos {
                     _ => TaskState::Running,
                 };
                 if next > task.status.state {
-                    self.tell(&task, next);
+                    self.report_state(&task, next);
                 }
             }
         }
@@ -235,9 +235,9 @@ impl Chaos {
         }
         let mut slots: BTreeMap<_, usize> = BTreeMap::new();
         for task in self.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running) {
-            let wanted = slots.entry((task.service_id, task.slot, task.node_id.filter(|_| task.slot == 0))).or_default();
-            *wanted += 1;
-            assert!(*wanted <= 2, "a slot holds an old task and a new one at most");
+            let desired = slots.entry((task.service_id, task.slot, task.node_id.filter(|_| task.slot == 0))).or_default();
+            *desired += 1;
+            assert!(*desired <= 2, "a slot holds an old task and a new one at most");
         }
     }
 
@@ -280,11 +280,11 @@ impl Chaos {
             let fits = |node: &&Arc<swarm_state::Node>| {
                 zone.as_ref().is_none_or(|z| z.ends_with(node.api.spec.labels.get("zone").map_or("", String::as_str)))
             };
-            let wanted = match &spec.mode.replicated {
+            let desired = match &spec.mode.replicated {
                 Some(replicated) => replicated.replicas.unwrap_or(1),
                 None => self.world.state.nodes().filter(fits).count() as u64,
             };
-            assert_eq!(self.world.running(&name) as u64, wanted, "{}", self.world.tasks(&name));
+            assert_eq!(self.world.running(&name) as u64, desired, "{}", self.world.tasks(&name));
             let state = service.update.as_ref().map(|u| u.state);
             assert!(!matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted)), "{state:?}");
             assert_eq!(service.rollout, None);
@@ -346,10 +346,10 @@ proptest! {
     #![proptest_config(cases(200))]
 
     #[test]
-    fn nothing_is_given_twice_and_what_heals_converges(events in prop::collection::vec(event(), 1..80)) {
+    fn no_node_is_overcommitted_and_a_healed_cluster_converges(events in prop::collection::vec(event(), 1..80)) {
         let mut chaos = Chaos::new();
         for event in events {
-            chaos.happen(event);
+            chaos.apply(event);
             chaos.check();
         }
         chaos.heal();
@@ -359,21 +359,21 @@ proptest! {
 
 /// A step without failures: an update, a drain, scaling, or progress of some tasks.
 #[derive(Debug, Clone, Copy)]
-enum Orderly {
+enum RoutineStep {
     Update,
     Scale,
     Drain(u8),
-    Work(u8),
+    AdvanceTasks(u8),
     Second,
 }
 
-fn orderly() -> impl Strategy<Value = Orderly> {
+fn routine_step() -> impl Strategy<Value = RoutineStep> {
     prop_oneof![
-        1 => Just(Orderly::Update),
-        1 => Just(Orderly::Scale),
-        1 => any::<u8>().prop_map(Orderly::Drain),
-        10 => any::<u8>().prop_map(Orderly::Work),
-        3 => Just(Orderly::Second),
+        1 => Just(RoutineStep::Update),
+        1 => Just(RoutineStep::Scale),
+        1 => any::<u8>().prop_map(RoutineStep::Drain),
+        10 => any::<u8>().prop_map(RoutineStep::AdvanceTasks),
+        3 => Just(RoutineStep::Second),
     ]
 }
 
@@ -381,10 +381,10 @@ proptest! {
     #![proptest_config(cases(100))]
 
     #[test]
-    fn never_fewer_run_than_updates_and_drains_allow(
+    fn updates_and_drains_together_respect_the_parallelism(
         parallelism in 1_u64..4,
         start_first: bool,
-        steps in prop::collection::vec(orderly(), 1..80),
+        steps in prop::collection::vec(routine_step(), 1..80),
     ) {
         let order = Some(if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst });
         let world = World::with_nodes(4).service_with("web", 8, |spec| {
@@ -397,15 +397,15 @@ proptest! {
         let mut known: BTreeSet<u64> = (1..=8).collect();
         for step in steps {
             match step {
-                Orderly::Update => {
+                RoutineStep::Update => {
                     images += 1;
                     chaos.world.image("web", &format!("image:{images}"));
                 }
-                Orderly::Scale => {
+                RoutineStep::Scale => {
                     let replicas = 8 + (chaos.world.state.applied() % 3);
                     chaos.world.scale("web", replicas);
                 }
-                Orderly::Drain(which) => {
+                RoutineStep::Drain(which) => {
                     // Only one node is drained at a time.
                     for name in ["n1", "n2", "n3", "n4"] {
                         chaos.world.activate(name);
@@ -413,14 +413,14 @@ proptest! {
                     let name = format!("n{}", which % 4 + 1);
                     chaos.world.drain(&name);
                 }
-                Orderly::Work(which) => chaos.work(which),
-                Orderly::Second => chaos.world.advance(1),
+                RoutineStep::AdvanceTasks(which) => chaos.advance_tasks(which),
+                RoutineStep::Second => chaos.world.advance(1),
             }
             let planned = chaos.world.step();
             log.push_str(&format!("{step:?}\n{planned}"));
-            let wanted = || chaos.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running);
-            let slots: BTreeSet<u64> = wanted().map(|t| t.slot).collect();
-            let runs: BTreeSet<u64> = wanted().filter(|t| t.status.state == TaskState::Running).map(|t| t.slot).collect();
+            let desired = || chaos.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running);
+            let slots: BTreeSet<u64> = desired().map(|t| t.slot).collect();
+            let runs: BTreeSet<u64> = desired().filter(|t| t.status.state == TaskState::Running).map(|t| t.slot).collect();
             excused.extend(slots.difference(&known));
             excused.retain(|slot| slots.contains(slot) && !runs.contains(slot));
             let down = slots.iter().filter(|slot| !runs.contains(slot) && !excused.contains(slot)).count() as u64;
@@ -445,7 +445,7 @@ proptest! {
     fn an_update_ends_completed_paused_or_rolled_back(
         (is_global, parallelism, start_first, action, ratio, restarts) in
             (any::<bool>(), 0_u64..4, any::<bool>(), 0_usize..3, 0_u8..4, 0_u64..3),
-        fates in prop::collection::vec(0_u8..6, 40),
+        outcomes in prop::collection::vec(0_u8..6, 40),
     ) {
         let action = Some([FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback][action]);
         let order = Some(if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst });
@@ -460,18 +460,18 @@ proptest! {
         world.image("web", "image:2");
         let mut chaos = Chaos { world, shrunk: BTreeSet::new(), nodes: 3, services: 1 };
         // Each new task fails, hangs or runs according to `outcomes`. The planner loses its cache regularly.
-        let mut order_of_birth: Vec<TaskId> = Vec::new();
+        let mut creation_order: Vec<TaskId> = Vec::new();
         for round in 0..200 {
             chaos.world.step();
             if round % 7 == 0 {
                 chaos.world.planner = swarm_planner::Planner::new(&chaos.world.state);
             }
             for task in chaos.on_nodes() {
-                let number = order_of_birth.iter().position(|id| *id == task.id).unwrap_or_else(|| {
-                    order_of_birth.push(task.id);
-                    order_of_birth.len() - 1
+                let number = creation_order.iter().position(|id| *id == task.id).unwrap_or_else(|| {
+                    creation_order.push(task.id);
+                    creation_order.len() - 1
                 });
-                let next = match (fates.get(number), task.desired_state) {
+                let next = match (outcomes.get(number), task.desired_state) {
                     (_, desired) if desired > TaskState::Running => TaskState::Shutdown,
                     (Some(0), _) => TaskState::Rejected,
                     (Some(1), TaskState::Running) => TaskState::Failed,
@@ -480,7 +480,7 @@ proptest! {
                     _ => TaskState::Running,
                 };
                 if next > task.status.state {
-                    chaos.tell(&task, next);
+                    chaos.report_state(&task, next);
                 }
             }
             chaos.world.advance(60);
@@ -494,7 +494,7 @@ proptest! {
     #![proptest_config(cases(40))]
 
     #[test]
-    fn services_on_one_node_get_the_host_ports_they_agree_on_in_the_end(
+    fn services_on_one_node_converge_to_any_permutation_of_host_ports(
         is_global: bool,
         steps in prop::collection::vec((0_u8..12, any::<u8>()), 1..60),
         agreed in Just([80_u32, 81, 82, 83]).prop_shuffle(),
@@ -517,7 +517,7 @@ proptest! {
                 0 | 1 => publish(&mut chaos, names[usize::from(which % 4)], 80 + u32::from(which / 4 % 4)),
                 2 => chaos.world.advance(1),
                 3 => chaos.world.planner = swarm_planner::Planner::new(&chaos.world.state),
-                4..=7 => chaos.work(which),
+                4..=7 => chaos.advance_tasks(which),
                 _ => drop(chaos.world.step()),
             }
             chaos.check();

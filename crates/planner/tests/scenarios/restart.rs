@@ -13,7 +13,7 @@ fn a_failed_task_is_replaced_after_five_seconds_by_one_that_is_prepared_at_once(
     let planned = world.plan();
     assert_eq!(planned.text(), "stop web.1 on n1\nprepare web.1 on n1\n");
     world.step();
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.tasks("web").lines().nth(1), Some("web.1 on n1 ready, desired ready"));
     assert_eq!(world.plan().plan.next_pass_in, Some(FIVE_SECONDS));
     world.advance(4);
@@ -25,7 +25,7 @@ fn a_failed_task_is_replaced_after_five_seconds_by_one_that_is_prepared_at_once(
 }
 
 #[test]
-fn a_new_leader_goes_on_where_the_old_one_was() {
+fn a_new_leader_continues_the_restart_delay() {
     let mut world = World::with_nodes(1).service("web", 1).settled();
     world.report("web.1", TaskState::Failed);
     world.step();
@@ -37,7 +37,7 @@ fn a_new_leader_goes_on_where_the_old_one_was() {
 }
 
 #[test]
-fn services_restart_after_success_too_unless_told_otherwise() {
+fn the_restart_condition_decides_which_exits_restart() {
     let mut world = World::with_nodes(1).service("web", 1).settled();
     world.report("web.1", TaskState::Complete);
     assert_eq!(world.step(), "stop web.1 on n1\nprepare web.1 on n1\n");
@@ -102,7 +102,7 @@ fn attempts_are_counted_per_slot_until_the_template_changes() {
 }
 
 #[test]
-fn attempts_in_a_window_are_forgotten_when_it_passes() {
+fn attempts_expire_with_their_window() {
     let mut world = World::with_nodes(1)
         .service_with("web", 1, |spec| {
             restart(RestartCondition::Any, Duration::ZERO, 2)(spec);
@@ -168,33 +168,33 @@ fn a_node_where_a_service_fails_again_and_again_is_tried_last() {
 }
 
 #[test]
-fn reports_from_the_past_or_from_strangers_change_nothing() {
+fn stale_and_foreign_reports_change_nothing() {
     use swarm_planner::{ReportError, record_statuses};
     use swarm_types::{TaskId, TaskStatus};
     let mut world = World::with_nodes(2).service("web", 1).settled();
     let task = world.newest("web.1");
     let status = |state| TaskStatus { state, ..TaskStatus::default() };
     let (own, other) = (world.node_id("n1"), world.node_id("n2"));
-    let stranger = TaskId::from_random([9; 16]);
-    let reports = [(task.id, status(TaskState::Starting)), (stranger, status(TaskState::Failed))];
+    let unknown_task = TaskId::from_random([9; 16]);
+    let reports = [(task.id, status(TaskState::Starting)), (unknown_task, status(TaskState::Failed))];
     let recorded = record_statuses(&world.state, own, &reports, world.now);
     assert_eq!(recorded.changes, []);
     let backward = ReportError::Backward { stored: TaskState::Running, reported: TaskState::Starting };
     let mut refused = recorded.refused;
-    refused.sort_by_key(|(id, _)| *id == stranger);
-    assert_eq!(refused, [(task.id, backward), (stranger, ReportError::Unknown)]);
+    refused.sort_by_key(|(id, _)| *id == unknown_task);
+    assert_eq!(refused, [(task.id, backward), (unknown_task, ReportError::Unknown)]);
     let recorded = record_statuses(&world.state, other, &[(task.id, status(TaskState::Failed))], world.now);
     assert_eq!(recorded.refused, [(task.id, ReportError::ForeignTask)]);
     // The last report of a task wins, and an unchanged status causes no change.
     let reports = [(task.id, status(TaskState::Complete)), (task.id, task.status.clone())];
-    assert_eq!(record_statuses(&world.state, own, &reports, world.now), swarm_planner::Recorded::default());
+    assert_eq!(record_statuses(&world.state, own, &reports, world.now), swarm_planner::ReportOutcome::default());
     world.remove_node("n1");
     let recorded = record_statuses(&world.state, own, &[(task.id, status(TaskState::Failed))], world.now);
     assert_eq!(recorded.refused.len(), 1, "an orphaned task stays orphaned");
 }
 
 #[test]
-fn a_report_of_any_size_is_stored_small() {
+fn oversized_reports_are_truncated() {
     use swarm_planner::record_statuses;
     use swarm_state::{Change, Object};
     use swarm_types::{ContainerStatus, PortConfig, PortStatus, TaskStatus, limits::STATUS_TEXT_BYTES_MAX};

@@ -12,7 +12,7 @@ fn counts(world: &World, service: &str) -> (u64, u64) {
 }
 
 #[test]
-fn replicated_services_want_their_replicas_and_global_ones_their_tasks() {
+fn desired_counts_follow_the_service_mode() {
     let mut world = World::with_nodes(3).service_with("web", 4, reserve_memory(5 << 30)).global("agent");
     assert_eq!((counts(&world, "web"), counts(&world, "agent")), ((0, 4), (0, 0)));
     world.settle();
@@ -55,7 +55,7 @@ fn a_rollback_needs_a_previous_spec() {
 }
 
 #[test]
-fn a_removed_node_is_remembered_as_long_as_its_certificate_could_be_shown() {
+fn a_removed_node_stays_listed_until_its_certificate_expires() {
     let mut world = World::with_nodes(2);
     world.history_limit(5); // Creates the cluster object.
     world.edit_node("n1", |n| n.certificate_until = swarm_types::Timestamp::from_nanos(1_700_000_100_000_000_000));

@@ -29,14 +29,14 @@ fn slots_are_replaced_one_after_the_other() {
     assert_eq!(world.step(), "supersede web.1\nprepare web.1 on n1\nservice web: update in progress\n");
     assert_eq!(world.step(), "");
     assert_eq!(world.running("web"), 3);
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "stop web.1 on n1\nwait web.1: \n");
     assert_eq!(world.step(), "");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "start web.1 on n1\n");
     assert_eq!(world.running("web"), 2);
     assert_eq!(world.step(), "");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "supersede web.2\nprepare web.2 on n2\n");
     world.settle();
     assert_eq!(updated(&world, "web"), 3);
@@ -52,7 +52,7 @@ fn slots_are_replaced_one_after_the_other() {
 }
 
 #[test]
-fn never_fewer_run_than_the_parallelism_allows() {
+fn an_update_respects_its_parallelism() {
     for (parallelism, allowed) in [(1, 1), (2, 2), (0, 5)] {
         let mut world = World::with_nodes(2).service_with("web", 5, configure(|c| c.parallelism = parallelism)).settled();
         world.image("web", "image:2");
@@ -60,14 +60,14 @@ fn never_fewer_run_than_the_parallelism_allows() {
         for _ in 0..50 {
             world.step();
             fewest = fewest.min(world.running("web"));
-            world.agents_work();
+            world.run_agents();
         }
         assert_eq!((5 - fewest, updated(&world, "web")), (allowed, 5));
     }
 }
 
 #[test]
-fn between_two_slots_a_worker_rests() {
+fn an_update_waits_for_its_delay_between_slots() {
     let mut world = World::with_nodes(2).service_with("web", 4, configure(|c| (c.delay, c.parallelism) = (seconds(10), 2))).settled();
     world.image("web", "image:2");
     world.settle();
@@ -88,7 +88,7 @@ fn start_first_stops_the_old_task_when_the_new_one_runs() {
     let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
     world.image("web", "image:2");
     assert_eq!(world.step(), "supersede web.1\ncreate web.1 on n1\nservice web: update in progress\n");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.running("web"), 3);
     assert_eq!(world.step(), "stop web.1 on n1\nsupersede web.2\ncreate web.2 on n2\n");
     world.settle();
@@ -116,7 +116,7 @@ fn start_first_keeps_the_old_task_when_the_new_one_fails() {
 }
 
 #[test]
-fn start_first_taken_over_by_another_update_keeps_what_runs_and_drops_what_does_not() {
+fn a_second_start_first_update_keeps_only_the_running_task() {
     let mut world = World::with_nodes(2).service_with("web", 1, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
     world.image("web", "image:2");
     world.step();
@@ -127,7 +127,7 @@ fn start_first_taken_over_by_another_update_keeps_what_runs_and_drops_what_does_
 }
 
 #[test]
-fn what_is_no_change_of_the_tasks_touches_none() {
+fn an_equivalent_template_replaces_no_task() {
     let mut world = World::with_nodes(2).service("web", 2).settled();
     world.update("web", |spec| {
         spec.labels.insert("team".into(), "a".into());
@@ -155,7 +155,7 @@ fn what_is_no_change_of_the_tasks_touches_none() {
 }
 
 #[test]
-fn a_new_placement_moves_only_what_does_not_fit_it() {
+fn new_constraints_move_only_the_tasks_that_violate_them() {
     let mut world = World::with_nodes(3).service("web", 3);
     world.label("n3", "old", "yes");
     world.settle();
@@ -170,7 +170,7 @@ fn a_new_placement_moves_only_what_does_not_fit_it() {
 }
 
 #[test]
-fn a_published_port_is_part_of_the_tasks() {
+fn a_change_of_published_ports_replaces_tasks() {
     let mut world = World::with_nodes(1).service("web", 1).settled();
     world.update("web", host_port(80));
     assert!(world.step().starts_with("supersede web.1\nprepare web.1 on n1\n"));
@@ -191,7 +191,7 @@ fn too_many_failures_pause_the_update_by_default() {
     world.step();
     let task = world.newest("web.1").id;
     world.report("web.1", TaskState::Rejected);
-    world.agents_work();
+    world.run_agents();
     let text = world.step();
     let message = format!("update paused due to failure or early termination of task {task}");
     assert_eq!(text, format!("stop web.1 on n1\nprepare web.1 on n1\nservice web: {message}\n"));
@@ -242,7 +242,7 @@ fn failures_up_to_the_ratio_are_tolerated_and_with_continue_all_are() {
     world.image("web", "broken");
     for slot in ["web.1", "web.2", "web.3"] {
         world.step();
-        world.agents_work();
+        world.run_agents();
         world.step();
         world.report(slot, TaskState::Failed);
     }
@@ -258,13 +258,13 @@ fn a_tolerated_failure_holds_up_no_other_slot() {
     world.image("web", "image:2");
     for _ in 0..2 {
         world.step();
-        world.agents_work();
+        world.run_agents();
     }
     assert_eq!(world.step(), "start web.1 on n1\n");
     // The old task has ended, and the new one fails before it was ever running.
     world.report("web.1", TaskState::Failed);
     assert_eq!(world.step(), "stop web.1 on n1\nprepare web.1 on n1\nsupersede web.2\nprepare web.2 on n1\n");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step(), "stop web.2 on n1\nwait web.2: \n");
 }
 
@@ -277,12 +277,12 @@ fn a_slot_whose_new_task_failed_first_is_still_down_on_purpose_afterwards() {
     // The first pull fails, and the old task keeps running.
     world.report("web.1", TaskState::Rejected);
     world.step();
-    world.agents_work();
+    world.run_agents();
     world.advance(5);
     // Both are prepared, and one slot may be down at a time.
     let text = world.step();
     assert_eq!(text.matches("stop web").count(), 1, "{text}");
-    world.agents_work();
+    world.run_agents();
     assert_eq!(world.step().matches("stop web").count(), 0);
     assert_eq!(world.running("web"), 2);
 }
@@ -295,7 +295,7 @@ fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
     world.step();
     let task = world.newest("web.1").id;
     world.report("web.1", TaskState::Failed);
-    world.agents_work();
+    world.run_agents();
     let text = world.step();
     let message = format!("update rolled back due to failure or early termination of task {task}");
     assert_eq!(text, format!("keep web.1\nstop web.1 on n1\nservice web: {message}\n"));
@@ -382,7 +382,7 @@ fn the_action_rollback_without_a_previous_spec_pauses() {
 }
 
 #[test]
-fn an_operator_goes_back_and_forth() {
+fn a_second_manual_rollback_undoes_the_first() {
     let mut world = World::with_nodes(2).service("web", 2).settled();
     world.image("web", "image:2");
     world.settle_for(6);
@@ -413,7 +413,7 @@ fn a_second_update_takes_over_from_the_first() {
     let mut world = World::with_nodes(3).service("web", 3).settled();
     world.image("web", "image:2");
     world.step();
-    world.agents_work();
+    world.run_agents();
     world.step();
     world.image("web", "image:3");
     // Slot 1 has no running task, so it goes first again. No other task stops meanwhile.
@@ -433,12 +433,12 @@ fn an_update_waits_for_a_task_whose_node_was_lost() {
     let text = world.step();
     assert_eq!(text, "stop web.1 on n1\nstop web.1 on n1\ncreate web.1 on n2\n");
     assert_eq!(world.step(), "", "slot 2 has to wait for slot 1");
-    world.agents_work();
+    world.run_agents();
     assert!(world.step().starts_with("supersede web.2\n"));
 }
 
 #[test]
-fn an_update_under_way_goes_on_under_a_new_leader() {
+fn an_update_continues_under_a_new_leader() {
     let mut world = World::with_nodes(2).service_with("web", 3, configure(|c| c.delay = seconds(3))).settled();
     world.image("web", "image:2");
     for _ in 0..20 {
@@ -535,13 +535,13 @@ fn the_default_monitor_covers_the_health_check() {
 }
 
 #[test]
-fn no_task_is_late_for_the_time_without_a_leader() {
+fn time_without_a_leader_does_not_count_against_the_deadline() {
     let edit = configure(|c| c.failure_action = Some(FailureAction::Rollback));
     let mut world = World::with_nodes(1).service_with("web", 1, edit).settled();
     world.image("web", "image:2");
     world.step();
     world.now = world.now.after(std::time::Duration::from_secs(1200));
-    world.led_since = world.now;
+    world.leader_since = world.now;
     world.planner = swarm_planner::Planner::new(&world.state).leading_since(world.now);
     world.settle_for(60);
     assert_eq!(world.update_status("web"), "completed: update completed");

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{Plan, Planner, new_service, record_statuses, remove_node, remove_service, rollback_service, update_service};
-use swarm_state::{Applied, Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
+use swarm_state::{ApplyOutcome, Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
 
 /// Generates deterministic ids, so that the same steps always give the same plan.
@@ -26,17 +26,17 @@ pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) planner: Planner,
     pub(crate) now: Timestamp,
-    pub(crate) led_since: Timestamp,
+    pub(crate) leader_since: Timestamp,
     pub(crate) ids: Ids,
     names: BTreeMap<NodeId, String>,
 }
 
-pub(crate) struct Planned {
+pub(crate) struct RenderedPlan {
     pub(crate) plan: Plan,
     text: String,
 }
 
-impl Planned {
+impl RenderedPlan {
     /// Returns one line per change, in order.
     pub(crate) fn text(&self) -> &str {
         &self.text
@@ -54,7 +54,7 @@ impl World {
             state,
             planner,
             now: Timestamp::from_nanos(1_700_000_000_000_000_000),
-            led_since: Timestamp::default(),
+            leader_since: Timestamp::default(),
             ids: Ids::default(),
             names: BTreeMap::new(),
         };
@@ -120,7 +120,7 @@ impl World {
     pub(crate) fn settle(&mut self) {
         for _ in 0..100 {
             let planned = self.step();
-            if planned.is_empty() && !self.agents_work() {
+            if planned.is_empty() && !self.run_agents() {
                 return;
             }
         }
@@ -145,20 +145,20 @@ impl World {
     }
 
     /// Returns the next plan, and asserts that a full pass returns the same.
-    pub(crate) fn plan(&mut self) -> Planned {
-        let full = Planner::new(&self.state).leading_since(self.led_since).plan(&self.state, self.now, &mut self.ids.clone());
+    pub(crate) fn plan(&mut self) -> RenderedPlan {
+        let full = Planner::new(&self.state).leading_since(self.leader_since).plan(&self.state, self.now, &mut self.ids.clone());
         let plan = self.planner.plan(&self.state, self.now, &mut self.ids.clone());
-        let text = self.words(&plan.changes);
-        assert_eq!(text, self.words(&full.changes), "the incremental plan is on the left, the full one on the right");
+        let text = self.render(&plan.changes);
+        assert_eq!(text, self.render(&full.changes), "the incremental plan is on the left, the full one on the right");
         assert_eq!(plan.changes, full.changes);
         let due = |plan: &Plan| plan.next_pass_in.unwrap_or(Duration::MAX);
         assert!(due(&plan) <= due(&full), "{:?} is later than {:?}", plan.next_pass_in, full.next_pass_in);
-        Planned { plan, text }
+        RenderedPlan { plan, text }
     }
 
     /// Plans, applies the plan and returns its text.
     pub(crate) fn step(&mut self) -> String {
-        let Planned { plan, text } = self.plan();
+        let RenderedPlan { plan, text } = self.plan();
         if !plan.changes.is_empty() {
             // Skips the ids that the plan used.
             self.ids.0 += plan.changes.len() as u64;
@@ -174,33 +174,33 @@ impl World {
         }
     }
 
-    fn apply(&mut self, by: Actor, changes: Vec<Change>) -> Applied {
+    fn apply(&mut self, by: Actor, changes: Vec<Change>) -> ApplyOutcome {
         let applied = self.state.apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
         self.planner.observe(&applied.events, &self.state);
         applied
     }
 
     /// Lets the agent of every ready node advance each of its tasks by one step. Returns whether any task changed.
-    pub(crate) fn agents_work(&mut self) -> bool {
+    pub(crate) fn run_agents(&mut self) -> bool {
         let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
         for task in self.state.tasks() {
             let Some(node) = task.node_id.filter(|_| task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()) else {
                 continue;
             };
-            let heard = self.state.node(node).is_some_and(|n| n.api.status.state == NodeState::Ready);
+            let is_ready = self.state.node(node).is_some_and(|n| n.api.status.state == NodeState::Ready);
             let next = match task.desired_state {
                 TaskState::Complete => TaskState::Running, // The test reports the completion.
                 desired if desired > TaskState::Running => TaskState::Shutdown,
                 TaskState::Ready => TaskState::Ready,
                 _ => TaskState::Running,
             };
-            if heard && task.status.state < next {
+            if is_ready && task.status.state < next {
                 reports.entry(node).or_default().push((task.id, self.status(next)));
             }
         }
         let worked = !reports.is_empty();
         for (node, reports) in reports {
-            self.take_reports(node, &reports);
+            self.record_reports(node, &reports);
         }
         worked
     }
@@ -209,7 +209,7 @@ impl World {
         TaskStatus { state, timestamp: self.now, message: state.to_string(), ..TaskStatus::default() }
     }
 
-    fn take_reports(&mut self, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
+    fn record_reports(&mut self, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
         let recorded = record_statuses(&self.state, node, reports, self.now);
         assert_eq!(recorded.refused, []);
         self.commit(Actor::Agent, recorded.changes);
@@ -219,12 +219,12 @@ impl World {
     pub(crate) fn report(&mut self, task: &str, state: TaskState) {
         let task = self.newest(task);
         let node = task.node_id.expect("the task is on a node");
-        self.take_reports(node, &[(task.id, self.status(state))]);
+        self.record_reports(node, &[(task.id, self.status(state))]);
     }
 
     pub(crate) fn report_task(&mut self, task: &Task, state: TaskState) {
         let node = task.node_id.expect("the task is on a node");
-        self.take_reports(node, &[(task.id, self.status(state))]);
+        self.record_reports(node, &[(task.id, self.status(state))]);
     }
 
     /// Returns the newest desired task of a slot such as `web.2` or `agent.n1`.
@@ -369,18 +369,18 @@ impl World {
         self.get(service).update.as_ref().map_or("none".to_owned(), |u| format!("{}: {}", u.state, u.message))
     }
 
-    fn words(&self, changes: &[Change]) -> String {
-        changes.iter().map(|change| self.word(change) + "\n").collect()
+    fn render(&self, changes: &[Change]) -> String {
+        changes.iter().map(|change| self.render_change(change) + "\n").collect()
     }
 
-    fn word(&self, change: &Change) -> String {
+    fn render_change(&self, change: &Change) -> String {
         match change {
             Change::Delete { key: Key::Task(id), .. } => format!("delete {}", self.task_name(self.state.task(*id).expect("it was stored"))),
             Change::Delete { key: Key::Spec(_), .. } => "delete template".to_owned(),
             Change::Delete { key, .. } => format!("delete {key:?}"),
             Change::Put { object: Object::Task(task), .. } => match self.state.task(task.id) {
-                None => self.birth(task),
-                Some(old) => self.move_of(old, task),
+                None => self.render_creation(task),
+                Some(old) => self.render_transition(old, task),
             },
             Change::Put { object: Object::Service(service), .. } => {
                 let old = self.state.service(service.id).and_then(|s| s.update.clone());
@@ -391,7 +391,7 @@ impl World {
         }
     }
 
-    fn birth(&self, task: &Task) -> String {
+    fn render_creation(&self, task: &Task) -> String {
         let verb = if task.desired_state == TaskState::Ready { "prepare" } else { "create" };
         if task.status.state == TaskState::Assigned {
             format!("{verb} {} on {}", self.task_name(task), self.node_name(task.node_id))
@@ -400,7 +400,7 @@ impl World {
         }
     }
 
-    fn move_of(&self, old: &Task, new: &Task) -> String {
+    fn render_transition(&self, old: &Task, new: &Task) -> String {
         let name = self.task_name(new);
         let node = self.node_name(new.node_id);
         if old.status.state != new.status.state && new.status.state != TaskState::Shutdown {

@@ -1,11 +1,10 @@
-//! Entries applied to states: versions, guards, names, templates and moves are checked, and a conflict leaves no trace.
+//! Tests that applying checks versions, guards, names, templates and transitions, and that a conflict changes nothing.
 
-use crate::objects::{Made, batch, cluster, id, node, service, spec, task, version_of};
+use crate::objects::{Fixture, batch, cluster, id, node, service, spec, task, version_of};
 use std::sync::Arc;
-use swarm_state::{Applied, Batch, Change, Conflict, Entry, Guard, Key, Object, State, Table};
+use swarm_state::{ApplyOutcome, Batch, Change, Conflict, Entry, Guard, Key, Object, State, Table};
 use swarm_types::{Actor, NodeId, ServiceId, SpecId, TaskId, TaskState, Version};
 
-/// Applies one batch and tells its result.
 fn apply(state: &mut State, by: Actor, changes: Vec<Change>) -> Result<Version, Conflict> {
     let index = state.applied() + 1;
     let mut applied = state.apply(index, vec![batch(by, changes)]);
@@ -13,14 +12,9 @@ fn apply(state: &mut State, by: Actor, changes: Vec<Change>) -> Result<Version, 
     applied.results.pop().expect("one batch has one result")
 }
 
-/// A state with a node, a service `web` and its template, and a task of it on the node.
-fn small() -> Made {
-    Made::new()
-}
-
 #[test]
 fn objects_get_the_log_index_as_their_version() {
-    let Made { state, node, service, task, .. } = small();
+    let Fixture { state, node, service, task, .. } = Fixture::new();
     assert_eq!(state.version(Key::Node(node)), Some(Version { index: 1 }));
     assert_eq!(state.service(service).map(|s| (s.version.index, s.spec_version.index)), Some((1, 1)));
     assert_eq!(state.task(task).map(|t| t.version.index), Some(1));
@@ -29,14 +23,14 @@ fn objects_get_the_log_index_as_their_version() {
 
 #[test]
 fn a_change_must_name_the_stored_version() {
-    let Made { mut state, node: id, .. } = small();
-    let mut stale = (**state.node(id).expect("made")).clone();
+    let Fixture { mut state, node: id, .. } = Fixture::new();
+    let mut stale = (**state.node(id).expect("is stored")).clone();
     stale.api.version = Version { index: 7 };
     let key = Key::Node(id);
     let conflict = apply(&mut state, Actor::Operator, vec![Change::update(Object::Node(Arc::new(stale)))]);
     assert_eq!(conflict, Err(Conflict::Version { key, expected: Version { index: 7 }, stored: Version { index: 1 } }));
     assert_eq!(conflict.expect_err("above").to_string(), "update out of sequence");
-    // Creating what exists, and changing or deleting what does not.
+    // Creating an existing object and deleting a missing one are conflicts too.
     let again = apply(&mut state, Actor::Operator, vec![Change::create(Object::Node(Arc::new(node(1))))]);
     assert_eq!(again, Err(Conflict::Version { key, expected: Version::default(), stored: Version { index: 1 } }));
     let missing = Key::Node(id_of_missing());
@@ -61,20 +55,20 @@ fn batches_of_one_entry_have_results_of_their_own() {
 
 #[test]
 fn a_batch_that_conflicts_in_the_end_leaves_no_trace() {
-    let Made { mut state, task, service, spec, node, .. } = small();
+    let Fixture { mut state, task, service, spec, node, .. } = Fixture::new();
     let before = state.clone();
     let changes = vec![
         Change::create(Object::Cluster(Arc::new(cluster()))),
-        Change::delete(&state.get(Key::Task(task)).expect("made")),
-        Change::delete(&state.get(Key::Service(service)).expect("made")),
-        Change::delete(&state.get(Key::Spec(spec)).expect("made")),
-        Change::delete(&state.get(Key::Node(node)).expect("made")),
+        Change::delete(&state.get(Key::Task(task)).expect("is stored")),
+        Change::delete(&state.get(Key::Service(service)).expect("is stored")),
+        Change::delete(&state.get(Key::Spec(spec)).expect("is stored")),
+        Change::delete(&state.get(Key::Node(node)).expect("is stored")),
         Change::Delete { replaces: Version { index: 99 }, key: Key::Node(id_of_missing()) },
     ];
     let applied = state.apply(2, vec![batch(Actor::Planner, changes)]);
     assert_eq!(applied.events, []);
     assert!(applied.results[0].is_err());
-    state.skip(before.applied()); // All but the index is as it was.
+    state.skip(before.applied()); // Only the applied index has changed.
     assert!(state == before);
     for table in [Table::Cluster, Table::Nodes, Table::Services, Table::Tasks, Table::Specs] {
         assert_eq!(state.changed(table), before.changed(table));
@@ -82,8 +76,8 @@ fn a_batch_that_conflicts_in_the_end_leaves_no_trace() {
 }
 
 #[test]
-fn guards_hold_a_batch_to_what_it_relies_on() {
-    let Made { mut state, node: id, .. } = small();
+fn a_failed_guard_rejects_the_batch() {
+    let Fixture { mut state, node: id, .. } = Fixture::new();
     let guarded = |guard, n| Batch { guards: vec![guard], ..batch(Actor::Operator, vec![Change::create(Object::Node(Arc::new(node(n))))]) };
     let results = |state: &mut State, batch| {
         let index = state.applied() + 1;
@@ -100,7 +94,7 @@ fn guards_hold_a_batch_to_what_it_relies_on() {
 
 #[test]
 fn names_of_services_are_unique_ignoring_case() {
-    let Made { mut state, service: web, spec, .. } = small();
+    let Fixture { mut state, service: web, spec, .. } = Fixture::new();
     let taken = apply(&mut state, Actor::Operator, vec![Change::create(Object::Service(Arc::new(service(2, "WEB", spec))))]);
     assert_eq!(taken, Err(Conflict::NameTaken { holder: Key::Service(web) }));
     // Renaming frees the old name, in the same batch too.
@@ -113,8 +107,8 @@ fn names_of_services_are_unique_ignoring_case() {
 }
 
 #[test]
-fn templates_are_there_as_long_as_something_names_them() {
-    let Made { mut state, service: web, task: web1, spec: first, .. } = small();
+fn a_referenced_template_cannot_be_deleted() {
+    let Fixture { mut state, service: web, task: web1, spec: first, .. } = Fixture::new();
     let unknown = id::<SpecId>(9);
     let orphan = apply(&mut state, Actor::Planner, vec![Change::create(Object::Task(Arc::new(task(5, web, unknown))))]);
     assert_eq!(orphan, Err(Conflict::Spec(unknown)));
@@ -123,7 +117,7 @@ fn templates_are_there_as_long_as_something_names_them() {
     assert_eq!(state.spec_uses(first), 2);
     let rewrite = apply(&mut state, Actor::Planner, vec![Change::create(Object::Spec(Arc::new(spec(1, "other"))))]);
     assert!(matches!(rewrite, Err(Conflict::Version { .. })), "templates never change");
-    // With what names it gone in the same batch, in whatever order, it may go.
+    // A batch may delete a template together with its users, in any order.
     let gone = |key| Change::Delete { replaces: version_of(&state, key), key };
     let all = vec![gone(Key::Task(web1)), delete, gone(Key::Service(web))];
     assert!(apply(&mut state, Actor::Planner, all).is_ok());
@@ -131,9 +125,9 @@ fn templates_are_there_as_long_as_something_names_them() {
 }
 
 #[test]
-fn a_service_may_name_only_stored_templates_now_and_before() {
-    let Made { mut state, service: web, spec: first, .. } = small();
-    let mut changed = (**state.service(web).expect("made")).clone();
+fn current_and_previous_templates_must_be_stored() {
+    let Fixture { mut state, service: web, spec: first, .. } = Fixture::new();
+    let mut changed = (**state.service(web).expect("is stored")).clone();
     changed.previous = Some(swarm_state::StoredSpec { template: id::<SpecId>(9), ..changed.current.clone() });
     let conflict = apply(&mut state, Actor::Operator, vec![Change::update(Object::Service(Arc::new(changed.clone())))]);
     assert_eq!(conflict, Err(Conflict::Spec(id::<SpecId>(9))));
@@ -143,15 +137,15 @@ fn a_service_may_name_only_stored_templates_now_and_before() {
 }
 
 #[test]
-fn tasks_move_as_the_one_table_says_and_no_other_way() {
+fn only_allowed_task_transitions_apply() {
     for by in [Actor::Planner, Actor::Agent, Actor::Operator] {
         for from in TaskState::ALL {
             for to in TaskState::ALL {
-                let Made { mut state, .. } = small();
+                let Fixture { mut state, .. } = Fixture::new();
                 let mut old = task(7, id::<ServiceId>(1), id::<SpecId>(1));
                 old.status.state = *from;
                 apply(&mut state, Actor::Planner, vec![Change::create(Object::Task(Arc::new(old)))]).expect("it is new");
-                let mut new = (**state.task(id::<TaskId>(7)).expect("made")).clone();
+                let mut new = (**state.task(id::<TaskId>(7)).expect("is stored")).clone();
                 new.status.state = *to;
                 let moved = apply(&mut state, by, vec![Change::update(Object::Task(Arc::new(new)))]);
                 let expected = from == to || from.allows(*to, by);
@@ -163,12 +157,12 @@ fn tasks_move_as_the_one_table_says_and_no_other_way() {
 }
 
 #[test]
-fn what_is_wanted_of_a_task_never_goes_back() {
-    let Made { mut state, task: web1, .. } = small();
+fn the_desired_state_never_moves_backward() {
+    let Fixture { mut state, task: web1, .. } = Fixture::new();
     for (desired, allowed) in
         [(TaskState::Shutdown, true), (TaskState::Running, false), (TaskState::Remove, true), (TaskState::Shutdown, false)]
     {
-        let mut new = (**state.task(web1).expect("made")).clone();
+        let mut new = (**state.task(web1).expect("is stored")).clone();
         let from = new.desired_state;
         new.desired_state = desired;
         let moved = apply(&mut state, Actor::Planner, vec![Change::update(Object::Task(Arc::new(new)))]);
@@ -181,11 +175,11 @@ fn what_is_wanted_of_a_task_never_goes_back() {
 
 #[test]
 fn only_a_change_of_the_spec_raises_the_version_of_the_spec() {
-    let Made { mut state, service: web, .. } = small();
-    let mut noted = (**state.service(web).expect("made")).clone();
+    let Fixture { mut state, service: web, .. } = Fixture::new();
+    let mut noted = (**state.service(web).expect("is stored")).clone();
     noted.rollout = Some(swarm_state::Rollout::default());
     apply(&mut state, Actor::Planner, vec![Change::update(Object::Service(Arc::new(noted.clone())))]).expect("applies");
-    let stored = state.service(web).expect("made");
+    let stored = state.service(web).expect("is stored");
     assert_eq!((stored.version.index, stored.spec_version.index), (2, 1));
     noted.version = stored.version;
     noted.spec_version = Version::default();
@@ -194,19 +188,19 @@ fn only_a_change_of_the_spec_raises_the_version_of_the_spec() {
 }
 
 #[test]
-fn events_tell_old_and_new() {
-    let Made { mut state, node: id, .. } = small();
+fn events_carry_the_old_and_the_new_object() {
+    let Fixture { mut state, node: id, .. } = Fixture::new();
     let old = state.get(Key::Node(id));
-    let mut changed = (**state.node(id).expect("made")).clone();
+    let mut changed = (**state.node(id).expect("is stored")).clone();
     changed.api.spec.labels.insert("a".into(), "b".into());
-    let Applied { events, .. } = state.apply(2, vec![batch(Actor::Operator, vec![Change::update(Object::Node(Arc::new(changed)))])]);
+    let ApplyOutcome { events, .. } = state.apply(2, vec![batch(Actor::Operator, vec![Change::update(Object::Node(Arc::new(changed)))])]);
     let [event] = &events[..] else { panic!("one change is one event") };
     assert_eq!((&event.key, &event.old, &event.new), (&Key::Node(id), &old, &state.get(Key::Node(id))));
     assert_ne!(event.old, event.new);
 }
 
 #[test]
-fn an_entry_survives_the_log() {
+fn an_entry_round_trips_through_message_pack() {
     let entry: Entry = vec![Batch {
         by: Actor::Agent,
         guards: vec![Guard::Unchanged(Table::Tasks, 3), Guard::At(Key::Cluster, Version { index: 2 })],

@@ -1,4 +1,4 @@
-//! The replicated state from outside: entries in, tables, indexes, events and snapshots out.
+//! Tests the replicated state through its public interface.
 
 mod apply;
 mod objects;

@@ -1,10 +1,9 @@
-//! Objects for the tests of the state, numbered so that each kind's ids are easy to name.
+//! Builds test objects whose ids derive from small numbers.
 
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
 
-/// Kinds of ids, made from a number.
 pub(crate) trait Numbered {
     fn numbered(bytes: [u8; 16]) -> Self;
 }
@@ -61,7 +60,7 @@ pub(crate) fn cluster() -> Cluster {
 }
 
 /// A state with a node, a service `web` and its template, and a task of it on the node, all at index 1.
-pub(crate) struct Made {
+pub(crate) struct Fixture {
     pub(crate) state: State,
     pub(crate) node: NodeId,
     pub(crate) service: ServiceId,
@@ -69,18 +68,18 @@ pub(crate) struct Made {
     pub(crate) task: TaskId,
 }
 
-impl Made {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let mut state = State::default();
-        let (made_node, web, first) = (id(1), id(1), id(1));
+        let (node_id, web, first) = (id(1), id(1), id(1));
         let changes = vec![
             Change::create(Object::Node(Arc::new(node(1)))),
             Change::create(Object::Spec(Arc::new(spec(1, "web")))),
             Change::create(Object::Service(Arc::new(service(1, "web", first)))),
-            Change::create(Object::Task(Arc::new(Task { node_id: Some(made_node), ..task(1, web, first) }))),
+            Change::create(Object::Task(Arc::new(Task { node_id: Some(node_id), ..task(1, web, first) }))),
         ];
         let applied = state.apply(1, vec![batch(Actor::Operator, changes)]);
         assert_eq!(applied.results, [Ok(Version { index: 1 })]);
-        Self { state, node: made_node, service: web, spec: first, task: id(1) }
+        Self { state, node: node_id, service: web, spec: first, task: id(1) }
     }
 }

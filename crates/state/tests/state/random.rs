@@ -1,4 +1,4 @@
-//! Random entries: whatever is proposed, the indexes say what the tables say, conflicts leave no trace, and snapshots hold all.
+//! Applies random entries and checks that indexes match tables, conflicts change nothing, and snapshots are complete.
 
 use crate::objects::{batch, cluster, id, node, payload, service, spec, task, version_of};
 use proptest::prelude::*;
@@ -9,23 +9,23 @@ use std::{
 use swarm_state::{Change, Key, Network, Object, State, StoredSpec, Task};
 use swarm_types::{Actor, Config, NetworkSpec, NodeId, Secret, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version};
 
-/// One change among few objects, so that they meet often. Most are sound; what makes some unsound is in the last number.
+/// Describes one change. There are few objects, so changes often collide. Some values of `fault` produce an invalid change.
 #[derive(Debug, Clone, Copy)]
-struct Wish {
+struct ChangeSeed {
     kind: u8,
     which: u8,
     detail: u8,
     fault: u8,
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
-    (0_u8..14, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| Wish { kind, which, detail, fault })
+fn seed() -> impl Strategy<Value = ChangeSeed> {
+    (0_u8..14, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
 }
 
 const NAMES: [&str; 4] = ["web", "Web", "db", "api"];
 
-fn change(state: &State, wish: Wish) -> Change {
-    let Wish { kind, which, detail, fault } = wish;
+fn change(state: &State, seed: ChangeSeed) -> Change {
+    let ChangeSeed { kind, which, detail, fault } = seed;
     let key = match kind {
         0 | 1 => Key::Node(id(which)),
         2 | 3 => Key::Service(id(which)),
@@ -50,7 +50,7 @@ fn change(state: &State, wish: Wish) -> Change {
             subnets: vec![],
             vni: 4096 + u32::from(which),
             cursors: vec![],
-            doubtful: Default::default(),
+            quarantined: Default::default(),
             removed_at: (detail % 7 == 0).then(Timestamp::default),
         })),
         Key::Node(_) => {
@@ -67,7 +67,7 @@ fn change(state: &State, wish: Wish) -> Change {
             }
             Object::Service(Arc::new(service))
         }
-        Key::Task(task_id) => Object::Task(Arc::new(changed_task(state, task_id, wish, template, version))),
+        Key::Task(task_id) => Object::Task(Arc::new(changed_task(state, task_id, seed, template, version))),
         Key::Spec(_) => Object::Spec(Arc::new(spec(which, "web"))),
         Key::Secret(_) => {
             let secret = payload(which, NAMES[usize::from(detail % 4)]);
@@ -86,23 +86,23 @@ fn change(state: &State, wish: Wish) -> Change {
     Change::Put { replaces: if matches!(key, Key::Spec(_)) { Version::default() } else { version }, object }
 }
 
-fn changed_task(state: &State, id_: TaskId, wish: Wish, template: SpecId, version: Version) -> Task {
-    let made = task(wish.which, id(wish.detail % 3 + 1), template);
+fn changed_task(state: &State, id_: TaskId, seed: ChangeSeed, template: SpecId, version: Version) -> Task {
+    let made = task(seed.which, id(seed.detail % 3 + 1), template);
     let mut task = state.task(id_).map_or(made, |t| (**t).clone());
     task.version = version;
     task.spec = template;
-    task.node_id = Some(wish.detail % 4).filter(|n| *n > 0).map(id);
-    task.service_id = Some(wish.detail % 7).filter(|n| *n > 0).map(|n| id(n % 3 + 1));
+    task.node_id = Some(seed.detail % 4).filter(|n| *n > 0).map(id);
+    task.service_id = Some(seed.detail % 7).filter(|n| *n > 0).map(|n| id(n % 3 + 1));
     let states = TaskState::ALL;
     let at = states.iter().position(|s| *s == task.status.state).unwrap_or(0);
-    task.status.state = states[(at + usize::from(wish.detail % 3)).min(states.len() - 1)];
-    if wish.fault == 1 {
-        task.status.state = states[usize::from(wish.detail) % states.len()];
+    task.status.state = states[(at + usize::from(seed.detail % 3)).min(states.len() - 1)];
+    if seed.fault == 1 {
+        task.status.state = states[usize::from(seed.detail) % states.len()];
     }
     task
 }
 
-/// Recomputes from the tables what the indexes say, by the public questions only.
+/// Recomputes the indexes from the tables through the public interface.
 fn check_indexes(state: &State) -> Result<(), TestCaseError> {
     let mut by_service: BTreeMap<ServiceId, BTreeSet<TaskId>> = BTreeMap::new();
     let mut by_node: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
@@ -158,22 +158,22 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_is_proposed_the_state_is_sound(
-        entries in prop::collection::vec(prop::collection::vec((0_u8..3, prop::collection::vec(wish(), 1..4)), 1..4), 1..25),
+    fn random_entries_keep_the_state_consistent(
+        entries in prop::collection::vec(prop::collection::vec((0_u8..3, prop::collection::vec(seed(), 1..4)), 1..4), 1..25),
     ) {
         let mut state = State::default();
         let mut twin = State::default();
         let mut watched: BTreeMap<Key, Object> = BTreeMap::new();
-        for (number, wishes) in entries.into_iter().enumerate() {
+        for (number, seeds) in entries.into_iter().enumerate() {
             let index = number as u64 * 2 + 1;
-            let entry: Vec<_> = wishes.into_iter().map(|(by, wishes)| {
+            let entry: Vec<_> = seeds.into_iter().map(|(by, seeds)| {
                 let by = [Actor::Planner, Actor::Agent, Actor::Operator][usize::from(by)];
-                batch(by, wishes.into_iter().map(|w| change(&state, w)).collect())
+                batch(by, seeds.into_iter().map(|w| change(&state, w)).collect())
             }).collect();
             let before = state.clone();
             let applied = state.apply(index, entry.clone());
             prop_assert_eq!(applied.results.len(), entry.len());
-            // The same entry does the same to an equal state, also after it was a snapshot.
+            // Applying is deterministic, also on a state restored from a snapshot.
             if number % 4 == 3 {
                 twin = State::read_from(&mut &snapshot(&twin)[..]).expect("reads back");
             }
@@ -186,7 +186,7 @@ proptest! {
                 prop_assert!(undone == before, "a conflict leaves no trace");
             }
             check_indexes(&state)?;
-            // Whoever follows the events has what the tables have.
+            // Replaying the events reproduces the tables.
             for event in &applied.events {
                 prop_assert_eq!(watched.get(&event.key), event.old.as_ref());
                 match &event.new {
@@ -205,14 +205,14 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_that_was_cut_or_bent_is_an_error_and_never_half_a_state(
-        wishes in prop::collection::vec(wish(), 1..20),
+    fn a_truncated_snapshot_or_unknown_format_is_an_error(
+        seeds in prop::collection::vec(seed(), 1..20),
         cut: prop::sample::Index,
-        bent: u8,
+        format: u8,
     ) {
         let mut state = State::default();
-        for (number, wish) in wishes.into_iter().enumerate() {
-            let changes = vec![change(&state, wish)];
+        for (number, seed) in seeds.into_iter().enumerate() {
+            let changes = vec![change(&state, seed)];
             state.apply(number as u64 + 1, vec![batch(Actor::Planner, changes)]);
         }
         let whole = snapshot(&state);
@@ -222,7 +222,7 @@ proptest! {
         let cut = cut.index(whole.len());
         prop_assert!(State::read_from(&mut &whole[..cut]).is_err(), "{} of {} bytes are not a snapshot", cut, whole.len());
         let mut other = whole;
-        other[0] = bent;
-        prop_assert_eq!(State::read_from(&mut &other[..]).is_ok(), bent == 1);
+        other[0] = format;
+        prop_assert_eq!(State::read_from(&mut &other[..]).is_ok(), format == 1);
     }
 }

@@ -4,12 +4,13 @@
 //! hidden at once and stays stored until no task has an address on it. The allocator skips its subnets and VNI meanwhile, but an operator
 //! may request them explicitly.
 
+use super::addresses::has_ingress_ports;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
 use swarm_state::{Change, Guard, Key, Network, Object, State, Table};
 use swarm_types::{
     IdSource, NetworkId, ServiceId, Subnet, TaskId, TaskState, Timestamp, VXLAN_ID_MAX, Version,
-    validate::{CheckedNetwork, first_of, overlap},
+    validate::{CheckedNetwork, default_gateway, overlap},
 };
 
 /// Docker's default address pool.
@@ -20,7 +21,7 @@ const SUBNET_SIZE_IPV6: u8 = 64;
 /// Docker's range of allocated VNIs.
 const VNIS: std::ops::RangeInclusive<u32> = 4096..=VXLAN_ID_MAX;
 /// A removed network stays stored at least this long, because unreachable nodes may still carry it.
-const REMOVED_KEPT: Duration = Duration::from_secs(60);
+const REMOVED_RETENTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateNetworkError {
@@ -48,6 +49,7 @@ pub enum NetworkInUse {
     Ingress(ServiceId),
 }
 
+/// Returns the id, guards and changes that create a network. Propose as `Actor::Operator`.
 pub fn new_network(
     state: &State,
     checked: &CheckedNetwork,
@@ -67,10 +69,13 @@ pub fn new_network(
         return Err(CreateNetworkError::Overlap);
     }
     if !subnets.iter().any(|s| s.subnet.addr().is_ipv4()) {
-        subnets.insert(0, chosen(choose(state, &subnets, ipv4_pools(state)).ok_or(CreateNetworkError::NoSubnet("IPv4"))?));
+        subnets.insert(
+            0,
+            with_default_gateway(choose_subnet(state, &subnets, ipv4_pools(state)).ok_or(CreateNetworkError::NoSubnet("IPv4"))?),
+        );
     }
     if spec.ipv6_enabled && !subnets.iter().any(|s| s.subnet.addr().is_ipv6()) {
-        subnets.push(chosen(choose(state, &subnets, ipv6_pool(state)).ok_or(CreateNetworkError::NoSubnet("IPv6"))?));
+        subnets.push(with_default_gateway(choose_subnet(state, &subnets, ipv6_pool(state)).ok_or(CreateNetworkError::NoSubnet("IPv6"))?));
     }
     let vni = match checked.vni {
         Some(vni) => match state.live_networks().find(|n| n.vni == vni) {
@@ -88,7 +93,7 @@ pub fn new_network(
         subnets,
         vni,
         cursors: Vec::new(),
-        doubtful: Default::default(),
+        quarantined: Default::default(),
         removed_at: None,
     };
     // Two concurrent requests may choose the same subnet or VNI.
@@ -100,12 +105,12 @@ pub fn new_network(
 pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Result<(Vec<Guard>, Vec<Change>), NetworkInUse> {
     let id = network.id;
     if network.spec.ingress {
-        if let Some(service) = state.services().find(|s| crate::addresses::is_meshed(&s.current.spec)) {
+        if let Some(service) = state.services().find(|s| has_ingress_ports(&s.current.spec)) {
             return Err(NetworkInUse::Ingress(service.id));
         }
     } else {
-        let names = |s: &swarm_state::Service| s.current.spec.task_template.networks.iter().any(|n| n.target == id.as_str());
-        if let Some(service) = state.services().find(|s| names(s)) {
+        let uses_network = |s: &swarm_state::Service| s.current.spec.task_template.networks.iter().any(|n| n.target == id.as_str());
+        if let Some(service) = state.services().find(|s| uses_network(s)) {
             return Err(NetworkInUse::Service(id, service.id));
         }
         let holders = state.addresses_of(id).filter_map(|(_, holder)| match holder {
@@ -113,11 +118,11 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
             _ => None,
         });
         // The planner is about to stop the tasks of a deleted service. The removal of a stack does not wait for that.
-        let goes_on = |t: &&Arc<swarm_state::Task>| {
+        let is_active = |t: &&Arc<swarm_state::Task>| {
             let is_kept = t.service_id.is_none_or(|id| state.service(id).is_some());
             is_kept && t.desired_state <= TaskState::Running && t.status.state <= TaskState::Running
         };
-        if let Some(task) = holders.into_iter().find(goes_on) {
+        if let Some(task) = holders.into_iter().find(is_active) {
             return Err(NetworkInUse::Task(id, task.id));
         }
     }
@@ -128,31 +133,31 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
 }
 
 /// Deletes the removed networks that are unused and old enough. Returns the time of the next check.
-pub(crate) fn forget_removed(state: &State, now: Timestamp, changes: &mut Vec<Change>) -> Option<Timestamp> {
-    let mut look_again = None;
+pub(crate) fn delete_removed(state: &State, now: Timestamp, changes: &mut Vec<Change>) -> Option<Timestamp> {
+    let mut next_check = None;
     for network in state.networks() {
         let Some(removed_at) = network.removed_at else { continue };
-        let until = removed_at.after(REMOVED_KEPT);
+        let until = removed_at.after(REMOVED_RETENTION);
         if state.addresses_of(network.id).next().is_some() {
             // The release of the last address triggers another pass.
             continue;
         }
         if until > now {
-            look_again = Some(look_again.map_or(until, |other: Timestamp| other.min(until)));
+            next_check = Some(next_check.map_or(until, |other: Timestamp| other.min(until)));
         } else {
             changes.push(Change::delete(&Object::Network(Arc::clone(network))));
         }
     }
-    look_again
+    next_check
 }
 
-fn chosen(subnet: IpNet) -> Subnet {
-    Subnet { subnet, gateway: first_of(&subnet), range: None, reserved: std::collections::BTreeMap::new() }
+fn with_default_gateway(subnet: IpNet) -> Subnet {
+    Subnet { subnet, gateway: default_gateway(&subnet), range: None, reserved: std::collections::BTreeMap::new() }
 }
 
 /// Returns the first subnet after that of the newest network that overlaps no network and contains no node address.
-fn choose(state: &State, asked: &[Subnet], all: impl Iterator<Item = IpNet> + Clone) -> Option<IpNet> {
-    let taken: Vec<IpNet> = state.networks().flat_map(|n| &n.subnets).chain(asked).map(|s| s.subnet).collect();
+fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = IpNet> + Clone) -> Option<IpNet> {
+    let taken: Vec<IpNet> = state.networks().flat_map(|n| &n.subnets).chain(requested).map(|s| s.subnet).collect();
     let nodes: Vec<std::net::IpAddr> = state.nodes().filter_map(|n| n.data_path_addr.or_else(|| n.api.status.addr.parse().ok())).collect();
     let is_free = |net: &IpNet| !taken.iter().any(|t| overlap(t, net)) && !nodes.iter().any(|node| net.contains(node));
     let pool_of = |net: &IpNet| {
@@ -164,8 +169,8 @@ fn choose(state: &State, asked: &[Subnet], all: impl Iterator<Item = IpNet> + Cl
         networks
     };
     let last = newest_first.iter().flat_map(|n| &n.subnets).map(|s| s.subnet).find(pool_of);
-    let behind = last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
-    behind.chain(all.clone()).find(is_free)
+    let following = last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
+    following.chain(all.clone()).find(is_free)
 }
 
 /// Returns the subnets of the cluster's address pools, in order.

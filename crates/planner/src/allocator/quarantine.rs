@@ -4,7 +4,7 @@
 //! That releases the task's addresses, but its container runs until the managers reach the node. Each network therefore lists such
 //! addresses for a day. The allocator uses them only if no other address is free, so the quarantine never blocks a task.
 
-use crate::lost::{ORPHANED_AFTER, is_unheard};
+use crate::{defaults::ORPHANED_AFTER, predicates::is_end_unconfirmed};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -14,59 +14,59 @@ use swarm_state::{State, Task};
 use swarm_types::{NetworkId, Timestamp};
 
 /// Equals the time for which the planner waits for a node that is down.
-const DOUBTED_FOR: Duration = ORPHANED_AFTER;
+const QUARANTINE_PERIOD: Duration = ORPHANED_AFTER;
 /// A network lists only this many of the newest addresses, because every allocation stores the network again. The cursor still delays the
 /// reuse of the older ones.
-const REMEMBERED_MAX: usize = 256;
+const QUARANTINED_MAX: usize = 256;
 
 /// Maps each quarantined address to the end of its quarantine.
-pub(crate) type Doubtful = BTreeMap<IpAddr, Timestamp>;
+pub(crate) type QuarantineList = BTreeMap<IpAddr, Timestamp>;
 
 /// The quarantined addresses that the state does not hold yet.
 #[derive(Debug, Default)]
-pub(crate) struct Doubts(BTreeMap<NetworkId, Doubtful>);
+pub(crate) struct AddressQuarantine(BTreeMap<NetworkId, QuarantineList>);
 
-impl Doubts {
+impl AddressQuarantine {
     /// Quarantines the task's addresses if its agent has not confirmed its end.
-    pub(crate) fn note(&mut self, task: &Task) {
-        if !is_unheard(task) {
+    pub(crate) fn observe_task(&mut self, task: &Task) {
+        if !is_end_unconfirmed(task) {
             return;
         }
-        let until = task.status.timestamp.after(DOUBTED_FOR);
+        let until = task.status.timestamp.after(QUARANTINE_PERIOD);
         for attachment in &task.attachments {
-            let noted = self.0.entry(attachment.network).or_default();
-            noted.extend(attachment.addresses.iter().map(|net| (net.addr(), until)));
+            let pending = self.0.entry(attachment.network).or_default();
+            pending.extend(attachment.addresses.iter().map(|net| (net.addr(), until)));
         }
     }
 
     /// Returns the new list of each network whose stored list is incomplete, and drops the entries of all other networks.
-    pub(crate) fn news(&mut self, state: &State, now: Timestamp) -> BTreeMap<NetworkId, Doubtful> {
-        let mut news = BTreeMap::new();
-        self.0.retain(|id, noted| {
+    pub(crate) fn unstored_lists(&mut self, state: &State, now: Timestamp) -> BTreeMap<NetworkId, QuarantineList> {
+        let mut unstored_lists = BTreeMap::new();
+        self.0.retain(|id, pending| {
             let Some(network) = state.network(*id) else { return false };
-            let stored = newest(network.doubtful.iter(), now);
-            let all = newest(network.doubtful.iter().chain(&*noted), now);
-            let is_news = all != stored;
-            if is_news {
-                news.insert(*id, all);
+            let stored = newest(network.quarantined.iter(), now);
+            let all = newest(network.quarantined.iter().chain(&*pending), now);
+            let is_changed = all != stored;
+            if is_changed {
+                unstored_lists.insert(*id, all);
             }
-            is_news
+            is_changed
         });
-        news
+        unstored_lists
     }
 }
 
 /// Returns the newest unexpired entries, at most [`QUARANTINED_MAX`].
-fn newest<'a>(all: impl Iterator<Item = (&'a IpAddr, &'a Timestamp)>, now: Timestamp) -> Doubtful {
-    let mut latest = Doubtful::new();
+fn newest<'a>(all: impl Iterator<Item = (&'a IpAddr, &'a Timestamp)>, now: Timestamp) -> QuarantineList {
+    let mut latest = QuarantineList::new();
     for (address, until) in all.filter(|(_, until)| **until > now) {
         let known = latest.entry(*address).or_insert(*until);
         *known = (*known).max(*until);
     }
     let by_age: BTreeSet<(Timestamp, IpAddr)> = latest.into_iter().map(|(address, until)| (until, address)).collect();
-    by_age.into_iter().rev().take(REMEMBERED_MAX).map(|(until, address)| (address, until)).collect()
+    by_age.into_iter().rev().take(QUARANTINED_MAX).map(|(until, address)| (address, until)).collect()
 }
 
-pub(crate) fn is_doubtful(doubtful: &Doubtful, address: IpAddr, now: Timestamp) -> bool {
-    doubtful.get(&address).is_some_and(|until| *until > now)
+pub(crate) fn is_quarantined(quarantined: &QuarantineList, address: IpAddr, now: Timestamp) -> bool {
+    quarantined.get(&address).is_some_and(|until| *until > now)
 }

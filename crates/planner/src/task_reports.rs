@@ -5,7 +5,7 @@ use swarm_state::{Change, Object, State, Task};
 use swarm_types::{Actor, NodeId, TaskId, TaskState, TaskStatus, Timestamp};
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Recorded {
+pub struct ReportOutcome {
     /// Propose as `Actor::Agent`. Holds at most one change per task.
     pub changes: Vec<Change>,
     /// The reports that can never be stored. The agent need not repeat them.
@@ -24,9 +24,9 @@ pub enum ReportError {
 
 /// Records the task statuses that `node` reports. The last report of each task wins. An unchanged status causes no change.
 #[must_use]
-pub fn record_statuses(state: &State, node: NodeId, reports: &[(TaskId, TaskStatus)], now: Timestamp) -> Recorded {
+pub fn record_statuses(state: &State, node: NodeId, reports: &[(TaskId, TaskStatus)], now: Timestamp) -> ReportOutcome {
     let newest: BTreeMap<TaskId, &TaskStatus> = reports.iter().map(|(id, status)| (*id, status)).collect();
-    let mut recorded = Recorded::default();
+    let mut recorded = ReportOutcome::default();
     for (id, status) in newest {
         match record(state, node, id, status, now) {
             Ok(None) => {}

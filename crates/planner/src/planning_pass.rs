@@ -1,11 +1,11 @@
 //! Collects the decisions of one pass as drafts on top of the state, and turns them into changes.
 
 use crate::{
-    addresses::{self, Given},
-    marks::Marks,
-    restart::is_on_node,
+    allocator::allocations::{Allocations, network_changes},
+    dirty_set::DirtySet,
+    predicates::{is_on_node, is_unplaced},
     scheduler::loads::Loads,
-    slots::{ServiceView, SlotKey, is_unplaced},
+    slots::{ServiceView, SlotKey},
     template::{Template, Templates},
 };
 use std::{
@@ -36,23 +36,23 @@ impl TaskDraft {
 }
 
 /// The inputs and the decisions of one pass. Its accessors return tasks and services with the decisions applied.
-pub(crate) struct Pass<'a> {
+pub(crate) struct PlanningPass<'a> {
     pub(crate) state: &'a State,
     pub(crate) now: Timestamp,
     /// The start of this leadership. Agents could not report before it.
-    pub(crate) led_since: Timestamp,
+    pub(crate) leader_since: Timestamp,
     pub(crate) drained: &'a BTreeSet<NodeId>,
     pub(crate) templates: &'a Templates,
     pub(crate) views: &'a BTreeMap<ServiceId, ServiceView>,
     /// Includes the decisions of this pass until [`Self::finish`].
     pub(crate) loads: &'a mut Loads,
-    pub(crate) marks: &'a mut Marks,
+    pub(crate) dirty_set: &'a mut DirtySet,
     pub(crate) ids: &'a mut dyn IdSource,
     /// The tasks that must leave overcommitted nodes.
     pub(crate) evicted: BTreeSet<TaskId>,
     /// The unschedulable tasks that fit once all their predecessors stop together.
-    pub(crate) exchanges: &'a BTreeSet<TaskId>,
-    pub(crate) given: Given,
+    pub(crate) swappable: &'a BTreeSet<TaskId>,
+    pub(crate) allocations: Allocations,
     services: BTreeMap<ServiceId, Arc<Service>>,
     slots: BTreeMap<ServiceId, BTreeMap<SlotKey, Vec<TaskDraft>>>,
     /// The slots whose new tasks carry a failure history.
@@ -60,7 +60,7 @@ pub(crate) struct Pass<'a> {
     changes: usize,
 }
 
-impl<'a> Pass<'a> {
+impl<'a> PlanningPass<'a> {
     #[expect(clippy::too_many_arguments, reason = "these are the parts of the planner, borrowed one by one")]
     pub(crate) fn new(
         state: &'a State,
@@ -69,25 +69,25 @@ impl<'a> Pass<'a> {
         templates: &'a Templates,
         views: &'a BTreeMap<ServiceId, ServiceView>,
         loads: &'a mut Loads,
-        marks: &'a mut Marks,
+        dirty_set: &'a mut DirtySet,
         ids: &'a mut dyn IdSource,
         evicted: BTreeSet<TaskId>,
-        exchanges: &'a BTreeSet<TaskId>,
+        swappable: &'a BTreeSet<TaskId>,
     ) -> Self {
-        let (given, services, slots, failing) = Default::default();
+        let (allocations, services, slots, failing) = Default::default();
         Self {
             state,
             now,
-            led_since: Timestamp::default(),
+            leader_since: Timestamp::default(),
             drained,
             templates,
             views,
             loads,
-            marks,
+            dirty_set,
             ids,
             evicted,
-            exchanges,
-            given,
+            swappable,
+            allocations,
             services,
             slots,
             failing,
@@ -145,15 +145,15 @@ impl<'a> Pass<'a> {
     /// Returns the slots whose newest task may carry a failure history.
     pub(crate) fn failing(&self, service: ServiceId) -> BTreeSet<SlotKey> {
         let stored = self.views.get(&service).into_iter().flat_map(|view| view.failing().iter().copied());
-        let made = self.failing.range((service, SlotKey::Number(0))..).take_while(|(id, _)| *id == service);
-        stored.chain(made.map(|(_, key)| *key)).collect()
+        let created = self.failing.range((service, SlotKey::Number(0))..).take_while(|(id, _)| *id == service);
+        stored.chain(created.map(|(_, key)| *key)).collect()
     }
 
-    pub(crate) fn touched(&self, service: ServiceId) -> impl Iterator<Item = SlotKey> {
+    pub(crate) fn edited_slots(&self, service: ServiceId) -> impl Iterator<Item = SlotKey> {
         self.slots.get(&service).into_iter().flat_map(|slots| slots.keys().copied())
     }
 
-    pub(crate) fn is_touched(&self, service: ServiceId, key: SlotKey) -> bool {
+    pub(crate) fn is_edited(&self, service: ServiceId, key: SlotKey) -> bool {
         self.slots.get(&service).is_some_and(|slots| slots.contains_key(&key))
     }
 
@@ -208,14 +208,14 @@ impl<'a> Pass<'a> {
 
     /// Returns the changes in order and restores the loads. Changed slots and services stay dirty, in case the batch fails.
     pub(crate) fn finish(self) -> Vec<Change> {
-        let mut changes = addresses::remember(self.state, &self.given);
+        let mut changes = network_changes(self.state, &self.allocations);
         changes.reserve(self.changes);
         let services: BTreeSet<ServiceId> = self.services.keys().chain(self.slots.keys()).copied().collect();
         for id in services {
             for (key, drafts) in self.slots.get(&id).into_iter().flatten() {
                 for draft in drafts {
                     if draft.is_changed() {
-                        self.marks.slot(id, *key);
+                        self.dirty_set.mark_slot(id, *key);
                     }
                     self.loads.replace(draft.new.as_deref(), draft.old.as_deref(), self.templates);
                     changes.extend(change(draft));
@@ -224,7 +224,7 @@ impl<'a> Pass<'a> {
             let stored = self.state.service(id);
             if let Some(service) = self.services.get(&id).filter(|s| stored != Some(s)) {
                 // Until the start of an update is stored, only a check of all slots finds the outdated ones.
-                self.marks.whole(id);
+                self.dirty_set.mark_all_slots(id);
                 changes.push(Change::update(Object::Service(Arc::clone(service))));
             }
         }

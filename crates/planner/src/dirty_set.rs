@@ -10,72 +10,72 @@ use swarm_types::{NodeId, ServiceId, SpecId, Timestamp};
 
 /// The slots of a service to reconcile. The replica count and a running update are reconciled in any case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Mark {
-    pub(crate) whole: bool,
+pub(crate) struct DirtySlots {
+    pub(crate) all: bool,
     pub(crate) slots: BTreeSet<SlotKey>,
 }
 
 /// The work of the next pass. A superfluous entry costs time; a missing entry causes a wrong plan.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct DirtySet {
     pub(crate) all: bool,
-    services: BTreeMap<ServiceId, Mark>,
+    services: BTreeMap<ServiceId, DirtySlots>,
     /// The nodes that may be overcommitted.
     pub(crate) nodes: BTreeSet<NodeId>,
     /// The templates that may be unused.
     pub(crate) specs: BTreeSet<SpecId>,
-    due: BTreeSet<(Timestamp, ServiceId, Option<SlotKey>)>,
-    pub(crate) loose_due: Option<Timestamp>,
+    timers: BTreeSet<(Timestamp, ServiceId, Option<SlotKey>)>,
+    pub(crate) attachments_due: Option<Timestamp>,
     pub(crate) networks_due: Option<Timestamp>,
     pub(crate) join_timeout_due: Option<Timestamp>,
 }
 
-impl Marks {
+impl DirtySet {
     /// Marks the service's replica count and its update, but no slot.
-    pub(crate) fn service(&mut self, service: ServiceId) {
+    pub(crate) fn mark_service(&mut self, service: ServiceId) {
         self.services.entry(service).or_default();
     }
 
-    pub(crate) fn whole(&mut self, service: ServiceId) {
-        self.services.entry(service).or_default().whole = true;
+    pub(crate) fn mark_all_slots(&mut self, service: ServiceId) {
+        self.services.entry(service).or_default().all = true;
     }
 
-    pub(crate) fn slot(&mut self, service: ServiceId, key: SlotKey) {
+    pub(crate) fn mark_slot(&mut self, service: ServiceId, key: SlotKey) {
         self.services.entry(service).or_default().slots.insert(key);
     }
 
     /// Sets a timer that marks the slot, or the service if `key` is `None`.
-    pub(crate) fn due(&mut self, at: Timestamp, service: ServiceId, key: Option<SlotKey>) {
-        self.due.insert((at, service, key));
+    pub(crate) fn mark_at(&mut self, at: Timestamp, service: ServiceId, key: Option<SlotKey>) {
+        self.timers.insert((at, service, key));
     }
 
-    pub(crate) fn take_due(&mut self, now: Timestamp) {
-        while let Some((at, service, key)) = self.due.first().copied().filter(|(at, ..)| *at <= now) {
-            self.due.remove(&(at, service, key));
+    pub(crate) fn mark_due(&mut self, now: Timestamp) {
+        while let Some((at, service, key)) = self.timers.first().copied().filter(|(at, ..)| *at <= now) {
+            self.timers.remove(&(at, service, key));
             match key {
-                Some(key) => self.slot(service, key),
-                None => self.service(service),
+                Some(key) => self.mark_slot(service, key),
+                None => self.mark_service(service),
             }
         }
     }
 
     /// Returns the time until the next timer expires.
     pub(crate) fn next_due(&self, now: Timestamp) -> Option<Duration> {
-        let next = self.due.first().map(|(at, ..)| *at);
-        next.into_iter().chain(self.loose_due).chain(self.networks_due).chain(self.join_timeout_due).min().map(|at| at.since(now))
+        let next = self.timers.first().map(|(at, ..)| *at);
+        next.into_iter().chain(self.attachments_due).chain(self.networks_due).chain(self.join_timeout_due).min().map(|at| at.since(now))
     }
 
     /// Removes and returns the first dirty service after `after`.
-    pub(crate) fn take_service_after(&mut self, after: Option<ServiceId>) -> Option<(ServiceId, Mark)> {
+    pub(crate) fn take_service_after(&mut self, after: Option<ServiceId>) -> Option<(ServiceId, DirtySlots)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let id = self.services.range((from, Bound::Unbounded)).next().map(|(id, _)| *id)?;
         self.services.remove_entry(&id)
     }
 
     /// Marks again what a pass could not finish.
-    pub(crate) fn put_back(&mut self, service: ServiceId, mark: Mark) {
+    pub(crate) fn put_back(&mut self, service: ServiceId, dirty: DirtySlots) {
         let present = self.services.entry(service).or_default();
-        present.whole |= mark.whole;
-        present.slots.extend(mark.slots);
+        present.all |= dirty.all;
+        present.slots.extend(dirty.slots);
     }
 }

@@ -3,12 +3,12 @@
 //! As in Docker, only a service's current spec protects an object from removal. An operator who rotates a secret usually removes the old
 //! one at once, so the previous spec may be unusable for a rollback.
 
-use crate::addresses::is_meshed;
+use crate::allocator::addresses::has_ingress_ports;
 use swarm_state::State;
 use swarm_types::{ConfigId, NetworkId, SecretId, ServiceSpec};
 
 /// Returns a description of each missing object, such as `secret a`.
-pub(crate) fn missing(state: &State, spec: &ServiceSpec) -> Vec<String> {
+pub(crate) fn missing_dependencies(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let template = &spec.task_template;
     let mut missing = Vec::new();
     if let Some(container) = &template.container_spec {
@@ -26,7 +26,7 @@ pub(crate) fn missing(state: &State, spec: &ServiceSpec) -> Vec<String> {
         let name = state.network(id).map_or_else(|| id.to_string(), |network| network.spec.name.clone());
         missing.push(format!("network {name}"));
     }
-    if is_meshed(spec) && state.ingress().is_none() {
+    if has_ingress_ports(spec) && state.ingress().is_none() {
         missing.push("an ingress network".to_owned());
     }
     missing

@@ -1,0 +1,87 @@
+//! Allocates the VIPs and ingress ports of services.
+//!
+//! The API rejects a spec whose published port is taken. A conflict still arises when an automatic rollback returns to a port that another
+//! service has taken since. The new tasks then stay pending until the port is free.
+
+use super::addresses::{allocate_addresses, families_of, is_ingress_port, required_networks};
+use crate::planning_pass::PlanningPass;
+use ipnet::IpNet;
+use swarm_state::State;
+use swarm_types::{Endpoint, EndpointMode, NetworkId, PortConfig, PublishMode, ServiceId, ServiceSpec, VirtualIp, validate::PortInUse};
+
+/// Docker's range for ingress ports whose spec names no number.
+const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30_000..=32_767;
+
+/// Allocates the VIPs and ingress ports that the service lacks, and releases the VIPs that it no longer needs. If one allocation fails, the
+/// others stay in effect.
+pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> Result<(), String> {
+    let Some(service) = pass.service(id).cloned() else { return Ok(()) };
+    let spec: &ServiceSpec = &service.current.spec;
+    let mode = spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default();
+    let requested = spec.endpoint_spec.as_ref().map_or(&[][..], |e| &e.ports);
+    let networks = match mode {
+        EndpointMode::Vip => required_networks(pass.state, &spec.task_template, requested)?,
+        EndpointMode::Dnsrr => Vec::new(),
+    };
+    let mut endpoint = service.endpoint.clone();
+    let mut result = Ok(());
+    endpoint.virtual_ips.retain(|vip| NetworkId::parse(&vip.network_id).is_ok_and(|id| networks.contains(&id)));
+    for network in networks {
+        // A service that an earlier version stored has only one VIP on a dual-stack network.
+        let has = |is_v4: &bool| {
+            let mut own = endpoint.virtual_ips.iter().filter(|vip| vip.network_id == network.as_str());
+            own.any(|vip| vip.addr.contains(':') != *is_v4)
+        };
+        let lacking: Vec<bool> = families_of(pass.state, network).filter(|is_v4| !has(is_v4)).collect();
+        if lacking.is_empty() {
+            continue;
+        }
+        match allocate_addresses(pass, network, &lacking) {
+            Ok(addresses) => {
+                let vip = |net: &IpNet| VirtualIp { network_id: network.to_string(), addr: net.to_string() };
+                endpoint.virtual_ips.extend(addresses.iter().map(vip));
+            }
+            Err(reason) => result = Err(reason),
+        }
+    }
+    // An automatic rollback drops a port that another service holds. The service gets the port back when it is free.
+    for port in requested.iter().filter(|p| is_ingress_port(p) && p.published_port != 0) {
+        let port_key = (port.protocol, port.published_port);
+        if endpoint.ports.iter().any(|have| is_ingress_port(have) && (have.protocol, have.published_port) == port_key) {
+            continue;
+        }
+        match pass.state.port_holder(port_key.0, port_key.1).filter(|holder| *holder != id) {
+            Some(holder) => result = Err(port_conflict(pass.state, port, holder)),
+            None if pass.allocations.ports.insert(port_key) => endpoint.ports.push(port.clone()),
+            None => {}
+        }
+    }
+    for port in endpoint.ports.iter_mut().filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port == 0) {
+        let (state, allocations) = (pass.state, &mut pass.allocations);
+        let free =
+            |number: &u32| state.port_holder(port.protocol, *number).is_none() && !allocations.ports.contains(&(port.protocol, *number));
+        match DYNAMIC_PORTS.clone().find(free) {
+            Some(number) => {
+                allocations.ports.insert((port.protocol, number));
+                port.published_port = number;
+            }
+            None => result = Err("no port of the routing mesh is free".to_owned()),
+        }
+    }
+    if endpoint != service.endpoint {
+        pass.edit_service(id, |service| service.endpoint = endpoint);
+    }
+    result
+}
+
+/// Removes the ingress ports that another service holds from the endpoint.
+pub(crate) fn drop_taken_ports(state: &State, id: ServiceId, endpoint: &mut Endpoint) {
+    let is_taken = |p: &PortConfig| state.port_holder(p.protocol, p.published_port).is_some_and(|holder| holder != id);
+    endpoint.ports.retain(|p| !is_ingress_port(p) || p.published_port == 0 || !is_taken(p));
+}
+
+/// Returns the same message as the API does for a port conflict.
+fn port_conflict(state: &State, port: &PortConfig, holder: ServiceId) -> String {
+    let name = state.service(holder).map(|s| s.current.spec.name.clone()).unwrap_or_default();
+    PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }.to_string()
+}

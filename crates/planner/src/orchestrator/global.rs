@@ -1,0 +1,65 @@
+//! Reconciles global services: one task on every eligible node.
+
+use super::{
+    handover::{cancel_abandoned_handover, start_ready_tasks},
+    restart::{restart, should_restart, stopping_predecessor, waits_until},
+    service_pass::ServicePass,
+};
+use crate::{
+    predicates::{is_desired, is_ready, may_run_tasks},
+    slots::{Occupancy, SlotKey},
+};
+use swarm_state::Node;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NodeEligibility {
+    Deleted,
+    /// The node is down or drained. Its task stops, but the node may return.
+    Unavailable,
+    /// The node does not satisfy the constraints.
+    Unsuitable,
+    /// The node is paused, disconnected or unresponsive. It keeps its task and gets no new one.
+    NotReady,
+    /// The node must have a task.
+    Eligible,
+}
+
+pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligibility {
+    let SlotKey::Node(id) = key else { return NodeEligibility::Deleted };
+    let node: Option<&Node> = pass.planning.node(Some(id)).map(|n| &**n);
+    match node {
+        None => NodeEligibility::Deleted,
+        Some(node) if !may_run_tasks(Some(node)) => NodeEligibility::Unavailable,
+        Some(node) if !pass.template().fits(node) => NodeEligibility::Unsuitable,
+        Some(node) if !is_ready(node) => NodeEligibility::NotReady,
+        Some(_) => NodeEligibility::Eligible,
+    }
+}
+
+pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    let eligibility = eligibility(pass, key);
+    if eligibility == NodeEligibility::Deleted {
+        return pass.remove_all(key);
+    }
+    for task in pass.tasks(key).iter() {
+        if !is_desired(task) {
+            pass.finish_stopping(key, task);
+        } else if eligibility == NodeEligibility::Unavailable {
+            let frees_slot = should_restart(pass, task);
+            pass.stop(key, task.id, frees_slot);
+        } else if eligibility == NodeEligibility::Unsuitable {
+            pass.stop(key, task.id, true);
+        } else if task.status.state.is_terminal() {
+            match waits_until(pass, key, task) {
+                Some(at) => pass.recheck_at(at, key),
+                None => restart(pass, key, task),
+            }
+        }
+    }
+    if eligibility == NodeEligibility::Eligible && Occupancy::of(&pass.tasks(key)) == Occupancy::Free {
+        let predecessor = stopping_predecessor(pass, key);
+        pass.create(key, |task| task.predecessor = predecessor);
+    }
+    cancel_abandoned_handover(pass, key);
+    start_ready_tasks(pass, key);
+}

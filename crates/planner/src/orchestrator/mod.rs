@@ -1,0 +1,84 @@
+//! Decides which tasks a service has: creates, restarts, updates, stops and deletes them.
+//!
+//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, advances the update and trims the task
+//! history, in this order. The orchestrator chooses no nodes and no addresses.
+
+mod dependencies;
+mod drain;
+mod global;
+mod handover;
+mod job;
+pub(crate) mod orphans;
+mod reaper;
+mod replicated;
+mod restart;
+mod service_pass;
+mod steady_state;
+mod update_settings;
+mod updater;
+
+use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, slots::SlotKey};
+use service_pass::ServicePass;
+use std::collections::BTreeSet;
+use swarm_types::ServiceId;
+
+pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &DirtySlots) -> Progress {
+    let Some(service) = planning.state.service(id) else { return remove_deleted_service(planning, id, dirty) };
+    let mode = &service.current.spec.mode;
+    let is_global = mode.global.is_some() || mode.global_job.is_some();
+    let mut pass = ServicePass::new(planning, id, is_global);
+    if pass.is_job {
+        return job::reconcile_job(&mut pass, dirty);
+    }
+    let mut keys = pass.dirty_keys(dirty);
+    keys.extend(drain::slots_to_move(&pass));
+    keys.extend(pass.view.into_iter().flat_map(|view| view.handovers()));
+    keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
+    let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
+    for key in &keys {
+        if pass.is_full() {
+            return Progress::Partial;
+        }
+        if is_global { global::reconcile_slot(&mut pass, *key) } else { replicated::reconcile_slot(&mut pass, *key) }
+    }
+    let scaled = if is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
+    let updated = updater::advance_update(&mut pass, &keys);
+    if pass.service().rollout.is_some() {
+        keys.extend(pass.planning.edited_slots(id));
+    }
+    let reaped = keys.into_iter().map(|key| reaper::reap(&mut pass, key)).max();
+    scaled.max(updated).max(reaped.unwrap_or(Progress::Complete))
+}
+
+/// Ends the lost tasks of these slots and counts the failures of a running update. Returns the slots to reconcile, or `None` if the pass is
+/// full.
+fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> Option<BTreeSet<SlotKey>> {
+    let template = pass.service().current.template;
+    for key in &keys {
+        if pass.is_full() {
+            return None;
+        }
+        orphans::end_lost_tasks(pass, *key);
+        updater::monitor_slot(pass, *key);
+        if pass.service().current.template != template {
+            // A rollback has started. The previous spec may need other nodes, so all slots are checked again. This recurses only once,
+            // because a rollback is never rolled back.
+            let all = pass.dirty_keys(&DirtySlots { all: true, slots: keys });
+            return detect_failures(pass, all);
+        }
+    }
+    Some(keys)
+}
+
+fn remove_deleted_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &DirtySlots) -> Progress {
+    let mut pass = ServicePass::new(planning, id, false);
+    for key in pass.dirty_keys(dirty) {
+        if pass.is_full() {
+            return Progress::Partial;
+        }
+        pass.remove_all(key);
+        orphans::end_lost_tasks(&mut pass, key);
+        pass.remove_all(key);
+    }
+    Progress::Complete
+}

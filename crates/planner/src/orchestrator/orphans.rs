@@ -1,0 +1,101 @@
+//! Ends tasks without a report from their agent. Orphans the tasks of nodes that are deleted or stay down, and rejects the tasks that no
+//! longer fit their node.
+
+use super::service_pass::ServicePass;
+use crate::{
+    commands::{NODE_DELETED, orphaned_status},
+    defaults::ORPHANED_AFTER,
+    predicates::{ENFORCER_MESSAGE, is_desired, is_on_node, is_ready},
+    scheduler::resources::GenericUsage,
+    slots::SlotKey,
+    template::{Templates, violates_own_placement},
+};
+use std::collections::BTreeSet;
+use swarm_state::{Node, State, Task};
+use swarm_types::{NodeId, NodeState, TaskId, TaskState, Timestamp};
+
+const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
+const NODE_DOWN: &str = "node has been down for 24 hours";
+
+pub(crate) enum OrphanDecision {
+    /// Orphan the task with this status message.
+    Orphan(&'static str),
+    RecheckAt(Timestamp),
+    /// The node is not down, so its agent reports the task's state.
+    Keep,
+}
+
+/// Decides whether to orphan the tasks of a node. `None` stands for a deleted node.
+pub(crate) fn orphan_decision(node: Option<&Node>, now: Timestamp) -> OrphanDecision {
+    match node {
+        None => OrphanDecision::Orphan(NODE_DELETED),
+        Some(node) if node.api.status.state == NodeState::Down => {
+            // An unset `state_since` must not orphan the tasks at once.
+            let since = if node.state_since.is_zero() { node.api.updated_at } else { node.state_since };
+            let at = since.after(ORPHANED_AFTER);
+            if now < at { OrphanDecision::RecheckAt(at) } else { OrphanDecision::Orphan(NODE_DOWN) }
+        }
+        Some(_) => OrphanDecision::Keep,
+    }
+}
+
+pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    let now = pass.planning.now;
+    for task in pass.tasks(key).iter() {
+        if !is_on_node(task) {
+            continue;
+        }
+        let node = pass.planning.node(task.node_id).map(|n| &**n);
+        match orphan_decision(node, now) {
+            OrphanDecision::Orphan(message) => {
+                let status = orphaned_status(task, message, now);
+                pass.edit(key, task.id, |task| task.status = status);
+            }
+            OrphanDecision::RecheckAt(at) => pass.recheck_at(at, key),
+            OrphanDecision::Keep if should_reject(pass, task, node) => {
+                pass.edit(key, task.id, |task| {
+                    task.status.state = TaskState::Rejected;
+                    task.status.timestamp = now;
+                    ENFORCER_MESSAGE.clone_into(&mut task.status.message);
+                    ENFORCER_ERROR.clone_into(&mut task.status.err);
+                });
+            }
+            OrphanDecision::Keep => {}
+        }
+    }
+}
+
+/// Whether the task must leave its ready node.
+///
+/// It must if it is evicted, or if the node violates the constraints of both the task's template and the service's current template. The
+/// updater moves a task that violates only the current template. A global service checks its constraints per node instead.
+fn should_reject(pass: &ServicePass<'_, '_>, task: &Task, node: Option<&Node>) -> bool {
+    let Some(node) = node.filter(|n| is_ready(n) && is_desired(task)) else { return false };
+    let is_unfit = || violates_own_placement(task, node, pass.planning.templates) && !pass.template().fits(node);
+    pass.planning.evicted.contains(&task.id) || !pass.is_global && is_unfit()
+}
+
+/// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.
+pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTreeSet<TaskId> {
+    let Some(node) = state.node(id).filter(|n| is_ready(n)) else { return BTreeSet::new() };
+    let mut tasks: Vec<_> = state.tasks_of_node(id).filter(|t| is_on_node(t) && is_desired(t)).collect();
+    tasks.sort_by_key(|t| (t.created_at, t.id));
+    let total = &node.api.description.resources;
+    let (mut cpus, mut memory) = (total.nano_cpus, total.memory_bytes);
+    let mut generic = GenericUsage::default();
+    let mut evicted = BTreeSet::new();
+    for task in tasks {
+        let Some(template) = templates.get(task.spec) else { continue };
+        let fits =
+            (template.nano_cpus <= 0 || template.nano_cpus <= cpus) && (template.memory_bytes <= 0 || template.memory_bytes <= memory);
+        generic.account(&task.generic_resources, 1);
+        if fits && generic.is_within(&total.generic_resources) {
+            cpus -= template.nano_cpus;
+            memory -= template.memory_bytes;
+        } else {
+            generic.account(&task.generic_resources, -1);
+            evicted.insert(task.id);
+        }
+    }
+    evicted
+}

@@ -1,0 +1,149 @@
+//! Reconciles and scales replicated services: a fixed number of slots with one task each.
+
+use super::{
+    drain,
+    handover::{cancel_abandoned_handover, start_ready_tasks},
+    restart::{restart, stopping_predecessor, waits_until},
+    service_pass::ServicePass,
+};
+use crate::{
+    plan::Progress,
+    predicates::{is_desired, is_drained, is_draining, may_run_tasks},
+    service_status::replicas,
+    slots::{Occupancy, Slot, SlotKey},
+};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use swarm_state::Task;
+use swarm_types::{NodeId, TaskState};
+
+/// Replaces the slot's tasks that ended or must leave their node, and starts the tasks that are ready.
+pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    for task in pass.tasks(key).iter() {
+        if !is_desired(task) {
+            pass.finish_stopping(key, task);
+        } else if task.status.state.is_terminal() {
+            match waits_until(pass, key, task) {
+                Some(at) => pass.recheck_at(at, key),
+                None => restart(pass, key, task),
+            }
+        } else if task.node_id.is_some() {
+            match pass.planning.node(task.node_id) {
+                Some(node) if is_drained(node) => drain::move_task(pass, key, task),
+                Some(node) if may_run_tasks(Some(node)) && is_draining(task) => drain::cancel_move(pass, key, task),
+                Some(node) if may_run_tasks(Some(node)) => {}
+                _ => restart(pass, key, task),
+            }
+        }
+    }
+    cancel_abandoned_handover(pass, key);
+    start_ready_tasks(pass, key);
+}
+
+/// Adds or removes slots to reach the desired replica count.
+pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
+    let desired = replicas(&pass.service());
+    let taken = taken_count(pass);
+    let before: Vec<SlotKey> = reconciled.iter().copied().filter(|key| !pass.is_taken(*key)).collect();
+    let progress = match taken.cmp(&desired) {
+        Ordering::Less => add_slots(pass, desired - taken),
+        Ordering::Equal => Progress::Complete,
+        Ordering::Greater => remove_slots(pass, desired),
+    };
+    for key in before {
+        if Occupancy::of(&pass.tasks(key)) != Occupancy::Free {
+            continue;
+        }
+        if progress == Progress::Complete {
+            // A slot that the service no longer needs keeps no history.
+            pass.remove_all(key);
+        } else {
+            // The next pass may reuse this slot.
+            pass.planning.dirty_set.mark_slot(pass.id, key);
+        }
+    }
+    progress
+}
+
+fn taken_count(pass: &ServicePass<'_, '_>) -> u64 {
+    let view = pass.view;
+    let mut taken = view.map_or(0, |v| v.taken());
+    for key in pass.planning.edited_slots(pass.id) {
+        taken = taken + usize::from(pass.is_taken(key)) - usize::from(view.is_some_and(|v| v.is_taken(key)));
+    }
+    taken as u64
+}
+
+/// New slots take the lowest free numbers.
+fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64) -> Progress {
+    let view = pass.view;
+    let edited_slots: BTreeSet<SlotKey> = pass.planning.edited_slots(pass.id).collect();
+    // This pass may have freed a slot below the first free one in the state.
+    let first = edited_slots.iter().find_map(|key| if let SlotKey::Number(number) = key { Some(*number) } else { None });
+    let first = view.map_or(1, |v| v.first_free()).min(first.unwrap_or(u64::MAX));
+    let mut stored = view.into_iter().flat_map(|v| v.slots_from(first)).peekable();
+    for number in first.. {
+        if missing == 0 {
+            break;
+        }
+        let key = SlotKey::Number(number);
+        while stored.next_if(|(stored, _)| *stored < key).is_some() {}
+        let slot = stored.peek().filter(|(stored, _)| *stored == key).map(|(_, slot)| *slot);
+        let is_edited = edited_slots.contains(&key);
+        if if is_edited { pass.is_taken(key) } else { slot.is_some_and(Slot::is_taken) } {
+            continue;
+        }
+        if pass.is_full() {
+            return Progress::SlotsOnly;
+        }
+        let predecessor = if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
+        pass.create(key, |task| task.predecessor = predecessor);
+        missing -= 1;
+    }
+    Progress::Complete
+}
+
+/// Removes first the slots that have several tasks or no node, then slots on the nodes with the most replicas. Among equals, slots without
+/// a running task and slots with high numbers go first.
+fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
+    let mut slots: Vec<(bool, SlotKey, Option<NodeId>)> = Vec::new();
+    for key in pass.all_slots().into_iter().filter(|key| pass.is_taken(*key)) {
+        let tasks = pass.tasks(key);
+        let runs = tasks.iter().any(|t| is_desired(t) && t.status.state == TaskState::Running);
+        slots.push((!runs, key, only_node(&tasks)));
+    }
+    slots.sort();
+    let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut ranked: Vec<(u64, SlotKey)> = Vec::new();
+    for (_, key, node) in slots {
+        let rank = node.map_or(u64::MAX, |node| {
+            let copies = copies.entry(node).or_default();
+            *copies += 1;
+            *copies
+        });
+        ranked.push((rank, key));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
+    let kept = usize::try_from(desired).unwrap_or(usize::MAX).min(ranked.len());
+    // Removes from the end, so that the next pass finds the same order if this one becomes full.
+    for (_, key) in ranked.split_off(kept).into_iter().rev() {
+        if pass.is_full() {
+            return Progress::SlotsOnly;
+        }
+        pass.remove_all(key);
+    }
+    Progress::Complete
+}
+
+/// Returns the node of the slot's only desired task, or of its newest task if none is desired.
+fn only_node(tasks: &[Arc<Task>]) -> Option<NodeId> {
+    let mut desired = tasks.iter().filter(|t| is_desired(t));
+    match (desired.next(), desired.next()) {
+        (Some(only), None) => only.node_id,
+        (None, _) => tasks.last()?.node_id,
+        (Some(_), Some(_)) => None,
+    }
+}

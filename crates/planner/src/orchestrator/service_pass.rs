@@ -1,0 +1,239 @@
+//! Provides the operations on the tasks of one service that all parts of the orchestrator use.
+
+use super::update_settings::is_rolling_back;
+use crate::{
+    defaults::TASK_HISTORY_LIMIT,
+    dirty_set::DirtySlots,
+    plan::CHANGES_PER_PASS_MAX,
+    planning_pass::PlanningPass,
+    predicates::is_desired,
+    slots::{Occupancy, ServiceView, SlotKey},
+    spec_diff::SpecDiff,
+    template::Template,
+};
+use std::{
+    borrow::Cow,
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use swarm_state::{Service, State, Task};
+use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp};
+
+/// The part of a pass that concerns one service. Its accessors include the decisions of the pass.
+pub(crate) struct ServicePass<'w, 'a> {
+    pub(crate) planning: &'w mut PlanningPass<'a>,
+    pub(crate) id: ServiceId,
+    pub(crate) is_global: bool,
+    pub(crate) is_job: bool,
+    /// The stored slots.
+    pub(crate) view: Option<&'a ServiceView>,
+    /// `None` if the service is deleted.
+    service: Option<Arc<Service>>,
+    template: Option<Arc<Template>>,
+    /// The number of tasks kept per slot. A negative value means unlimited.
+    pub(crate) history_limit: i64,
+    /// Caches how older templates differ from the current one.
+    spec_diffs: RefCell<BTreeMap<SpecId, SpecDiff>>,
+    /// The number of slots with an unfinished move or replacement. Computed on first use.
+    pub(crate) moving: Option<usize>,
+    /// The number of slots that are deliberately down. Computed on first use.
+    pub(crate) down: Option<usize>,
+}
+
+impl<'w, 'a> ServicePass<'w, 'a> {
+    pub(crate) fn new(planning: &'w mut PlanningPass<'a>, id: ServiceId, is_global: bool) -> Self {
+        let service = planning.service(id).cloned();
+        let template = service.as_ref().and_then(|s| planning.template(s.current.template).cloned());
+        let view = planning.views.get(&id);
+        let attempts = template.as_ref().map_or(0, |t| t.restart.max_attempts);
+        let history_limit = history_limit(planning.state, attempts);
+        let is_job = service.as_ref().is_some_and(|s| s.job.is_some());
+        Self {
+            planning,
+            id,
+            is_global,
+            is_job,
+            view,
+            service,
+            template,
+            history_limit,
+            spec_diffs: RefCell::default(),
+            moving: None,
+            down: None,
+        }
+    }
+
+    pub(crate) fn dirty_keys(&self, dirty: &DirtySlots) -> BTreeSet<SlotKey> {
+        let mut keys = dirty.slots.clone();
+        if dirty.all {
+            keys.extend(self.view.into_iter().flat_map(|view| view.slots().map(|(key, _)| key)));
+            if self.is_global {
+                keys.extend(self.planning.state.nodes().map(|n| SlotKey::Node(n.api.id)));
+            }
+        }
+        keys
+    }
+
+    /// Whether the pass has reached [`CHANGES_PER_PASS_MAX`].
+    pub(crate) fn is_full(&self) -> bool {
+        self.planning.change_count() >= CHANGES_PER_PASS_MAX
+    }
+
+    pub(crate) fn service(&self) -> Arc<Service> {
+        Arc::clone(self.service.as_ref().expect("the service is not deleted"))
+    }
+
+    pub(crate) fn edit_service(&mut self, edit: impl FnOnce(&mut Service)) {
+        let before = self.service().current.template;
+        self.planning.edit_service(self.id, edit);
+        self.service = self.planning.service(self.id).cloned();
+        let after = self.service().current.template;
+        if before != after {
+            self.template = self.planning.template(after).cloned();
+            self.history_limit = history_limit(self.planning.state, self.template().restart.max_attempts);
+            self.spec_diffs.take();
+        }
+    }
+
+    /// Returns the template of new tasks.
+    pub(crate) fn template(&self) -> Arc<Template> {
+        Arc::clone(self.template.as_ref().expect("the state holds the template of every service"))
+    }
+
+    /// Returns every slot that has tasks.
+    pub(crate) fn all_slots(&self) -> BTreeSet<SlotKey> {
+        let stored = self.view.into_iter().flat_map(|v| v.slots()).map(|(key, _)| key);
+        stored.chain(self.planning.edited_slots(self.id)).collect()
+    }
+
+    /// Returns a slot's tasks, oldest first.
+    pub(crate) fn tasks(&self, key: SlotKey) -> Cow<'a, [Arc<Task>]> {
+        self.planning.tasks_of(self.view, self.id, key)
+    }
+
+    /// Whether the slot counts as a replica.
+    pub(crate) fn is_taken(&self, key: SlotKey) -> bool {
+        if self.planning.is_edited(self.id, key) {
+            Occupancy::of(&self.tasks(key)).is_taken()
+        } else {
+            self.view.is_some_and(|view| view.is_taken(key))
+        }
+    }
+
+    pub(crate) fn edit(&mut self, key: SlotKey, task: TaskId, edit: impl FnOnce(&mut Task)) {
+        self.planning.edit(self.id, key, task, edit);
+    }
+
+    pub(crate) fn recheck_at(&mut self, at: Timestamp, key: SlotKey) {
+        self.planning.dirty_set.mark_at(at, self.id, Some(key));
+    }
+
+    /// Stops a task and keeps it as history. `frees_slot` is false only if the restart policy allows no replacement.
+    pub(crate) fn stop(&mut self, key: SlotKey, task: TaskId, frees_slot: bool) {
+        let now = self.planning.now;
+        self.edit(key, task, |task| {
+            task.desired_state = task.desired_state.max(TaskState::Shutdown);
+            task.replaced |= frees_slot;
+            end_if_unplaced(task, now);
+        });
+    }
+
+    /// Deletes a task that is not on a node. Otherwise sets its desired state to `remove`.
+    pub(crate) fn remove(&mut self, key: SlotKey, task: &Task) {
+        if task.status.state < TaskState::Assigned || task.status.state.is_terminal() {
+            self.planning.delete(self.id, key, task.id);
+        } else if task.desired_state < TaskState::Remove {
+            self.edit(key, task.id, |task| task.desired_state = TaskState::Remove);
+        }
+    }
+
+    pub(crate) fn remove_all(&mut self, key: SlotKey) {
+        for task in self.tasks(key).iter() {
+            self.remove(key, task);
+        }
+    }
+
+    /// Finishes the removal or shutdown of a task that is no longer desired.
+    pub(crate) fn finish_stopping(&mut self, key: SlotKey, task: &Task) {
+        if task.desired_state >= TaskState::Remove {
+            self.remove(key, task);
+        } else if !is_desired(task) && task.status.state < TaskState::Assigned {
+            let now = self.planning.now;
+            self.edit(key, task.id, |task| end_if_unplaced(task, now));
+        }
+    }
+
+    pub(crate) fn target_state(&self) -> TaskState {
+        if self.is_job { TaskState::Complete } else { TaskState::Running }
+    }
+
+    /// Adds a task of the current template to the slot. The scheduler sets its status message later in the pass.
+    pub(crate) fn create(&mut self, key: SlotKey, finish: impl FnOnce(&mut Task)) {
+        let (slot, node_id) = match key {
+            SlotKey::Number(slot) => (slot, None),
+            SlotKey::Node(node) => (0, Some(node)),
+        };
+        let now = self.planning.now;
+        let mut task = Task {
+            service_id: Some(self.id),
+            slot,
+            node_id,
+            status: TaskStatus { timestamp: now, state: TaskState::Pending, ..TaskStatus::default() },
+            desired_state: self.target_state(),
+            job_iteration: self.service().job.map(|job| job.job_iteration),
+            ..Task::new(TaskId::from_random(self.planning.ids.random()), self.service().current.template, now)
+        };
+        finish(&mut task);
+        if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {
+            // An update recognizes its tasks by their creation time, and the leader that started it may have had a fast clock.
+            task.created_at = task.created_at.max(rollout.started);
+        }
+        if task.start_after.is_some() || task.predecessor.is_some() {
+            task.desired_state = TaskState::Ready;
+        }
+        self.planning.create(self.id, key, task);
+    }
+
+    /// Whether the node exists and is not down.
+    pub(crate) fn is_node_alive(&self, node: Option<NodeId>) -> bool {
+        self.planning.node(node).is_some_and(|n| n.api.status.state != NodeState::Down)
+    }
+
+    /// Whether the task belongs to an update that is being rolled back.
+    pub(crate) fn is_rolled_back(&self, task: &Task) -> bool {
+        is_rolling_back(&self.service()) && task.by_update && self.is_outdated(task)
+    }
+
+    /// Whether an update must replace the task.
+    pub(crate) fn is_outdated(&self, task: &Task) -> bool {
+        let current = self.service().current.template;
+        if task.spec == current {
+            return false;
+        }
+        let (Some(old), Some(new)) = (self.planning.template(task.spec), self.planning.template(current)) else { return true };
+        let diff = *self.spec_diffs.borrow_mut().entry(task.spec).or_insert_with(|| SpecDiff::of(&old.spec, &new.spec));
+        match diff {
+            SpecDiff::Equivalent => false,
+            SpecDiff::Different => true,
+            SpecDiff::PlacementOnly => !self.planning.node(task.node_id).is_some_and(|node| new.fits(node)),
+        }
+    }
+}
+
+/// A task that never reached a node has no agent to report its shutdown.
+fn end_if_unplaced(task: &mut Task, now: Timestamp) {
+    if task.status.state < TaskState::Assigned {
+        task.status.state = TaskState::Shutdown;
+        task.status.timestamp = now;
+        "shutdown".clone_into(&mut task.status.message);
+    }
+}
+
+/// Returns the number of tasks kept per slot; negative means unlimited. A slot with limited restart attempts keeps its first task and one
+/// task per attempt.
+fn history_limit(state: &State, attempts: u64) -> i64 {
+    let configured = state.cluster().and_then(|c| c.api.spec.orchestration.task_history_retention_limit);
+    let configured = configured.unwrap_or(TASK_HISTORY_LIMIT);
+    if attempts > 0 && configured >= 0 { i64::try_from(attempts).unwrap_or(i64::MAX).saturating_add(1) } else { configured }
+}

@@ -1,0 +1,55 @@
+//! Recognizes slots that need no reconciliation, so that a pass can skip them. Nearly all slots are in this state.
+
+use super::{global, orphans, reaper, replicated, service_pass::ServicePass};
+use crate::{
+    predicates::{is_desired, is_on_node, is_ready},
+    slots::SlotKey,
+    template::violates_own_placement,
+};
+use swarm_types::TaskState;
+
+/// Whether the slot has one current, correctly placed task and a history within its limit. A false negative only costs time. A false
+/// positive would lose a decision.
+pub(crate) fn is_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> bool {
+    let steady = has_steady_tasks(pass, key);
+    if cfg!(debug_assertions) && steady {
+        assert_steady(pass, key);
+    }
+    steady
+}
+
+/// Debug builds reconcile a steady slot anyway and assert that nothing changes.
+fn assert_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    orphans::end_lost_tasks(pass, key);
+    if pass.is_global {
+        global::reconcile_slot(pass, key)
+    } else {
+        replicated::reconcile_slot(pass, key)
+    }
+    reaper::reap(pass, key);
+    assert!(!pass.planning.is_edited(pass.id, key) && pass.is_taken(key), "{key:?} was not steady");
+}
+
+fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
+    let service = pass.service();
+    let tasks = pass.tasks(key);
+    if service.rollout.is_some() || pass.history_limit >= 0 && tasks.len() as u64 > pass.history_limit.unsigned_abs() {
+        return false;
+    }
+    let Some((task, history)) = tasks.split_last() else { return false };
+    if !history.iter().all(|t| t.status.state.is_terminal() && t.desired_state == TaskState::Shutdown) {
+        return false;
+    }
+    let is_current = is_desired(task)
+        && task.desired_state == TaskState::Running
+        && !task.status.state.is_terminal()
+        && !task.replaced
+        && task.spec == service.current.template;
+    is_current && (is_well_placed(pass, task) || !pass.is_global && task.node_id.is_none())
+}
+
+fn is_well_placed(pass: &ServicePass<'_, '_>, task: &swarm_state::Task) -> bool {
+    let load = task.node_id.and_then(|id| pass.planning.loads.node(id));
+    let node = load.and_then(|load| load.node.as_deref()).filter(|node| is_on_node(task) && is_ready(node));
+    node.is_some_and(|node| !violates_own_placement(task, node, pass.planning.templates)) && !pass.planning.evicted.contains(&task.id)
+}

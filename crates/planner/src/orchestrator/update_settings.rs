@@ -1,0 +1,65 @@
+//! Resolves a service's update or rollback configuration into the limits and timeouts that updates and drains follow.
+
+use crate::defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration};
+use std::time::Duration;
+use swarm_state::Service;
+use swarm_types::{FailureAction, HealthConfig, UpdateOrder, UpdateState};
+
+/// The engine's defaults for a health check.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+const HEALTH_RETRIES: u32 = 3;
+
+/// The update or rollback configuration that currently applies to a service.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct UpdateSettings {
+    pub(crate) parallelism: usize,
+    pub(crate) delay: Duration,
+    pub(crate) monitor: Duration,
+    pub(crate) failure_action: FailureAction,
+    pub(crate) max_failure_ratio: f32,
+    pub(crate) start_first: bool,
+    /// A new task must run within this time.
+    pub(crate) progress_timeout: Duration,
+}
+
+impl UpdateSettings {
+    pub(crate) fn of(service: &Service) -> Self {
+        let spec = &service.current.spec;
+        let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
+        let config = config.clone();
+        let parallelism = config.as_ref().map_or(UPDATE_PARALLELISM, |c| c.parallelism);
+        let config = config.unwrap_or_default();
+        let delay = duration(Some(config.delay)).unwrap_or_default();
+        let container = spec.task_template.container_spec.as_ref();
+        let health = health_check_duration(container.and_then(|c| c.healthcheck.as_ref()));
+        // The docker CLI sends the default as soon as any update flag is set, so the default value counts as unset.
+        let chosen = duration(config.monitor).filter(|m| !m.is_zero() && *m != UPDATE_MONITOR);
+        let monitor = chosen.unwrap_or_else(|| UPDATE_MONITOR.max(health));
+        let grace = duration(container.and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE);
+        Self {
+            parallelism: if parallelism == 0 { usize::MAX } else { usize::try_from(parallelism).unwrap_or(usize::MAX) },
+            delay,
+            // A monitor period shorter than the delay would miss failures during the delay.
+            monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
+            failure_action: config.failure_action.unwrap_or_default(),
+            max_failure_ratio: config.max_failure_ratio,
+            start_first: config.order == Some(UpdateOrder::StartFirst),
+            progress_timeout: PROGRESS_DEADLINE.saturating_add(health).saturating_add(grace),
+        }
+    }
+}
+
+/// Returns the longest time that the spec's health check needs to declare a container unhealthy. The planner does not know the health check
+/// of the image.
+fn health_check_duration(health: Option<&HealthConfig>) -> Duration {
+    let Some(health) = health.filter(|h| h.test.first().is_none_or(|word| word != "NONE")) else { return Duration::ZERO };
+    let or = |span, default| duration(Some(span)).filter(|s| !s.is_zero()).unwrap_or(default);
+    let retries = u32::try_from(health.retries).ok().filter(|n| *n > 0).unwrap_or(HEALTH_RETRIES);
+    let rounds = or(health.interval, HEALTH_INTERVAL).saturating_mul(retries);
+    or(health.start_period, Duration::ZERO).saturating_add(rounds).saturating_add(or(health.timeout, HEALTH_TIMEOUT))
+}
+
+pub(crate) fn is_rolling_back(service: &Service) -> bool {
+    service.update.as_ref().is_some_and(|u| u.state == UpdateState::RollbackStarted)
+}

@@ -1,0 +1,77 @@
+//! Classifies tasks and nodes in the terms that the orchestrator, the allocator and the scheduler share.
+
+use std::sync::Arc;
+use swarm_state::{Node, Task};
+use swarm_types::{Availability, NodeState, TaskState};
+
+/// The status message of a task that the planner rejected because it no longer fits its node.
+pub(crate) const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
+
+/// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have the desired state `complete`.
+pub(crate) fn is_desired(task: &Task) -> bool {
+    task.desired_state <= TaskState::Complete
+}
+
+/// Whether the task is desired and has not ended.
+pub(crate) fn is_live(task: &Task) -> bool {
+    is_desired(task) && !task.status.state.is_terminal()
+}
+
+/// Whether the task waits for a node.
+pub(crate) fn is_unplaced(task: &Task) -> bool {
+    is_live(task) && task.status.state < TaskState::Assigned
+}
+
+/// Whether the task's predecessor keeps running until this task is ready.
+pub(crate) fn awaits_handover(task: &Task) -> bool {
+    is_live(task) && task.predecessor.is_some_and(|predecessor| predecessor.until.is_zero())
+}
+
+/// Returns the live predecessor that stops as soon as `task` is ready.
+pub(crate) fn task_to_replace<'t>(tasks: &'t [Arc<Task>], task: &Task) -> Option<&'t Arc<Task>> {
+    let predecessor = task.predecessor.filter(|predecessor| predecessor.until.is_zero())?;
+    tasks.iter().find(|t| t.id == predecessor.task && is_live(t))
+}
+
+/// Whether the task is assigned to a node and has not ended.
+pub(crate) fn is_on_node(task: &Task) -> bool {
+    task.node_id.is_some() && TaskState::Assigned <= task.status.state && !task.status.state.is_terminal()
+}
+
+/// Whether the scheduler found no node or no address for the task.
+pub(crate) fn is_unschedulable(task: &Task) -> bool {
+    task.status.state < TaskState::Assigned && !task.status.err.is_empty()
+}
+
+/// Whether the task completed, failed or was rejected, as opposed to being shut down or orphaned.
+pub(crate) fn ended_by_itself(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+/// Whether the planner ended the task without confirmation from its agent. Its container may still be running.
+pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
+    let status = &task.status;
+    status.state == TaskState::Orphaned || status.state == TaskState::Rejected && status.message == ENFORCER_MESSAGE
+}
+
+/// Whether the task stays on a drained node only until its successor runs or is ready.
+pub(crate) fn is_draining(task: &Task) -> bool {
+    task.replaced && task.drain_deadline.is_some() && is_desired(task)
+}
+
+/// Whether the node's availability is `drain` and the node is not down.
+pub(crate) fn is_drained(node: &Node) -> bool {
+    node.api.status.state != NodeState::Down && node.api.spec.availability == Availability::Drain
+}
+
+/// Whether the node exists and is neither down nor drained.
+pub(crate) fn may_run_tasks(node: Option<&Node>) -> bool {
+    node.is_some_and(|n| n.api.status.state != NodeState::Down && n.api.spec.availability != Availability::Drain)
+}
+
+/// Whether the node accepts new tasks.
+pub(crate) fn is_ready(node: &Node) -> bool {
+    node.api.status.state == NodeState::Ready
+        && node.api.spec.availability == Availability::Active
+        && !node.api.description.engine.unresponsive
+}

@@ -1,0 +1,55 @@
+//! Compares a task's template with the current template of its service, to decide whether an update must replace the task.
+
+use crate::{defaults::normalized, template::Template};
+use std::sync::Arc;
+use swarm_state::{State, Task};
+use swarm_types::{SharedSpec, TaskSpec};
+
+/// Whether an update would keep the task. The tasks of a deleted service are not up to date.
+#[must_use]
+pub fn is_up_to_date(state: &State, task: &Task) -> bool {
+    let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
+    if let Some(job) = &service.job {
+        return task.job_iteration == Some(job.job_iteration);
+    }
+    let current = service.current.template;
+    if task.spec == current {
+        return true;
+    }
+    let (Some(old), Some(new)) = (state.spec(task.spec), state.spec(current)) else { return false };
+    match SpecDiff::of(old, new) {
+        SpecDiff::Equivalent => true,
+        SpecDiff::Different => false,
+        SpecDiff::PlacementOnly => {
+            let node = task.node_id.and_then(|id| state.node(id));
+            node.is_some_and(|node| Template::new(Arc::clone(new)).fits(node))
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpecDiff {
+    Equivalent,
+    /// The task may stay if its node satisfies the new constraints.
+    PlacementOnly,
+    Different,
+}
+
+impl SpecDiff {
+    pub(crate) fn of(old: &SharedSpec, new: &SharedSpec) -> Self {
+        let ports = |spec: &SharedSpec| spec.endpoint.clone().unwrap_or_default();
+        if ports(old) != ports(new) {
+            return Self::Different;
+        }
+        if old.template == new.template {
+            return Self::Equivalent;
+        }
+        // Some clients write back the defaults that `insertDefaults` returned. That is not a change.
+        let [old, new] = [old, new].map(|spec| normalized(&spec.template));
+        if old == new {
+            return Self::Equivalent;
+        }
+        let moved = TaskSpec { placement: new.placement.clone(), ..old };
+        if moved == new { Self::PlacementOnly } else { Self::Different }
+    }
+}
