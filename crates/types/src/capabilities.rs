@@ -1,13 +1,12 @@
-//! Linux capabilities to add and to drop.
+//! Computes the lists of Linux capabilities to add and to drop, as the docker CLI does.
 
 use std::collections::BTreeSet;
 
-/// Stands for every capability.
 const ALL: &str = "ALL";
-/// Empties the list that it is given for, on update.
+/// In an update, this value empties its list.
 const RESET: &str = "RESET";
 
-/// The lists of a new service from its flags: adding wins over dropping, `ALL` over single ones.
+/// Returns the lists for a new service. Adding overrides dropping, and `ALL` overrides single capabilities.
 pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let whole = |names: &[String]| {
         let mut set = normalized(names);
@@ -19,10 +18,10 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
     (add.into_iter().collect(), drop.into_iter().collect())
 }
 
-/// The lists of a service after an update.
+/// Applies an update to the lists of a service.
 ///
-/// Each capability has three states: added, dropped, or neither. Dropping an added one, or adding a dropped one, leads back
-/// to neither; only the second time does it reach the other side.
+/// A capability is added, dropped or in neither list. Dropping an added capability, or adding a dropped one, only removes it from its list.
+/// A second such update puts it on the other list.
 pub fn updated(add: &mut Vec<String>, drop: &mut Vec<String>, to_add: &[String], to_drop: &[String]) {
     let (mut added, mut dropped) = (normalized(add), normalized(drop));
     let (mut to_add, mut to_drop) = (normalized(to_add), normalized(to_drop));
@@ -92,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_goes_through_neither() {
+    fn an_update_first_cancels_the_opposite_entry() {
         assert_eq!(changed("", "CAP_A", "a", ""), lists("", ""));
         assert_eq!(changed("", "", "a", ""), lists("CAP_A", ""));
         assert_eq!(changed("CAP_A", "", "", "a"), lists("", ""));

@@ -1,25 +1,23 @@
-//! What nodes hold of cluster networks, beside what they should hold: `GET /swarm/networks/diagnose`, which Docker does not have.
+//! Defines the response of `GET /swarm/networks/diagnose`, which compares the observed and desired network state of each node. Docker has
+//! no such endpoint.
 
 use crate::{NetworkId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A node's kernel and names as the node found them, before it put right what was wrong.
+/// The kernel and DNS state of a node, as its agent observed it before any repair.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeDiagnosis {
-    /// The node.
     #[serde(rename = "NodeID")]
     pub node_id: Option<NodeId>,
-    /// Its hostname.
     pub hostname: String,
-    /// Why nothing is known of the node; empty when it answered.
+    /// The reason why the node gave no diagnosis. Empty if it responded.
     pub error: String,
-    /// What the node cannot do or have, for operators.
+    /// Messages for the operator about features or resources that the node lacks.
     pub problems: Vec<String>,
-    /// Entries that others had changed and that were put right, since the agent started.
+    /// The number of externally changed entries that the agent has repaired since it started.
     pub repaired: u64,
-    /// The networks that it carries.
     pub networks: Vec<NetworkDiagnosis>,
 }
 
@@ -27,14 +25,12 @@ pub struct NodeDiagnosis {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkDiagnosis {
-    /// The network.
     #[serde(rename = "ID")]
     pub id: Option<NetworkId>,
-    /// Its name.
     pub name: String,
-    /// Why its entries cannot be told; empty when they can.
+    /// The reason why the entries could not be read. Empty on success.
     pub error: String,
-    /// Its entries by kind, such as `routes`.
+    /// The entries by kind, such as `routes`.
     pub entries: BTreeMap<String, DiagnosedEntries>,
 }
 
@@ -42,18 +38,15 @@ pub struct NetworkDiagnosis {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DiagnosedEntries {
-    /// How many there should be.
     pub desired: u64,
-    /// How many there are.
     pub actual: u64,
-    /// Those that should be there and are not, or differ; the first of them.
+    /// The first few desired entries that are absent or different.
     pub missing: Vec<String>,
-    /// Those that are there and should not be, or differ; the first of them.
+    /// The first few observed entries that are undesired or different.
     pub unexpected: Vec<String>,
 }
 
 impl DiagnosedEntries {
-    /// Whether everything is as it should be.
     #[must_use]
     pub fn is_right(&self) -> bool {
         self.missing.is_empty() && self.unexpected.is_empty()

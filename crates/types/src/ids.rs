@@ -1,9 +1,9 @@
-//! Typed identifiers. Text becomes an id only through `parse`; new ids are made from random bytes given by the caller.
+//! Defines typed identifiers. Text becomes an id only through `parse`. The caller supplies the random bytes of a new id.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::{fmt, str::FromStr};
 
-/// Length of a cluster-wide id in characters: what Docker clients print and accept.
+/// The number of characters in an id, as Docker clients print and accept it.
 pub const ID_LEN: usize = 25;
 
 /// The text is not an id: wrong length or a character outside `0-9a-z`.
@@ -16,28 +16,24 @@ pub struct InvalidId(pub String);
 pub struct Base36([u8; ID_LEN]);
 
 impl Base36 {
-    /// The id that these random bytes stand for.
     #[must_use]
     pub fn from_random(random: [u8; 16]) -> Self {
-        /// 36 to the power of 12: what fits a machine word, so that few divisions need more than one.
+        /// Twelve digits fit into a `u64`, which avoids most 128-bit divisions.
         const WORD: u128 = 36_u128.pow(12);
         let mut rest = u128::from_be_bytes(random);
         let mut text = [b'0'; ID_LEN];
-        for places in text.rchunks_mut(12) {
+        for digits in text.rchunks_mut(12) {
             let mut word = (rest % WORD) as u64;
             rest /= WORD;
-            for place in places.iter_mut().rev() {
-                *place = b"0123456789abcdefghijklmnopqrstuvwxyz"[(word % 36) as usize];
+            for digit in digits.iter_mut().rev() {
+                *digit = b"0123456789abcdefghijklmnopqrstuvwxyz"[(word % 36) as usize];
                 word /= 36;
             }
         }
         Self(text)
     }
 
-    /// Reads exactly 25 lower-case base-36 characters.
-    ///
-    /// # Errors
-    /// [`InvalidId`] on any other text.
+    /// Parses exactly 25 lower-case base-36 characters.
     pub fn parse(text: &str) -> Result<Self, InvalidId> {
         let bytes = text.as_bytes();
         match <[u8; ID_LEN]>::try_from(bytes) {
@@ -46,7 +42,6 @@ impl Base36 {
         }
     }
 
-    /// The 25 characters.
     #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("only ASCII is ever stored")
@@ -60,15 +55,9 @@ macro_rules! id {
         pub struct $name(Base36);
 
         impl $name {
-            /// The id that these random bytes stand for.
             #[must_use]
             pub fn from_random(random: [u8; 16]) -> Self { Self(Base36::from_random(random)) }
-            /// Reads the 25 characters.
-            ///
-            /// # Errors
-            /// [`InvalidId`] on any other text.
             pub fn parse(text: &str) -> Result<Self, InvalidId> { Base36::parse(text).map(Self) }
-            /// The 25 characters.
             #[must_use]
             pub fn as_str(&self) -> &str { self.0.as_str() }
             /// The first 12 characters, as tables show it.
@@ -111,16 +100,15 @@ id!(/// A secret.
     SecretId);
 id!(/// A config.
     ConfigId);
-id!(/// An interned task template: what many tasks of one service version share.
+id!(/// A task template, which the tasks of one service version share.
     SpecId);
 id!(/// One connection between an agent and a manager.
     SessionId);
 id!(/// One client's request for the logs of tasks.
     ReadingId);
 
-/// Where new ids come from: random in a daemon, seeded in tests and simulation.
+/// Supplies the bytes of new ids: random in a daemon, seeded in tests and in the simulation.
 pub trait IdSource {
-    /// 16 fresh random bytes.
     fn random(&mut self) -> [u8; 16];
 }
 

@@ -1,17 +1,20 @@
-//! The domain objects of Swarm and the words they are written in.
+//! Defines the domain objects of Swarm.
 //!
-//! The serde form of every API object here **is** the Docker Engine API's JSON; the same form, as MessagePack with field
-//! names, goes into the Raft log, snapshots and sessions. So a field that the API does not show never lives in an API object.
+//! The serde form of every API object **is** the JSON of the Docker Engine API, whose reference also describes the fields. The Raft log,
+//! snapshots and sessions use the same form as MessagePack with field names. An API object therefore never has an internal field.
 //!
-//! What always holds: ids, states and enums are parsed once at the edge and typed from there on; durations are integer
-//! nanoseconds as in Docker's JSON; maps are ordered, so equal objects have equal bytes.
+//! Invariants:
+//! - Ids, states and enums are parsed once at the edge and are typed from there on.
+//! - Durations are integer nanoseconds, as in Docker's JSON.
+//! - Maps are ordered, so equal objects have equal bytes.
 //!
-//! Deliberately absent: clocks, randomness, I/O, and any knowledge of how the state is stored or decided.
+//! The crate has no clock, randomness or I/O, and does not know how the state is stored or planned.
 
 mod api_version;
 mod backoff;
 pub mod error_chain;
 pub mod ids;
+mod metadata;
 pub mod text_enum;
 pub mod time;
 
@@ -36,6 +39,8 @@ pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
 pub use ids::*;
+pub(crate) use metadata::is_default;
+pub use metadata::{Labels, Version};
 pub use mount::*;
 pub use network::*;
 pub use node::*;
@@ -48,33 +53,3 @@ pub use task_spec::*;
 pub use text_enum::InvalidWord;
 pub use time::{Nanos, Timestamp};
 pub use tunnel::TunnelEnd;
-
-use std::collections::BTreeMap;
-
-/// Labels of an object or a container; ordered so that equal sets have equal bytes.
-pub type Labels = BTreeMap<String, String>;
-
-/// The version of a stored object: the Raft log index of its last change.
-///
-/// A write names the version it read; a different stored one is a conflict ("update out of sequence").
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
-pub struct Version {
-    /// Raft log index; zero means "never stored".
-    #[serde(rename = "Index", default, skip_serializing_if = "is_default")]
-    pub index: u64,
-}
-
-/// Name and labels, flattened into every spec.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Annotations {
-    /// The user's name for the object; empty where the kind allows it.
-    #[serde(rename = "Name", default, skip_serializing_if = "String::is_empty")]
-    pub name: String,
-    /// User labels; always written, never null.
-    #[serde(rename = "Labels", default)]
-    pub labels: Labels,
-}
-
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}

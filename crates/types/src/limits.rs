@@ -1,36 +1,35 @@
-//! How large a change may be on its way: from a node or a client into a batch, a log entry, a message to the other managers and a
-//! snapshot.
+//! Limits the size of a change at each step: request, batch, log entry, Raft message and snapshot.
 //!
-//! What one step takes, the next one must take as well: an entry that is stored and cannot be sent leaves the cluster without a
-//! leader. So each limit is smaller than the next one, by more than what the next step wraps around the change.
+//! Each step must accept everything that the previous step accepts, because an entry that is stored but cannot be sent leaves the cluster
+//! without a leader. Each limit is therefore smaller than the next by more than the overhead of the next step.
+//!
+//! A manager rejects a larger batch before it proposes it. The planner loop and the dispatcher then propose the batch in parts.
 
-/// Bytes of a text in a task's status. Engines and registries put whole documents into their errors, and every manager keeps every
-/// status. Longer texts are cut.
+/// Longer texts in a task status are truncated. Engines and registries put whole documents into their errors, and every manager stores
+/// every status.
 pub const STATUS_TEXT_BYTES_MAX: usize = 4 << 10;
-/// Bytes of one message of a node to a manager, in its session or as the body of a request. The statuses of some thousand tasks.
+/// Limits a session message or request body that a node sends to a manager. It fits the statuses of a few thousand tasks.
 pub const NODE_MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// Bytes of the body of an API request.
+/// Limits the body of an API request.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// Bytes of a batch of an operator. An update of a service stores the new spec, the template made from it and the previous spec.
+/// Limits an operator's batch. A service update stores the new spec, its template and the previous spec.
 pub const OPERATOR_BATCH_BYTES_MAX: usize = 16 << 20;
-/// Bytes of any other batch. The planner writes objects of operators again, with notes of its own in them.
+/// Limits all other batches. The planner rewrites an operator's objects and adds its own fields.
 pub const BATCH_BYTES_MAX: usize = 24 << 20;
-/// Bytes of one log entry. Earlier versions stored entries of this size.
+/// Limits a log entry. Earlier versions stored entries of this size.
 pub const ENTRY_BYTES_MAX: usize = 64 << 20;
-/// Bytes of one Raft message. It carries one entry of any size, or several small ones.
+/// A Raft message carries one entry of any size, or several small ones.
 pub const RAFT_MESSAGE_BYTES_MAX: usize = 80 << 20;
-/// Bytes of one object in a snapshot.
 pub const SNAPSHOT_OBJECT_BYTES_MAX: usize = 96 << 20;
 
-/// Stands for what was cut out of a text.
-const CUT: &str = " … ";
+const ELLIPSIS: &str = " … ";
 
-/// Cuts a text to [`STATUS_TEXT_BYTES_MAX`]. The middle goes: an error names its subject first and its cause last.
+/// Truncates a text to [`STATUS_TEXT_BYTES_MAX`]. Removes the middle, because an error names its subject first and its cause last.
 pub fn cut_status_text(text: &mut String) {
     if text.len() <= STATUS_TEXT_BYTES_MAX {
         return;
     }
-    let kept = (STATUS_TEXT_BYTES_MAX - CUT.len()) / 2;
+    let kept = (STATUS_TEXT_BYTES_MAX - ELLIPSIS.len()) / 2;
     let (mut from, mut to) = (kept, text.len() - kept);
     while !text.is_char_boundary(from) {
         from -= 1;
@@ -38,7 +37,7 @@ pub fn cut_status_text(text: &mut String) {
     while !text.is_char_boundary(to) {
         to += 1;
     }
-    text.replace_range(from..to, CUT);
+    text.replace_range(from..to, ELLIPSIS);
     text.shrink_to_fit();
 }
 
@@ -57,11 +56,11 @@ mod tests {
         assert_eq!(text, cut);
     }
 
-    /// More than what any step adds to a change: log ids, votes, field names.
-    const WRAPPING_BYTES: usize = 64 << 10;
+    /// Exceeds the overhead of any step: log ids, votes and field names.
+    const OVERHEAD_BYTES: usize = 64 << 10;
 
     #[test]
-    fn every_limit_leaves_room_for_the_one_before() {
+    fn every_limit_exceeds_the_previous_one_by_the_overhead() {
         let in_order = [
             STATUS_TEXT_BYTES_MAX,
             NODE_MESSAGE_BYTES_MAX,
@@ -73,7 +72,7 @@ mod tests {
             SNAPSHOT_OBJECT_BYTES_MAX,
         ];
         for pair in in_order.windows(2) {
-            assert!(pair[0] + WRAPPING_BYTES <= pair[1], "{pair:?}");
+            assert!(pair[0] + OVERHEAD_BYTES <= pair[1], "{pair:?}");
         }
     }
 }

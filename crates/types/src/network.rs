@@ -1,27 +1,24 @@
-//! Cluster networks: the engine's JSON of `/networks`, and the form in which tasks name them.
+//! Defines cluster networks in both API forms: that of `/networks`, and that of a task's attachments.
 
 use crate::{Labels, NetworkId, Timestamp, Version, is_default};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Option of a network that asks for sealed traffic between hosts; present without regard to its value.
+/// The network option that encrypts traffic between hosts. Its value is ignored.
 pub const OPTION_ENCRYPTED: &str = "encrypted";
-/// Option of a network that sets the MTU of the underlay's packets, in bytes.
+/// The network option that sets the underlay MTU in bytes.
 pub const OPTION_MTU: &str = "com.docker.network.driver.mtu";
-/// Option of a network that fixes its VXLAN network identifiers: numbers with commas between.
+/// The network option that fixes the VNIs, as a comma-separated list.
 pub const OPTION_VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
-/// The largest VXLAN network identifier of a network. By the one above, hosts reach the ingress network on other nodes.
+/// The largest VNI of a network. The next one is reserved: hosts use it to reach the ingress network on other nodes.
 pub const VXLAN_ID_MAX: u32 = (1 << 24) - 2;
-/// Option of the ingress network: with `false` tasks see the address of the node that a client came in by, as with Docker, and not
-/// the client's.
+/// An option of the ingress network. With `false`, tasks see the address of the entry node instead of the client's, as in Docker.
 pub const OPTION_KEEP_CLIENT: &str = "preserve-client-ip";
-/// Networks that every engine has by itself, and that a task can be on without any of the cluster.
+/// The networks that every engine has. A task can use them without a cluster network.
 pub const ENGINE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
-/// Label of networks that the engine has by itself; refused on others.
+/// Marks the engine's predefined networks. Other networks may not have this label.
 pub const LABEL_PREDEFINED: &str = "com.docker.swarm.predefined";
-/// The one driver of cluster networks.
 pub const DRIVER_OVERLAY: &str = "overlay";
-/// Scope of cluster networks.
 pub const SCOPE_SWARM: &str = "swarm";
 
 /// A network as `GET /networks/{id}` shows it.
@@ -30,77 +27,63 @@ pub const SCOPE_SWARM: &str = "swarm";
 pub struct Network {
     /// Unique among cluster networks, ignoring case.
     pub name: String,
-    /// A [`NetworkId`] for cluster networks, 64 hexadecimal digits for those of one host.
+    /// A [`NetworkId`] for cluster networks, or 64 hexadecimal digits for local networks.
     pub id: String,
-    /// When it was made.
     pub created: Timestamp,
     /// `swarm`, `local` or `global`.
     pub scope: String,
-    /// Such as `overlay`.
     pub driver: String,
-    /// Whether it has IPv4 subnets.
     #[serde(rename = "EnableIPv4")]
     pub enable_ipv4: bool,
-    /// Whether it has IPv6 subnets.
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: bool,
-    /// Its subnets.
     #[serde(rename = "IPAM")]
     pub ipam: Ipam,
-    /// Without a way out of the cluster.
+    /// The network has no route out of the cluster.
     pub internal: bool,
-    /// Containers that are no tasks may attach.
+    /// Standalone containers may attach.
     pub attachable: bool,
-    /// It carries the routing mesh.
+    /// The network carries the routing mesh.
     pub ingress: bool,
     /// Always empty for cluster networks.
     pub config_from: ConfigSource,
     /// Always false for cluster networks.
     pub config_only: bool,
-    /// Containers of this host on it, by id; null for cluster networks.
+    /// The local containers on the network, by id. Null for cluster networks.
     pub containers: Option<BTreeMap<String, serde_json::Value>>,
-    /// Options of the driver.
     #[serde(deserialize_with = "null_is_empty")]
     pub options: BTreeMap<String, String>,
-    /// Its labels.
     #[serde(deserialize_with = "null_is_empty")]
     pub labels: Labels,
 }
 
-/// A network to take the configuration from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConfigSource {
-    /// Its name.
     pub network: String,
 }
 
-/// Subnets and who gives out their addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Ipam {
-    /// `default`.
     pub driver: String,
-    /// Options of that driver.
     pub options: Option<BTreeMap<String, String>>,
-    /// The subnets.
     pub config: Vec<IpamConfig>,
 }
 
-/// One subnet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpamConfig {
-    /// In CIDR form; empty is chosen.
+    /// In CIDR form.
     #[serde(rename = "Subnet", skip_serializing_if = "String::is_empty")]
     pub subnet: String,
-    /// The part of the subnet that tasks get addresses from, in CIDR form; empty is all of it.
+    /// The allocation range in CIDR form. Empty means the whole subnet.
     #[serde(rename = "IPRange", skip_serializing_if = "String::is_empty")]
     pub ip_range: String,
-    /// Address of the gateway; empty is the first of the subnet.
+    /// Empty means the first host address of the subnet.
     #[serde(rename = "Gateway", skip_serializing_if = "String::is_empty")]
     pub gateway: String,
-    /// Addresses that are never given out, by the name of who has them.
+    /// Reserved addresses by name. They are never allocated.
     #[serde(rename = "AuxiliaryAddresses", skip_serializing_if = "BTreeMap::is_empty")]
     pub auxiliary_addresses: BTreeMap<String, String>,
 }
@@ -109,14 +92,13 @@ pub struct IpamConfig {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkCreate {
-    /// Its name.
     pub name: String,
-    /// An old question; names are always unique.
+    /// Obsolete: names are always unique.
     #[serde(skip_serializing_if = "is_default")]
     pub check_duplicate: bool,
     /// Empty is `bridge`.
     pub driver: String,
-    /// Empty follows the driver.
+    /// Empty means the driver's default scope.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub scope: String,
     /// `None` is true.
@@ -125,35 +107,28 @@ pub struct NetworkCreate {
     /// `None` is false.
     #[serde(rename = "EnableIPv6", skip_serializing_if = "Option::is_none")]
     pub enable_ipv6: Option<bool>,
-    /// Its subnets; `None` lets the cluster choose.
+    /// With `None`, the allocator chooses the subnets.
     #[serde(rename = "IPAM", skip_serializing_if = "Option::is_none")]
     pub ipam: Option<Ipam>,
-    /// Without a way out of the cluster.
     pub internal: bool,
-    /// Containers that are no tasks may attach.
     pub attachable: bool,
-    /// It carries the routing mesh.
     pub ingress: bool,
-    /// Only for networks of one host.
+    /// Only for local networks.
     pub config_only: bool,
-    /// Only for networks of one host.
+    /// Only for local networks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_from: Option<ConfigSource>,
-    /// Options of the driver.
     #[serde(deserialize_with = "null_is_empty")]
     pub options: BTreeMap<String, String>,
-    /// Its labels.
     #[serde(deserialize_with = "null_is_empty")]
     pub labels: Labels,
 }
 
-/// Answer to `POST /networks/create`.
+/// Response of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkCreated {
-    /// The new network's id.
     pub id: String,
-    /// For people; usually empty.
     pub warning: String,
 }
 
@@ -161,92 +136,69 @@ pub struct NetworkCreated {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AttachedNetwork {
-    /// Its id.
     #[serde(rename = "ID")]
     pub id: NetworkId,
-    /// Log index of the last change.
     pub version: Version,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// What was asked for.
     pub spec: NetworkSpec,
-    /// What the driver was given.
     pub driver_state: NetworkDriver,
-    /// Its subnets.
     #[serde(rename = "IPAMOptions")]
     pub ipam_options: IpamOptions,
 }
 
-/// What was asked for, in the cluster's own form.
+/// The requested configuration of a network, in the form that the cluster stores.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkSpec {
-    /// Its name.
     pub name: String,
-    /// Its labels.
     pub labels: Labels,
-    /// The driver and its options.
     pub driver_configuration: NetworkDriver,
-    /// Whether it has IPv6 subnets.
     #[serde(rename = "IPv6Enabled", skip_serializing_if = "is_default")]
     pub ipv6_enabled: bool,
-    /// Without a way out of the cluster.
     #[serde(skip_serializing_if = "is_default")]
     pub internal: bool,
-    /// Containers that are no tasks may attach.
     #[serde(skip_serializing_if = "is_default")]
     pub attachable: bool,
-    /// It carries the routing mesh.
     #[serde(skip_serializing_if = "is_default")]
     pub ingress: bool,
-    /// Subnets as asked for.
     #[serde(rename = "IPAMOptions")]
     pub ipam_options: IpamOptions,
-    /// `swarm`.
     pub scope: String,
 }
 
-/// A driver and its options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkDriver {
-    /// `overlay`.
     pub name: String,
-    /// Its options.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
 }
 
-/// Subnets in the cluster's own form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct IpamOptions {
-    /// `default`.
     pub driver: NetworkDriver,
-    /// The subnets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub configs: Vec<IpamConfig>,
 }
 
-/// One subnet of a cluster network, read.
+/// A parsed subnet of a cluster network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subnet {
     /// The addresses of the network; host bits are zero.
     pub subnet: ipnet::IpNet,
-    /// The address that stands for the way out and answers names, the same on every node.
+    /// The address of the router and DNS server. It is the same on every node.
     pub gateway: std::net::IpAddr,
-    /// The part that addresses are given from; `None` is all of it.
+    /// The allocation range. `None` means the whole subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub range: Option<ipnet::IpNet>,
-    /// Never given out, by the name of who has them.
+    /// Reserved addresses by name. They are never allocated.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reserved: BTreeMap<String, std::net::IpAddr>,
 }
 
 impl Subnet {
-    /// As the API shows it.
     #[must_use]
     pub fn to_api(&self) -> IpamConfig {
         IpamConfig {

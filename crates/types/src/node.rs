@@ -1,56 +1,48 @@
-//! Nodes: what the operator wants of a host, what the host says of itself, and what the cluster thinks of it.
+//! Defines nodes: the operator's spec, the agent's description of its host, and the status that managers observe.
 
 use crate::{Labels, NodeId, Timestamp, Version, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
 text_enum! {
-    /// What a node is in the cluster.
     #[derive(Default)]
     Role as "Role" {
-        /// Runs tasks.
         #[default] Worker = "worker",
-        /// Also keeps the cluster state.
         Manager = "manager",
     }
 }
 
 text_enum! {
-    /// The operator's wish for tasks on a node.
     #[derive(Default)]
     Availability as "Availability" {
-        /// Takes new tasks.
         #[default] Active = "active",
-        /// Takes no new tasks, keeps what it has.
+        /// The node keeps its tasks and gets no new ones.
         Pause = "pause",
-        /// Takes no tasks; what it has moves away.
+        /// The node's tasks move to other nodes.
         Drain = "drain",
     }
 }
 
 text_enum! {
-    /// Whether the cluster hears from the node.
+    /// The state of the node's session.
     #[derive(Default)]
     NodeState as "NodeState" {
-        /// Not known yet, as after its creation.
+        /// The state of a new node.
         #[default] Unknown = "unknown",
-        /// Unheard of for longer than its grace.
+        /// The node has had no session for longer than its grace period.
         Down = "down",
-        /// In a session.
+        /// The node has a session.
         Ready = "ready",
-        /// Its session ended; it is looking for a manager.
+        /// The session ended, and the agent is reconnecting.
         Disconnected = "disconnected",
     }
 }
 
 text_enum! {
-    /// Whether a manager answers its peers.
+    /// Whether a manager responds to its Raft peers.
     #[derive(Default)]
     Reachability as "Reachability" {
-        /// Not known.
         #[default] Unknown = "unknown",
-        /// Does not answer.
         Unreachable = "unreachable",
-        /// Answers.
         Reachable = "reachable",
     }
 }
@@ -59,21 +51,15 @@ text_enum! {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Node {
-    /// CN of its certificate.
+    /// The CN of the node's certificate.
     #[serde(rename = "ID")]
     pub id: NodeId,
-    /// Log index of the last change.
     pub version: Version,
-    /// When it joined.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// What the operator wants.
     pub spec: NodeSpec,
-    /// What the host says of itself.
     #[serde(default)]
     pub description: NodeDescription,
-    /// What the cluster thinks of it.
     #[serde(default)]
     pub status: NodeStatus,
     /// Only for managers.
@@ -81,7 +67,6 @@ pub struct Node {
     pub manager_status: Option<ManagerStatus>,
 }
 
-/// What the operator wants of a node. `role` is the desired role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeSpec {
@@ -94,25 +79,20 @@ pub struct NodeSpec {
     /// Desired role.
     #[serde(default)]
     pub role: Role,
-    /// Wish for tasks.
     #[serde(default)]
     pub availability: Availability,
 }
 
-/// What a host says of itself.
+/// The properties of a host, as its agent reports them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeDescription {
-    /// Its name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hostname: String,
-    /// What images it runs.
     pub platform: Platform,
-    /// What it can give to tasks in all.
+    /// The total resources available to tasks.
     pub resources: Resources,
-    /// Its Docker Engine.
     pub engine: EngineDescription,
-    /// Which CA signed its certificate.
     #[serde(rename = "TLSInfo")]
     pub tls_info: TlsInfo,
 }
@@ -134,7 +114,7 @@ impl NodeDescription {
     }
 }
 
-/// Operating system and architecture in the engine's words (`linux`, `x86_64`).
+/// An operating system and architecture, as the engine names them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
@@ -153,70 +133,57 @@ pub struct Resources {
     /// CPU in billionths of a core.
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
     pub nano_cpus: i64,
-    /// Memory in bytes.
     #[serde(skip_serializing_if = "is_default")]
     pub memory_bytes: i64,
-    /// Counted or named resources such as GPUs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
 }
 
-/// One generic resource: a count, or one named piece.
+/// A user-defined resource such as a GPU: either a count or one named unit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GenericResource {
-    /// A named piece.
     #[serde(rename = "NamedResourceSpec")]
     Named {
-        /// Kind, such as `GPU`.
         #[serde(rename = "Kind", default)]
         kind: String,
-        /// Name of the piece.
         #[serde(rename = "Value", default)]
         value: String,
     },
-    /// A count.
     #[serde(rename = "DiscreteResourceSpec")]
     Discrete {
-        /// Kind, such as `SSD`.
         #[serde(rename = "Kind", default)]
         kind: String,
-        /// How many.
         #[serde(rename = "Value", default)]
         value: i64,
     },
 }
 
-/// The Docker Engine of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EngineDescription {
-    /// Its version.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub engine_version: String,
     /// Engine labels (`engine.labels.K` in constraints).
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
-    /// Volume, network, log and authorization drivers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub plugins: Vec<PluginDescription>,
-    /// The engine does not respond, and its containers run on (`live-restore`). The node gets no new tasks. Docker has no such field.
+    /// The engine does not respond, but its containers keep running (`live-restore`). The node gets no new tasks. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unresponsive: bool,
 }
 
-/// A driver that the engine has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PluginDescription {
     /// `Volume`, `Network`, `Log` or `Authorization`.
     #[serde(rename = "Type", skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// Name of the driver.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
 }
 
-/// Which CA a certificate comes from.
+/// The trusted root and the issuer of a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TlsInfo {
@@ -231,29 +198,23 @@ pub struct TlsInfo {
     pub cert_issuer_public_key: String,
 }
 
-/// What the cluster thinks of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeStatus {
-    /// Heard of or not.
     pub state: NodeState,
-    /// Why, for people.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Its address as the managers see it, without a port.
+    /// The node's address as the managers see it, without a port.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub addr: String,
 }
 
-/// How a manager stands in Raft.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ManagerStatus {
-    /// Whether it leads.
     #[serde(skip_serializing_if = "is_default")]
     pub leader: bool,
-    /// Whether it answers its peers.
     pub reachability: Reachability,
-    /// `host:port` of its port 2377.
+    /// The `host:port` of the manager's cluster port (2377).
     pub addr: String,
 }

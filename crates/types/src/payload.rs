@@ -1,4 +1,4 @@
-//! Secrets and configs: named bytes that containers get as files. They differ only in who may see them.
+//! Defines secrets and configs: named data that containers get as files. They differ only in that the API hides a secret's data.
 
 use crate::{ConfigId, Driver, Labels, SecretId, Timestamp, Version};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -10,13 +10,11 @@ use std::fmt;
 pub struct Payload(Vec<u8>);
 
 impl Payload {
-    /// The bytes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -56,7 +54,7 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// Where a text ceases to be base64.
+/// Returns the offset of the first invalid byte.
 fn offset(error: &base64::DecodeError) -> usize {
     match error {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLength(at) => *at,
@@ -65,19 +63,18 @@ fn offset(error: &base64::DecodeError) -> usize {
     }
 }
 
-/// What a secret or config is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PayloadSpec {
     /// Unique among its kind, ignoring case.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// User labels; all that can be changed later.
+    /// The only field that an update may change.
     pub labels: Labels,
-    /// The bytes. The API never returns those of a secret.
+    /// The API never returns the data of a secret.
     #[serde(skip_serializing_if = "Payload::is_empty")]
     pub data: Payload,
-    /// Where a secret's bytes come from, if not from `data`; unknown to configs.
+    /// An external source of a secret's data. Configs have no driver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver: Option<Driver>,
     /// The engine that expands `data` for each task: `golang`.
@@ -85,27 +82,20 @@ pub struct PayloadSpec {
     pub templating: Option<Driver>,
 }
 
-/// A stored secret or config, as the API shows it but for the bytes of secrets.
+/// A stored secret or config.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PayloadObject<Id> {
-    /// Its id.
     #[serde(rename = "ID")]
     pub id: Id,
-    /// Log index of the last change.
     pub version: Version,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// What it is.
     pub spec: PayloadSpec,
 }
 
-/// A secret.
 pub type Secret = PayloadObject<SecretId>;
 
-/// A config.
 pub type Config = PayloadObject<ConfigId>;
 
 #[cfg(test)]
@@ -113,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_base64_outside_and_plain_inside() {
+    fn data_is_base64_in_json_and_binary_in_message_pack() {
         let spec = PayloadSpec { name: "a".into(), data: vec![0, 255, 10].into(), ..PayloadSpec::default() };
         let json = serde_json::to_string(&spec).expect("writes");
         assert_eq!(json, r#"{"Name":"a","Labels":{},"Data":"AP8K"}"#);

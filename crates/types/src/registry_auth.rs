@@ -1,4 +1,4 @@
-//! Credentials for a registry, as clients send them along with a service.
+//! Holds the registry credentials that clients send with a service.
 
 use base64::{
     Engine as _, alphabet,
@@ -11,11 +11,11 @@ use std::fmt;
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::URL_SAFE, GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent));
 
-/// Fields that hold something secret.
+/// The header holds credentials if one of these fields is set.
 const SECRETS: [&str; 5] = ["username", "password", "auth", "identitytoken", "registrytoken"];
 
-/// The text of an `X-Registry-Auth` header that holds credentials. Kept as it came, since only the engine reads it. Never
-/// shown by `Debug`, and part of no object of the API.
+/// An `X-Registry-Auth` header with credentials. It is stored verbatim, because only the engine interprets it. Neither `Debug` nor the API
+/// shows it.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RegistryAuth(Box<str>);
@@ -26,10 +26,7 @@ pub struct RegistryAuth(Box<str>);
 pub struct InvalidRegistryAuth;
 
 impl RegistryAuth {
-    /// Reads a header. `None` if there are no credentials in it: some clients send an empty set without being asked to.
-    ///
-    /// # Errors
-    /// [`InvalidRegistryAuth`]
+    /// Parses a header. Returns `None` if it holds no credentials, because some clients always send an empty set.
     pub fn parse(header: &str) -> Result<Option<Self>, InvalidRegistryAuth> {
         if header.is_empty() {
             return Ok(None);
@@ -40,13 +37,11 @@ impl RegistryAuth {
         Ok(SECRETS.iter().any(is_given).then(|| Self(header.into())))
     }
 
-    /// The header of such a JSON object.
     #[must_use]
     pub fn of_json(json: &serde_json::Value) -> Self {
         Self(BASE64.encode(json.to_string()).into())
     }
 
-    /// The header's text.
     #[must_use]
     pub fn header(&self) -> &str {
         &self.0

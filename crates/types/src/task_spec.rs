@@ -1,4 +1,4 @@
-//! The task template of a service.
+//! Defines the task template of a service.
 
 use crate::{
     ContainerSpec, Driver, EndpointSpec, GenericResource, Labels, Nanos, Platform, Resources, ServiceId, SpecId, is_default,
@@ -7,52 +7,44 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What every task of a service is made from.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskSpec {
     /// The container; always present for the runtime `container`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_spec: Option<ContainerSpec>,
-    /// Kept only to be refused: tasks are containers.
+    /// Parsed only to be rejected: plugins are not supported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plugin_spec: Option<serde_json::Value>,
-    /// Kept only to be refused: attachments are not made through services.
+    /// Set on attachments. A service spec with this field is rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_attachment_spec: Option<serde_json::Value>,
-    /// Limits and reservations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// What happens when the container ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_policy: Option<RestartPolicy>,
-    /// Where tasks may run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// Networks to attach to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NetworkAttachmentConfig>,
-    /// Where the container's output goes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_driver: Option<Driver>,
-    /// Raised to replace all tasks though nothing else changed.
+    /// An increase replaces all tasks, even if nothing else changed.
     pub force_update: u64,
-    /// `container` (or empty); anything else is refused.
+    /// A service must use `container` or leave it empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub runtime: String,
 }
 
-/// Limits are enforced by the engine; reservations are what the scheduler counts.
+/// The engine enforces the limits. The scheduler counts the reservations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ResourceRequirements {
-    /// Upper bounds for the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
-    /// Set aside on the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reservations: Option<Resources>,
-    /// Swap in bytes besides the memory limit; -1 is unlimited.
+    /// Swap in addition to the memory limit; -1 is unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap_bytes: Option<i64>,
     /// 0 to 100; -1 or absent inherits.
@@ -67,35 +59,27 @@ pub struct Limits {
     /// CPU in billionths of a core.
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
     pub nano_cpus: i64,
-    /// Memory in bytes.
     #[serde(skip_serializing_if = "is_default")]
     pub memory_bytes: i64,
-    /// Processes.
     #[serde(skip_serializing_if = "is_default")]
     pub pids: i64,
-    /// Kept only to be refused: a limit on generic resources has no meaning.
+    /// Parsed only to be rejected: generic resources cannot be limited.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
 }
 
 text_enum! {
-    /// After which ends a task is replaced.
     #[derive(Default)]
     RestartCondition as "RestartCondition" {
-        /// Never.
         None = "none",
-        /// After a failure.
         OnFailure = "on-failure",
-        /// Always.
         #[default] Any = "any",
     }
 }
 
-/// What happens when a task's container ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RestartPolicy {
-    /// After which ends.
     pub condition: RestartCondition,
     /// Wait before the replacement starts; `None` is 5 s.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,39 +87,34 @@ pub struct RestartPolicy {
     /// Replacements per slot; `None` or zero is unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u64>,
-    /// Time over which attempts are counted; `None` or zero is for ever.
+    /// The period over which attempts are counted; `None` or zero is unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<Nanos>,
 }
 
-/// Where tasks may run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Placement {
     /// `key==value` or `key!=value`; all must hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<String>,
-    /// How to spread.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub preferences: Vec<PlacementPreference>,
-    /// Tasks of the service on one node at most; zero is unlimited.
+    /// The maximum number of the service's tasks per node; zero is unlimited.
     #[serde(skip_serializing_if = "is_default")]
     pub max_replicas: u64,
-    /// Platforms the image exists for; empty is any.
+    /// The platforms that the image supports; empty is any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<Platform>,
 }
 
-/// One level of spreading.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PlacementPreference {
-    /// Spread over the values of a label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<SpreadOver>,
 }
 
-/// The label to spread over.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SpreadOver {
@@ -143,34 +122,30 @@ pub struct SpreadOver {
     pub spread_descriptor: String,
 }
 
-/// A network that tasks attach to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkAttachmentConfig {
     /// Network name or id.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub target: String,
-    /// Further names of the service there.
+    /// Additional DNS names of the service on this network.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Options for the driver.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub driver_opts: BTreeMap<String, String>,
 }
 
-/// One task template, shared by many tasks: stored, logged and sent once, named by its id everywhere else.
+/// A task template that many tasks share. It is stored and sent once, and tasks refer to it by id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SharedSpec {
-    /// What tasks name it by.
     pub id: SpecId,
-    /// Its service; `None` for attachments.
+    /// `None` for attachments.
     pub service_id: Option<ServiceId>,
-    /// Name of the service when the template was made: part of container names.
+    /// The service's name when the template was created. Container names include it.
     pub service_name: String,
-    /// Labels of the service then; templates may use them.
+    /// The service's labels when the template was created. Go templates may use them.
     pub service_labels: Labels,
-    /// The template.
     pub template: TaskSpec,
-    /// Ports, of which the host-mode ones matter to an agent.
+    /// An agent needs the host-mode ports of this spec.
     pub endpoint: Option<EndpointSpec>,
 }

@@ -1,12 +1,12 @@
-//! Enums that the API writes as lower-case words. Reading ignores case, as Docker does; an empty word is the default.
+//! Generates enums that the API writes as lower-case strings. Parsing ignores case, as in Docker. An empty string deserializes as the
+//! default.
 
-/// A word that none of the enum's values has. The text is Docker's, so it can be shown as it is.
+/// A string that matches no variant. The message is Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.text())]
 pub struct InvalidWord {
-    /// The enum's name in Docker's messages, such as `Role`, or what they say before the word: `unrecognized …`.
+    /// The enum's name in Docker's message, such as `Role`, or a whole prefix that starts with `unrecognized`.
     pub kind: &'static str,
-    /// What was given.
     pub word: String,
 }
 
@@ -26,7 +26,6 @@ macro_rules! text_enum {
         impl $name {
             /// Every value, in order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
-            /// The word the API uses.
             #[must_use]
             pub fn as_str(self) -> &'static str { match self { $(Self::$variant => $word),+ } }
         }

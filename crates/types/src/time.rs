@@ -1,12 +1,12 @@
-//! Points in time and spans, as the API writes them.
+//! Defines timestamps and durations in their API form.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::{fmt, time::Duration};
 
-/// A span in nanoseconds: how Docker's JSON writes durations. May be negative on the wire; validation refuses that.
+/// A duration in nanoseconds, as in Docker's JSON. A client may send a negative value, which validation rejects.
 pub type Nanos = i64;
 
-/// How Go writes "no time"; what an unset [`Timestamp`] reads and prints as.
+/// Go's zero time, the text form of an unset [`Timestamp`].
 const GO_ZERO: &str = "0001-01-01T00:00:00Z";
 
 /// A point in time: nanoseconds since the Unix epoch, UTC. Zero stands for "not set" and prints as Go's zero time.
@@ -16,47 +16,41 @@ const GO_ZERO: &str = "0001-01-01T00:00:00Z";
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// From nanoseconds since the Unix epoch.
     #[must_use]
     pub const fn from_nanos(nanos: i64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the Unix epoch.
     #[must_use]
     pub const fn as_nanos(self) -> i64 {
         self.0
     }
 
-    /// From the system clock's reading; the caller owns the clock.
     #[must_use]
     pub fn from_system(time: std::time::SystemTime) -> Self {
         let since = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Self(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
     }
 
-    /// Whether it stands for "never".
+    /// Whether the timestamp is unset.
     #[must_use]
     pub const fn is_zero(&self) -> bool {
         self.0 == 0
     }
 
-    /// This long after.
+    /// Adds a duration, saturating.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    /// The span from `earlier` to here; zero if `earlier` is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
-    /// Reads RFC 3339.
-    ///
-    /// # Errors
-    /// The parser's message on any other text.
+    /// Parses RFC 3339.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text == GO_ZERO || text.is_empty() {
             return Ok(Self(0));

@@ -1,12 +1,11 @@
-//! The sealed way between nodes, which packets of encrypted networks take.
+//! Defines a node's WireGuard endpoint, which carries the traffic of encrypted networks.
 
 use serde::{Deserialize, Serialize};
 
-/// One node's end of the tunnels of encrypted networks: WireGuard's, as whom and where it takes packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TunnelEnd {
-    /// Its public key, of Curve25519. The private one never leaves the node.
+    /// The Curve25519 public key. The private key never leaves the node.
     pub public_key: [u8; 32],
-    /// UDP port, on the address at which the node takes the packets of other networks.
+    /// The UDP port on the node's data path address.
     pub port: u16,
 }

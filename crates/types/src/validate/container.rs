@@ -1,19 +1,16 @@
-//! The container part of a task template.
+//! Validates the container part of a task template.
 
 use super::{ImageReference, InvalidSpec, MalformedSpec};
 use crate::{ContainerSpec, HealthConfig, Mount, MountType, Privileges};
 use std::collections::BTreeSet;
 
-/// Spans of a health check that are set are no shorter; in nanoseconds.
-const HEALTH_SPAN_MIN: i64 = 1_000_000;
+/// The minimum of every non-zero health check duration, in nanoseconds.
+const HEALTH_DURATION_MIN: i64 = 1_000_000;
 
-/// How binds may propagate mounts. Empty is the engine's default.
+/// The empty string means the engine's default.
 const PROPAGATIONS: &[&str] = &["", "rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
-/// Checks the words of a container spec that have no type of their own.
-///
-/// # Errors
-/// [`MalformedSpec`] names the first word that does not exist.
+/// Checks mount types, propagation modes and security modes.
 pub fn check_container_form(container: &ContainerSpec) -> Result<(), MalformedSpec> {
     for mount in &container.mounts {
         if mount.kind == MountType::Image {
@@ -43,10 +40,7 @@ fn check_privileges(privileges: &Privileges) -> Result<(), MalformedSpec> {
     }
 }
 
-/// Checks image, mounts, health check and stop time. Templates have been expanded.
-///
-/// # Errors
-/// [`InvalidSpec`] names the first fault.
+/// Checks the image, mounts, health check and stop grace period. The caller has expanded the Go templates.
 pub fn check_container(container: &ContainerSpec) -> Result<(), InvalidSpec> {
     check_image(&container.image)?;
     check_mounts(&container.mounts)?;
@@ -80,8 +74,8 @@ fn check_health(health: &HealthConfig) -> Result<(), InvalidSpec> {
         ("StartInterval", health.start_interval),
     ];
     for (name, span) in spans {
-        if span != 0 && span < HEALTH_SPAN_MIN {
-            return Err(InvalidSpec::HealthSpan(name));
+        if span != 0 && span < HEALTH_DURATION_MIN {
+            return Err(InvalidSpec::HealthDuration(name));
         }
     }
     if health.retries < 0 { Err(InvalidSpec::HealthRetries) } else { Ok(()) }

@@ -1,41 +1,21 @@
-//! Published ports: of one service, and against those of others.
+//! Validates the published ports of a service, and rejects those that another service has taken.
 
-use super::{InvalidSpec, published_as};
+use super::{InvalidSpec, PortInUse};
 use crate::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode, ServiceId};
 use std::collections::BTreeSet;
 
-/// The highest port number.
 const PORT_MAX: u32 = 65_535;
-
-/// Another service has a published port.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("port '{port}' is already in use by service '{name}' ({id}) as {}", published_as(*.mode))]
-pub struct PortInUse {
-    /// The port.
-    pub port: u32,
-    /// How the other service publishes it.
-    pub mode: PublishMode,
-    /// Name of the other service.
-    pub name: String,
-    /// Id of the other service.
-    pub id: ServiceId,
-}
 
 /// A service and the ports it publishes.
 #[derive(Debug, Clone, Copy)]
 pub struct PortHolder<'a> {
-    /// Its id.
     pub id: ServiceId,
-    /// Its name.
     pub name: &'a str,
-    /// Ports of its spec and of its endpoint, in any order.
+    /// The ports of the spec and those of the endpoint.
     pub ports: [&'a [PortConfig]; 2],
 }
 
-/// Checks one service's ports among themselves.
-///
-/// # Errors
-/// [`InvalidSpec`]
+/// Checks the ports of one service for invalid numbers, duplicates and an incompatible mode.
 pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<(), InvalidSpec> {
     let mut published = BTreeSet::new();
     for port in &endpoint.ports {
@@ -45,7 +25,7 @@ pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<(), InvalidSpec> {
         if !(1..=PORT_MAX).contains(&port.target_port) {
             return Err(InvalidSpec::Port { which: "target", port: port.target_port });
         }
-        // Without a number one is chosen that is free.
+        // A dynamic port cannot be a duplicate.
         if port.published_port == 0 {
             continue;
         }
@@ -59,16 +39,13 @@ pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<(), InvalidSpec> {
     Ok(())
 }
 
-/// Checks that no other service has a port in a way that excludes this use of it. Two services may publish one port in host
-/// mode: they never share a node.
-///
-/// # Errors
-/// [`PortInUse`] names the first service in the way.
-pub fn check_ports_free<'a>(wanted: &[PortConfig], others: impl Iterator<Item = PortHolder<'a>>) -> Result<(), PortInUse> {
+/// Checks that no other service holds a conflicting port. Two services may publish the same host-mode port, because the scheduler keeps
+/// them on different nodes.
+pub fn check_ports_free<'a>(requested: &[PortConfig], others: impl Iterator<Item = PortHolder<'a>>) -> Result<(), PortInUse> {
     let numbered = |mode| move |p: &&PortConfig| p.published_port != 0 && p.publish_mode == mode;
     let key = |p: &PortConfig| (p.published_port, p.protocol);
-    let ingress: BTreeSet<(u32, PortProtocol)> = wanted.iter().filter(numbered(PublishMode::Ingress)).map(key).collect();
-    let host: BTreeSet<(u32, PortProtocol)> = wanted.iter().filter(numbered(PublishMode::Host)).map(key).collect();
+    let ingress: BTreeSet<(u32, PortProtocol)> = requested.iter().filter(numbered(PublishMode::Ingress)).map(key).collect();
+    let host: BTreeSet<(u32, PortProtocol)> = requested.iter().filter(numbered(PublishMode::Host)).map(key).collect();
     if ingress.is_empty() && host.is_empty() {
         return Ok(());
     }
@@ -114,10 +91,10 @@ mod tests {
     fn only_host_ports_may_be_shared_between_services() {
         use {PortProtocol::*, PublishMode::*};
         let id = ServiceId::from_random([0; 16]);
-        let clash = |wanted: PortConfig, held: PortConfig| {
+        let clash = |requested: PortConfig, held: PortConfig| {
             let held = [held];
             let other = PortHolder { id, name: "web", ports: [&held, &[]] };
-            check_ports_free(&[wanted], std::iter::once(other)).err().map(|e| e.to_string())
+            check_ports_free(&[requested], std::iter::once(other)).err().map(|e| e.to_string())
         };
         let zeros = "0".repeat(25);
         assert_eq!(clash(port(80, Tcp, Host), port(80, Tcp, Host)), None);

@@ -1,16 +1,12 @@
-//! Services on the networks that each engine has by itself.
+//! Validates a service's use of the engine networks `bridge`, `host` and `none`.
 
 use super::InvalidSpec;
 use crate::{ENGINE_NETWORKS, PublishMode, ServiceSpec};
 
-/// The one of the engine's networks that other networks can stand beside.
+/// The only engine network that a task can combine with other networks.
 const BRIDGE: &str = "bridge";
 
-/// Checks that the engine can put containers where the service wants them. Docker stores such a service, and each of its
-/// tasks is rejected.
-///
-/// # Errors
-/// [`InvalidSpec`]
+/// Rejects network settings that the engine cannot apply. Docker stores such a service and then rejects each of its tasks.
 pub fn check_engine_networks(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
     let networks = &spec.task_template.networks;
     let mut own = networks.iter().filter(|n| ENGINE_NETWORKS.contains(&n.target.as_str()));
@@ -19,8 +15,8 @@ pub fn check_engine_networks(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
     }
     let publishes = spec.endpoint_spec.iter().flat_map(|e| &e.ports).any(|p| p.publish_mode == PublishMode::Ingress);
     match own.find(|n| n.target != BRIDGE) {
-        Some(alone) if networks.len() > 1 => Err(InvalidSpec::EngineNetworkBeside(alone.target.clone())),
-        Some(alone) if publishes => Err(InvalidSpec::EngineNetworkIngress(alone.target.clone())),
+        Some(exclusive) if networks.len() > 1 => Err(InvalidSpec::EngineNetworkCombined(exclusive.target.clone())),
+        Some(exclusive) if publishes => Err(InvalidSpec::EngineNetworkIngress(exclusive.target.clone())),
         _ => Ok(()),
     }
 }
@@ -31,7 +27,7 @@ mod tests {
     use crate::{EndpointSpec, NetworkAttachmentConfig, PortConfig};
 
     #[test]
-    fn only_the_bridge_has_others_beside_it() {
+    fn only_bridge_can_be_combined_with_other_networks() {
         let check = |names: &[&str], aliases: &[&str], mode| {
             let mut spec = ServiceSpec::default();
             let aliases: Vec<String> = aliases.iter().map(ToString::to_string).collect();
@@ -46,8 +42,8 @@ mod tests {
             assert_eq!(check(fine, &[], host), Ok(()), "{fine:?}");
         }
         assert_eq!(check(&["net"], &["a"], ingress), Ok(()));
-        assert_eq!(check(&["bridge", "host"], &[], host), Err(InvalidSpec::EngineNetworkBeside("host".into())));
-        assert_eq!(check(&["none", "net"], &[], host), Err(InvalidSpec::EngineNetworkBeside("none".into())));
+        assert_eq!(check(&["bridge", "host"], &[], host), Err(InvalidSpec::EngineNetworkCombined("host".into())));
+        assert_eq!(check(&["none", "net"], &[], host), Err(InvalidSpec::EngineNetworkCombined("none".into())));
         assert_eq!(check(&["host"], &[], ingress), Err(InvalidSpec::EngineNetworkIngress("host".into())));
         assert_eq!(check(&["bridge"], &["a"], host), Err(InvalidSpec::EngineNetworkAlias));
     }

@@ -1,4 +1,4 @@
-//! Go's way to print what error texts quote.
+//! Formats values as Go does, so that error messages match Docker's.
 
 /// Text as Go's `%q` prints it.
 pub(super) fn quoted(text: &str) -> String {
@@ -26,7 +26,7 @@ pub(super) fn quoted(text: &str) -> String {
 
 /// Billionths as a decimal number, as Go's `%g` prints it: shortest digits, an exponent below 1e-4 and from 1e6 on.
 pub(super) fn float(nanos: i64) -> String {
-    #[expect(clippy::cast_precision_loss, reason = "for people; Docker prints the same float")]
+    #[expect(clippy::cast_precision_loss, reason = "only for display; Docker prints the same float")]
     let value = nanos as f64 / 1e9;
     if value == 0.0 || (1e-4..1e6).contains(&value.abs()) {
         return value.to_string();

@@ -1,61 +1,48 @@
-//! Image references as Docker reads them: `[domain[:port]/]path[:tag][@digest]`.
+//! Parses image references as Docker does: `[domain[:port]/]path[:tag][@digest]`.
 
 use std::fmt;
 
-/// The registry meant where none is named.
 const DOMAIN_DEFAULT: &str = "docker.io";
-/// An old name of it.
 const DOMAIN_LEGACY: &str = "index.docker.io";
-/// Where that registry keeps images named by one word.
+/// The namespace of single-component names in the default registry.
 const OFFICIAL: &str = "library/";
-/// Registries refuse longer paths.
+/// Registries reject longer paths.
 const PATH_CHARS_MAX: usize = 255;
-/// Registries refuse longer tags.
+/// Registries reject longer tags.
 const TAG_CHARS_MAX: usize = 128;
-/// Hexadecimal characters of an image id, which is no reference.
+/// The length of a hexadecimal image id, which is not a valid reference.
 const ID_CHARS: usize = 64;
 
-/// The text is not an image reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidImageReference {
-    /// Neither domain, path, tag and digest in this order.
     #[error("invalid reference format")]
     Format,
-    /// Paths have no capitals.
     #[error("invalid reference format: repository name ({0}) must be lowercase")]
-    Capitals(String),
-    /// Could be mistaken for the id of an image.
+    Uppercase(String),
     #[error("invalid repository name ({0}), cannot specify 64-byte hexadecimal strings")]
     LooksLikeId(String),
-    /// A path that no registry takes.
     #[error("repository name must not be more than {PATH_CHARS_MAX} characters")]
     TooLong,
-    /// A digest of another kind than SHA-256, SHA-384 and SHA-512.
     #[error("unsupported digest algorithm")]
     DigestAlgorithm,
-    /// A digest of the wrong length or with capitals.
     #[error("invalid checksum digest format")]
     DigestForm,
 }
 
-/// An image reference with its domain, as registries need it.
+/// A fully qualified image reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageReference {
     /// Registry, such as `docker.io` or `[::1]:5000`.
     pub domain: String,
     /// Such as `library/nginx`.
     pub path: String,
-    /// Such as `1.27`.
     pub tag: Option<String>,
     /// Such as `sha256:…`.
     pub digest: Option<String>,
 }
 
 impl ImageReference {
-    /// Reads a reference as people write it: without a domain the default one is meant.
-    ///
-    /// # Errors
-    /// [`InvalidImageReference`]
+    /// Parses a reference. A missing domain means `docker.io`.
     pub fn parse(text: &str) -> Result<Self, InvalidImageReference> {
         if text.len() == ID_CHARS && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)) {
             return Err(InvalidImageReference::LooksLikeId(text.to_owned()));
@@ -63,13 +50,13 @@ impl ImageReference {
         let (domain, rest) = split_domain(text);
         let remote = rest.split(':').next().unwrap_or_default();
         if remote.chars().any(char::is_uppercase) {
-            return Err(InvalidImageReference::Capitals(remote.to_owned()));
+            return Err(InvalidImageReference::Uppercase(remote.to_owned()));
         }
         let (named, digest) = match rest.split_once('@') {
             Some((named, digest)) => (named, Some(digest)),
             None => (rest.as_str(), None),
         };
-        // A colon before the last slash belongs to nothing: the domain was taken off already.
+        // The domain and its port are already removed, so a colon can only start the tag.
         let (path, tag) = match named.rfind(':') {
             Some(at) => (&named[..at], Some(&named[at + 1..])),
             None => (named, None),
@@ -84,7 +71,7 @@ impl ImageReference {
         Ok(Self { domain, path: path.to_owned(), tag: tag.map(str::to_owned), digest: digest.map(str::to_owned) })
     }
 
-    /// The reference with the tag `latest` where it has neither tag nor digest.
+    /// Adds the tag `latest` if the reference has neither a tag nor a digest.
     #[must_use]
     pub fn with_default_tag(mut self) -> Self {
         if self.tag.is_none() && self.digest.is_none() {
@@ -93,7 +80,7 @@ impl ImageReference {
         self
     }
 
-    /// As people write it: without the default domain and its folder of official images.
+    /// Returns the short form, without `docker.io/` and `library/`.
     #[must_use]
     pub fn familiar(&self) -> String {
         let mut short = self.to_string();
@@ -108,7 +95,6 @@ impl ImageReference {
     }
 }
 
-/// In full, with the domain.
 impl fmt::Display for ImageReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.domain, self.path)?;
@@ -122,7 +108,7 @@ impl fmt::Display for ImageReference {
     }
 }
 
-/// The domain and the rest. The first part is a domain only if it cannot be part of a path.
+/// Splits off the domain. The first component is a domain only if it cannot be part of a path.
 fn split_domain(text: &str) -> (String, String) {
     let (domain, rest) = match text.split_once('/') {
         None => (DOMAIN_DEFAULT, text),

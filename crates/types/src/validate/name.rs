@@ -1,14 +1,11 @@
-//! Names of services.
+//! Validates service names.
 
 use super::InvalidSpec;
 
-/// A label of DNS is no longer.
+/// The maximum length of a DNS label.
 pub const NAME_CHARS_MAX: usize = 63;
 
-/// Checks a service's name: letters, digits, and in between dashes and underscores.
-///
-/// # Errors
-/// [`InvalidSpec`] says what is wrong with it.
+/// Accepts letters and digits, with dashes and underscores between them.
 pub fn check_service_name(name: &str) -> Result<(), InvalidSpec> {
     if name.is_empty() {
         return Err(InvalidSpec::NameMissing);
@@ -30,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_labels() {
+    fn names_must_be_dns_labels() {
         for good in ["a", "A9", "web-1", "my__web--x", &"a".repeat(63)] {
             assert_eq!(check_service_name(good), Ok(()), "{good}");
         }

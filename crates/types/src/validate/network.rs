@@ -1,4 +1,4 @@
-//! Cluster networks as they are asked for.
+//! Validates and parses requests to create a cluster network.
 
 use super::{InvalidSpec, check_service_name};
 use crate::{
@@ -8,124 +8,86 @@ use crate::{
 use ipnet::IpNet;
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// Names of networks that an engine has by itself.
+/// The names that the engine reserves.
 pub const PREDEFINED_NETWORKS: [&str; 4] = ["bridge", "host", "none", "default"];
-/// The only driver of addresses.
+/// The only supported IPAM driver.
 const IPAM_DEFAULT: &str = "default";
-/// What the kernel carries at least and at most, in bytes.
+/// The MTUs that the kernel accepts.
 const MTUS: std::ops::RangeInclusive<u32> = 68..=65_535;
-/// Least MTU of a network with IPv6, which needs packets of 1280 bytes, plain and encrypted: what is put around them counts.
+/// The minimum MTU of a plain and of an encrypted IPv6 network: 1280 bytes plus the encapsulation.
 const MTU_MIN_IPV6: (u32, u32) = (1330, 1410);
-/// VXLAN network identifiers of networks; zero is none.
 const VXLAN_IDS: std::ops::RangeInclusive<u32> = 1..=VXLAN_ID_MAX;
-/// Addresses that a subnet has at least: its two ends, the gateway, and one to give.
+/// A subnet needs four addresses: network, broadcast, gateway and one to allocate.
 const HOST_BITS_MIN: u8 = 2;
 
-/// A network that the cluster cannot have.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum InvalidNetwork {
-    /// Every engine has one of that name.
     #[error("{0} is a pre-defined network and cannot be created")]
     Predefined(String),
-    /// The name cannot be one.
     #[error(transparent)]
     Name(#[from] InvalidSpec),
-    /// The mesh is an overlay.
     #[error("only overlay driver is currently supported for ingress network")]
     IngressDriver,
-    /// Containers of their own accord are not published.
     #[error("ingress network cannot be attachable")]
     AttachableIngress,
-    /// The mesh leads out of the cluster.
     #[error("ingress network cannot be internal")]
     InternalIngress,
-    /// A label that is Docker's own.
     #[error("label {LABEL_PREDEFINED} is for internally created predefined networks and cannot be applied by users")]
     PredefinedLabel,
-    /// No such driver, of networks or of addresses.
+    /// The network driver or the IPAM driver is unknown.
     #[error("error during lookup of plugin {0}")]
     Driver(String),
-    /// A network without addresses of this kind.
     #[error("ipam configuration: a cluster network needs IPv4")]
     WithoutIpv4,
-    /// Not a subnet.
     #[error("ipam configuration: invalid subnet {0}")]
     Subnet(String),
-    /// A subnet with bits set that are not its own.
-    #[error("ipam configuration: invalid subnet {given}: it should be {meant}")]
-    HostBits {
-        /// As given.
-        given: String,
-        /// Without them.
-        meant: IpNet,
-    },
-    /// Too few addresses.
-    #[error("ipam configuration: invalid subnet {0}: it has no room for a gateway and a task")]
-    Small(String),
-    /// A subnet of a kind that the network is not to have.
+    #[error("ipam configuration: invalid subnet {given}: it should be {expected}")]
+    HostBits { given: String, expected: IpNet },
+    #[error("ipam configuration: invalid subnet {0}: it is too small for a gateway and a task")]
+    SubnetTooSmall(String),
     #[error("ipam configuration: invalid subnet {0}: IPv6 is not enabled for the network")]
     Ipv6(String),
-    /// Two subnets have addresses in common.
     #[error("invalid pool request: Pool overlaps with other one on this address space")]
     Overlap,
-    /// Not a part of a subnet.
     #[error("ipam configuration: invalid range {0}")]
     Range(String),
-    /// Not an address.
     #[error("ipam configuration: invalid {what} {given}")]
     Address {
         /// `gateway` or `auxiliary address`.
         what: &'static str,
-        /// As given.
         given: String,
     },
-    /// A range or an address is elsewhere.
     #[error("ipam configuration: subnet {subnet} does not contain {what} {given}")]
-    Outside {
-        /// The subnet.
+    OutsideSubnet {
         subnet: String,
         /// `range`, `gateway` or `auxiliary address`.
         what: &'static str,
-        /// As given.
         given: String,
     },
-    /// Not an MTU.
     #[error("invalid MTU value: {0}")]
     Mtu(String),
-    /// IPv6 does not go with it.
-    #[error("invalid MTU value: {given}: a network like this with IPv6 needs {least} at least")]
-    MtuOfIpv6 {
-        /// As given.
-        given: u32,
-        /// What would do.
-        least: u32,
-    },
-    /// Clients of tasks are seen as they are on every other network.
+    #[error("invalid MTU value: {given}: this network needs at least {minimum} for IPv6")]
+    MtuOfIpv6 { given: u32, minimum: u32 },
+    /// All other networks always preserve the client address.
     #[error("{OPTION_KEEP_CLIENT} is an option of the ingress network only")]
     KeepClient,
-    /// Neither yes nor no.
     #[error("invalid value of {OPTION_KEEP_CLIENT}: {0:?}: expected true or false")]
     KeepClientValue(String),
-    /// Not a VXLAN network identifier. A network needs one, however many subnets it has.
+    /// A network has one VNI, regardless of the number of its subnets.
     #[error("invalid value of {OPTION_VXLAN_IDS}: {0:?}: expected one number between 1 and {VXLAN_ID_MAX}")]
     VxlanIds(String),
 }
 
-/// A network as asked for, read and checked as far as it alone tells.
+/// A parsed request that passed all checks that need no cluster state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CheckedNetwork {
-    /// What was asked for.
     pub spec: NetworkSpec,
-    /// The subnets that were named; kinds of addresses without one are chosen a subnet.
+    /// The requested subnets. The allocator adds one for each enabled address family that has none.
     pub subnets: Vec<Subnet>,
-    /// The VXLAN network identifier that was named.
+    /// The requested VNI.
     pub vni: Option<u32>,
 }
 
-/// Checks a network that is to be created in the scope of the cluster.
-///
-/// # Errors
-/// The first fault.
 pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNetwork> {
     if PREDEFINED_NETWORKS.contains(&create.name.as_str()) {
         return Err(InvalidNetwork::Predefined(create.name));
@@ -180,13 +142,13 @@ fn options_of(ipam: Ipam) -> IpamOptions {
     IpamOptions { driver, configs: ipam.config }
 }
 
-/// The VXLAN network identifier that the options name.
+/// Checks the MTU and returns the requested VNI.
 fn check_options(options: &BTreeMap<String, String>, ipv6: bool) -> Result<Option<u32>, InvalidNetwork> {
     if let Some(mtu) = options.get(OPTION_MTU) {
         let given = mtu.parse().ok().filter(|mtu| MTUS.contains(mtu)).ok_or_else(|| InvalidNetwork::Mtu(mtu.clone()))?;
-        let least = if options.contains_key(OPTION_ENCRYPTED) { MTU_MIN_IPV6.1 } else { MTU_MIN_IPV6.0 };
-        if ipv6 && given < least {
-            return Err(InvalidNetwork::MtuOfIpv6 { given, least });
+        let minimum = if options.contains_key(OPTION_ENCRYPTED) { MTU_MIN_IPV6.1 } else { MTU_MIN_IPV6.0 };
+        if ipv6 && given < minimum {
+            return Err(InvalidNetwork::MtuOfIpv6 { given, minimum });
         }
     }
     let read = |list: &String| {
@@ -215,17 +177,17 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
     let invalid = || InvalidNetwork::Subnet(config.subnet.clone());
     let subnet: IpNet = config.subnet.parse().map_err(|_| invalid())?;
     if subnet.addr() != subnet.network() {
-        return Err(InvalidNetwork::HostBits { given: config.subnet.clone(), meant: subnet.trunc() });
+        return Err(InvalidNetwork::HostBits { given: config.subnet.clone(), expected: subnet.trunc() });
     }
-    // Addresses of a link alone lead nowhere else.
-    let is_of_link = matches!(subnet, IpNet::V6(net) if net.addr().is_unicast_link_local());
-    if subnet.addr().is_multicast() || subnet.addr().is_loopback() || is_of_link || subnet.prefix_len() == 0 {
+    // Link-local addresses are not routable.
+    let is_link_local = matches!(subnet, IpNet::V6(net) if net.addr().is_unicast_link_local());
+    if subnet.addr().is_multicast() || subnet.addr().is_loopback() || is_link_local || subnet.prefix_len() == 0 {
         return Err(invalid());
     }
     if subnet.max_prefix_len() - subnet.prefix_len() < HOST_BITS_MIN {
-        return Err(InvalidNetwork::Small(config.subnet.clone()));
+        return Err(InvalidNetwork::SubnetTooSmall(config.subnet.clone()));
     }
-    let outside = |what, given: &str| InvalidNetwork::Outside { subnet: config.subnet.clone(), what, given: given.to_owned() };
+    let outside = |what, given: &str| InvalidNetwork::OutsideSubnet { subnet: config.subnet.clone(), what, given: given.to_owned() };
     let range = match config.ip_range.as_str() {
         "" => None,
         given => {
@@ -241,16 +203,16 @@ fn check_subnet(config: &IpamConfig) -> Result<Subnet, InvalidNetwork> {
         if subnet.contains(&address) { Ok(address) } else { Err(outside(what, given)) }
     };
     let gateway = match config.gateway.as_str() {
-        "" => first_of(&subnet),
+        "" => default_gateway(&subnet),
         given => address("gateway", given)?,
     };
     let reserved = config.auxiliary_addresses.iter().map(|(name, given)| Ok((name.clone(), address("auxiliary address", given)?)));
     Ok(Subnet { subnet, gateway, range, reserved: reserved.collect::<Result<_, InvalidNetwork>>()? })
 }
 
-/// The first address of a subnet that a host can have: the gateway where none was named.
+/// Returns the first host address of a subnet.
 #[must_use]
-pub fn first_of(subnet: &IpNet) -> IpAddr {
+pub fn default_gateway(subnet: &IpNet) -> IpAddr {
     match subnet {
         IpNet::V4(net) => IpAddr::V4(u32::from(net.network()).saturating_add(1).into()),
         IpNet::V6(net) => IpAddr::V6(u128::from(net.network()).saturating_add(1).into()),
@@ -288,12 +250,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_subnet_is_refused_with_dockers_words() {
+    fn invalid_subnets_are_rejected_with_dockers_messages() {
         let cases = [
             (("", "", ""), "invalid subnet "),
             (("x", "", ""), "invalid subnet x"),
             (("10.0.0.1/24", "", ""), "invalid subnet 10.0.0.1/24: it should be 10.0.0.0/24"),
-            (("10.0.0.0/31", "", ""), "invalid subnet 10.0.0.0/31: it has no room for a gateway and a task"),
+            (("10.0.0.0/31", "", ""), "invalid subnet 10.0.0.0/31: it is too small for a gateway and a task"),
             (("224.0.0.0/24", "", ""), "invalid subnet 224.0.0.0/24"),
             (("fe80::/64", "", ""), "invalid subnet fe80::/64"),
             (("fd00::/64", "", ""), "invalid subnet fd00::/64: IPv6 is not enabled for the network"),
@@ -329,7 +291,7 @@ mod tests {
         assert_eq!(option(OPTION_MTU, "3"), Err("invalid MTU value: 3".into()));
         let ipv6 = |mtu: &str| create(|c| (c.enable_ipv6, c.options) = (Some(true), [(OPTION_MTU.to_owned(), mtu.to_owned())].into()));
         assert_eq!(ipv6("1330").map(|_| ()), Ok(()));
-        assert_eq!(ipv6("1329").map(|_| ()), Err("invalid MTU value: 1329: a network like this with IPv6 needs 1330 at least".into()));
+        assert_eq!(ipv6("1329").map(|_| ()), Err("invalid MTU value: 1329: this network needs at least 1330 for IPv6".into()));
         type Change = fn(&mut NetworkCreate);
         let cases: [(Change, &str); 8] = [
             (|c| c.name = "host".into(), "host is a pre-defined network and cannot be created"),

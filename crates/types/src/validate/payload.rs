@@ -1,37 +1,23 @@
-//! Secrets and configs.
+//! Validates secrets, configs and the references to them. The messages are Docker's.
 
 use crate::{ContainerSpec, FileTarget, PayloadSpec};
 use std::collections::BTreeMap;
 
-/// A name is no longer.
 pub const PAYLOAD_NAME_CHARS_MAX: usize = 64;
 
-/// A secret or config that cannot be stored. The texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPayload {
-    /// No name.
     #[error("name must be provided")]
     NameMissing,
-    /// Too long, or with characters that file names should not have.
     #[error("invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]")]
     Name,
-    /// A driver that cannot be asked.
     #[error("secret driver must have a name")]
     Driver,
-    /// No bytes, or too many.
     #[error("{kind} data must be larger than 0 and less than {bytes_end} bytes")]
-    Size {
-        /// `secret` or `config`.
-        kind: &'static str,
-        /// The first size that is too large.
-        bytes_end: usize,
-    },
+    Size { kind: &'static str, bytes_end: usize },
 }
 
-/// Checks a secret (`kind` is its word) or config, whose bytes must be fewer than `bytes_end`.
-///
-/// # Errors
-/// [`InvalidPayload`] says what is wrong with it.
+/// Checks a secret or config. `kind` is `secret` or `config`. The data must be shorter than `bytes_end`.
 pub fn check_payload(spec: &PayloadSpec, kind: &'static str, bytes_end: usize) -> Result<(), InvalidPayload> {
     let name = spec.name.as_bytes();
     let (Some(first), Some(last)) = (name.first(), name.last()) else { return Err(InvalidPayload::NameMissing) };
@@ -46,36 +32,20 @@ pub fn check_payload(spec: &PayloadSpec, kind: &'static str, bytes_end: usize) -
     if (1..bytes_end).contains(&spec.data.bytes().len()) { Ok(()) } else { Err(InvalidPayload::Size { kind, bytes_end }) }
 }
 
-/// A reference to a secret or config that cannot be mounted. The texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidReference {
-    /// Id or name is missing.
+    /// The id or the name is missing.
     #[error("malformed {0} reference")]
     Unnamed(&'static str),
-    /// It goes nowhere.
     #[error("malformed {0} reference, no target provided")]
     NoTarget(&'static str),
-    /// The file has no name.
     #[error("malformed file {0} reference, invalid target file name provided")]
     NoFileName(&'static str),
-    /// Two go to one place.
     #[error("{kind} references '{first}' and '{second}' have a conflicting target: '{target}'")]
-    Conflict {
-        /// `secret` or `config`.
-        kind: &'static str,
-        /// Name of the first.
-        first: String,
-        /// Name of the second.
-        second: String,
-        /// Where both go.
-        target: String,
-    },
+    Conflict { kind: &'static str, first: String, second: String, target: String },
 }
 
-/// Checks the references to secrets and configs, as far as they alone tell.
-///
-/// # Errors
-/// [`InvalidReference`] names the first fault.
+/// Checks the form of the references and the uniqueness of their targets, but not that the objects exist.
 pub fn check_references(container: &ContainerSpec) -> Result<(), InvalidReference> {
     let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str(), r.file.as_ref(), false));
     check_kind("secret", secrets)?;
@@ -88,12 +58,12 @@ fn check_kind<'a>(
     references: impl Iterator<Item = (&'a str, &'a str, Option<&'a FileTarget>, bool)>,
 ) -> Result<(), InvalidReference> {
     let mut taken: BTreeMap<&str, &str> = BTreeMap::new();
-    for (id, name, file, elsewhere) in references {
+    for (id, name, file, is_runtime) in references {
         if id.is_empty() || name.is_empty() {
             return Err(InvalidReference::Unnamed(kind));
         }
         let Some(file) = file else {
-            if elsewhere {
+            if is_runtime {
                 continue;
             }
             return Err(InvalidReference::NoTarget(kind));
@@ -119,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_files() {
+    fn names_must_be_valid_file_names() {
         for good in ["a", "A.b-c_9", &"a".repeat(64)] {
             assert_eq!(checked(good, 1), Ok(()), "{good}");
         }

@@ -1,17 +1,14 @@
-//! Limits and reservations.
+//! Validates resource limits and reservations.
 
 use super::{InvalidSpec, MalformedSpec};
 use crate::{GenericResource, ResourceRequirements};
 
-/// The smallest share of a core that can be limited or reserved, in billionths.
+/// The smallest CPU limit or reservation: the kernel cannot meter less.
 pub const CPU_NANOS_MIN: i64 = 1_000_000;
-/// The smallest memory that can be limited or reserved.
+/// The smallest memory limit or reservation: the engine accepts no less.
 pub const MEMORY_BYTES_MIN: i64 = 4 << 20;
 
-/// Checks that the parts of the resources fit together.
-///
-/// # Errors
-/// [`MalformedSpec`] about swap.
+/// Checks the swap settings.
 pub fn check_resources_form(resources: &ResourceRequirements) -> Result<(), MalformedSpec> {
     let memory_limit = resources.limits.as_ref().map_or(0, |l| l.memory_bytes);
     match resources.swap_bytes {
@@ -25,10 +22,7 @@ pub fn check_resources_form(resources: &ResourceRequirements) -> Result<(), Malf
     }
 }
 
-/// Checks the amounts.
-///
-/// # Errors
-/// [`InvalidSpec`] names the first amount that is too small.
+/// Checks the amounts of limits and reservations.
 pub fn check_resources(resources: &ResourceRequirements) -> Result<(), InvalidSpec> {
     if let Some(limits) = &resources.limits {
         check_amounts(limits.nano_cpus, limits.memory_bytes)?;

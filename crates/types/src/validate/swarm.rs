@@ -1,44 +1,33 @@
-//! The spec of the cluster.
+//! Completes and validates the cluster spec.
 
 use crate::{Nanos, SwarmSpec};
 
-/// The only name of a cluster's spec.
+/// The only valid name of a cluster spec.
 const NAME: &str = "default";
-/// Ended tasks kept per slot where the spec does not say.
 const TASK_HISTORY_DEFAULT: i64 = 5;
-/// Log entries between snapshots where the spec does not say.
 const SNAPSHOT_INTERVAL_DEFAULT: u64 = 10_000;
-/// Log entries kept for slow followers where the spec does not say.
 const SLOW_FOLLOWERS_DEFAULT: u64 = 500;
-/// What clients expect of elections that have no ticks here.
+/// Clients expect Docker's tick values, although elections do not use them.
 const ELECTION_TICK_DEFAULT: i64 = 10;
-/// As above.
 const HEARTBEAT_TICK_DEFAULT: i64 = 1;
-/// Between two beats of an agent where the spec does not say.
 const HEARTBEAT_DEFAULT: Nanos = 5_000_000_000;
-/// Validity of node certificates where the spec does not say: 90 days.
 const CERT_EXPIRY_DEFAULT: Nanos = 90 * 24 * 3600 * 1_000_000_000;
-/// Certificates that live shorter would be renewed all the time.
+/// A shorter validity would cause constant renewals.
 const CERT_EXPIRY_MIN: Nanos = 3600 * 1_000_000_000;
 
-/// A spec of the cluster that cannot be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSwarmSpec {
-    /// There is one cluster, and one name for it.
     #[error("swarm spec must be named \"default\"")]
     Name,
-    /// Certificates would end too soon.
     #[error("minimum certificate expiry time is: 1h0m0s")]
     CertExpiry,
-    /// A negative heartbeat period.
     #[error("heartbeat time period cannot be a negative duration")]
     Heartbeat,
-    /// A negative join timeout.
     #[error("join timeout cannot be a negative duration")]
     JoinTimeout,
 }
 
-/// The spec with a default in the place of everything that is unset, as it is stored and shown.
+/// Fills every unset field with its default. The cluster stores and shows this form.
 #[must_use]
 pub fn complete_swarm(mut spec: SwarmSpec) -> SwarmSpec {
     if spec.name.is_empty() {
@@ -61,10 +50,7 @@ fn or_default<T: Default + PartialEq>(field: &mut T, default: T) {
     }
 }
 
-/// Checks a completed spec.
-///
-/// # Errors
-/// [`InvalidSwarmSpec`]
+/// Checks a spec that [`complete_swarm`] has completed.
 pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     if spec.name != NAME {
         return Err(InvalidSwarmSpec::Name);

@@ -1,3 +1,5 @@
+//! Tests the parsing and printing of image references.
+
 use super::*;
 
 fn digest() -> String {
@@ -5,7 +7,7 @@ fn digest() -> String {
 }
 
 #[test]
-fn people_write_less_than_registries_need() {
+fn short_references_are_fully_qualified() {
     let digested = format!("nginx@{}", digest());
     let both = format!("nginx:1@{}", digest());
     let full_digested = format!("docker.io/library/nginx@{}", digest());
@@ -33,7 +35,7 @@ fn people_write_less_than_registries_need() {
 }
 
 #[test]
-fn what_is_no_reference_is_refused() {
+fn invalid_references_are_rejected() {
     let id = "a1".repeat(32);
     let long = format!("x/{}", "a".repeat(256));
     let long_tag = format!("x:{}", "a".repeat(129));
@@ -84,7 +86,7 @@ fn what_is_no_reference_is_refused() {
 }
 
 #[test]
-fn the_default_tag_goes_where_nothing_is_named() {
+fn the_default_tag_applies_without_tag_and_digest() {
     let tagged = |text: &str| ImageReference::parse(text).map(|r| r.with_default_tag().familiar());
     assert_eq!(tagged("nginx").as_deref(), Ok("nginx:latest"));
     assert_eq!(tagged("nginx:1").as_deref(), Ok("nginx:1"));

@@ -1,0 +1,20 @@
+//! Defines the labels and the version that all objects have.
+
+use std::collections::BTreeMap;
+
+/// Labels of an object or a container; ordered so that equal sets have equal bytes.
+pub type Labels = BTreeMap<String, String>;
+
+/// The version of a stored object: the Raft log index of its last change.
+///
+/// A write names the version it read; a different stored one is a conflict ("update out of sequence").
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+pub struct Version {
+    /// Raft log index; zero means "never stored".
+    #[serde(rename = "Index", default, skip_serializing_if = "is_default")]
+    pub index: u64,
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
