@@ -10,7 +10,6 @@ pub mod config;
 pub mod membership;
 
 mod backend;
-mod cluster_port;
 mod watch_ext;
 
 pub use backend::{Endpoint, InvalidEndpoint};

@@ -5,7 +5,6 @@
 //! tasks that the worker has are read.
 
 use crate::{
-    cluster_port::{CallError, ClusterPort},
     error_chain::chain,
     executor::{ContainerId, Executor, ExecutorError},
     worker::WorkerHandle,
@@ -17,10 +16,8 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use std::{collections::HashMap, convert::Infallible, sync::Arc};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{
-    FrameDecoder, FrameError, LogCall, LogNews, LogOrder, TaskLog, encode,
-    logs::{LOGS_PATH, cost},
-};
+use swarm_protocol::{FrameDecoder, FrameError, LogCommand, LogMessage, LogSubscription, TaskLog, encode, headers, logs::cost, paths};
+use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::{NodeId, ReadingId, RemoteManager, TaskId};
 use tokio::{
     sync::{Semaphore, mpsc, watch},
@@ -52,7 +49,7 @@ pub(crate) struct LogReader {
 #[derive(Debug, thiserror::Error)]
 enum ReadingError {
     #[error("no connection to the manager")]
-    Call(#[from] CallError),
+    Call(#[from] RpcError),
     #[error("the connection to the manager broke")]
     Broken(#[from] hyper::Error),
     #[error("the manager's order is not readable")]
@@ -68,7 +65,7 @@ type Outgoing = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>
 
 impl LogReader {
     /// Answers calls until nobody can call any more.
-    pub(crate) async fn run(self, mut calls: mpsc::Receiver<LogCall>) {
+    pub(crate) async fn run(self, mut calls: mpsc::Receiver<LogSubscription>) {
         let reader = Arc::new(self);
         let mut readings = JoinSet::new();
         let mut open: HashMap<LoopId, ReadingId> = HashMap::new();
@@ -100,12 +97,12 @@ impl LogReader {
     }
 
     /// Reads for one client until its manager ends it.
-    async fn answer(&self, call: &LogCall) -> Result<(), ReadingError> {
-        let mut port = self.connect(&call.manager).await?;
+    async fn answer(&self, call: &LogSubscription) -> Result<(), ReadingError> {
+        let mut connection = self.connect(&call.manager).await?;
         let (news, queue) = mpsc::channel::<Bytes>(SEND_QUEUE);
         let frames = ReceiverStream::new(queue).map(|piece| Ok(Frame::data(piece))).boxed();
-        let path = format!("{LOGS_PATH}?reading={}", call.reading);
-        let mut orders = port.send(Method::POST, &path, "application/msgpack", StreamBody::new(frames)).await?.into_body();
+        let path = format!("{}?reading={}", paths::LOGS, call.reading);
+        let mut orders = connection.send(Method::POST, &path, headers::MSGPACK, StreamBody::new(frames)).await?.into_body();
         let mut decoder = FrameDecoder::default();
         let out = Out { news, allowed: Arc::new(Semaphore::new(0)), turns: Arc::new(Semaphore::new(LOGS_AT_ONCE_MAX)) };
         let mut logs: JoinSet<Result<(), ExecutorError>> = JoinSet::new();
@@ -120,8 +117,8 @@ impl LogReader {
             };
             match order {
                 None => return Ok(()),
-                Some(LogOrder::More(bytes)) => out.allowed.add_permits(bytes as usize),
-                Some(LogOrder::Read(wanted)) => {
+                Some(LogCommand::Credit(bytes)) => out.allowed.add_permits(bytes as usize),
+                Some(LogCommand::Read(wanted)) => {
                     let mut containers = self.worker.containers(wanted.iter().map(|log| log.task).collect()).await;
                     for log in wanted {
                         let container = containers.remove(&log.task);
@@ -132,7 +129,7 @@ impl LogReader {
         }
     }
 
-    async fn connect(&self, manager: &RemoteManager) -> Result<ClusterPort<Outgoing>, CallError> {
+    async fn connect(&self, manager: &RemoteManager) -> Result<Connection<Outgoing>, RpcError> {
         let is_own = manager.node_id == self.node_id;
         let mut addrs = if is_own { self.own.borrow().clone() } else { Vec::new() };
         addrs.retain(|addr| *addr != manager.addr);
@@ -140,8 +137,8 @@ impl LogReader {
         let mut failed = None;
         for addr in addrs {
             let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-            match ClusterPort::connect(&addr, config, swarm_pki::manager_server_name()).await {
-                Ok(port) => return Ok(port),
+            match Connection::open(&addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await {
+                Ok(connection) => return Ok(connection),
                 Err(error) => failed = Some(error),
             }
         }
@@ -164,10 +161,10 @@ impl Out {
     async fn entries(&self, task: TaskId, piece: &Bytes) -> bool {
         let Ok(allowed) = self.allowed.acquire_many(cost(piece.len())).await else { return false };
         allowed.forget();
-        self.say(&LogNews::Entries { task, entries: piece.to_vec() }).await
+        self.say(&LogMessage::Entries { task, entries: piece.to_vec() }).await
     }
 
-    async fn say(&self, news: &LogNews) -> bool {
+    async fn say(&self, news: &LogMessage) -> bool {
         let frame = encode(news).expect("pieces are smaller than a frame may be");
         self.news.send(frame).await.is_ok()
     }
@@ -185,7 +182,7 @@ async fn copy(executor: Arc<dyn Executor>, log: TaskLog, container: Option<Conta
         // It was removed in between.
         None => String::new(),
     };
-    out.say(&LogNews::Ended { task: log.task, error }).await;
+    out.say(&LogMessage::Ended { task: log.task, error }).await;
     Ok(())
 }
 
@@ -200,7 +197,7 @@ async fn send_pieces(executor: &dyn Executor, log: &TaskLog, container: &Contain
 }
 
 /// The next order; `None` when the manager has ended the reading.
-async fn next(decoder: &mut FrameDecoder, orders: &mut Incoming) -> Result<Option<LogOrder>, ReadingError> {
+async fn next(decoder: &mut FrameDecoder, orders: &mut Incoming) -> Result<Option<LogCommand>, ReadingError> {
     loop {
         if let Some(order) = decoder.next_value()? {
             return Ok(Some(order));

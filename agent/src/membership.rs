@@ -2,10 +2,10 @@
 //!
 //! Only words are here. The daemon's node loop does what is asked; the gateway turns errors into statuses.
 
-use serde::Deserialize;
 use std::{future::Future, pin::Pin};
 use swarm_pki::ClockFault;
-use swarm_types::{ClusterId, InitRequest, JoinRequest, LocalNodeState, NodeId, RemoteManager, Swarm};
+use swarm_protocol::ManagerStatus;
+use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId, RemoteManager};
 
 /// An operation under way. Dropping it does not undo what was asked.
 pub type MembershipFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -60,65 +60,6 @@ pub enum ManagerView {
     NotReady,
     /// It answers.
     Ready,
-}
-
-/// How far the manager process has come.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ManagerPhase {
-    /// It waits for the unlock key.
-    Locked,
-    /// It reads its state.
-    Starting,
-    /// It becomes a member of the managers.
-    Joining,
-    /// It answers calls.
-    Ready,
-    /// It cannot go on; the error says why.
-    Error,
-}
-
-/// What the local manager says of itself and its cluster.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-pub struct ManagerStatus {
-    /// How far it has come.
-    pub state: ManagerPhase,
-    /// Why it cannot go on.
-    #[serde(default)]
-    pub error: String,
-    /// Its node.
-    #[serde(default)]
-    pub node_id: Option<NodeId>,
-    /// Its cluster.
-    #[serde(default)]
-    pub cluster_id: Option<ClusterId>,
-    /// Whether it leads.
-    #[serde(default)]
-    pub leader: bool,
-    /// Whether there is a leader it can reach.
-    #[serde(default)]
-    pub has_leader: bool,
-    /// Nodes of the cluster.
-    #[serde(default)]
-    pub nodes: u64,
-    /// Managers of the cluster.
-    #[serde(default)]
-    pub managers: u64,
-    /// The cluster, without tokens.
-    #[serde(default)]
-    pub cluster: Option<Swarm>,
-    /// Every manager with its address.
-    #[serde(default)]
-    pub remote_managers: Vec<RemoteManager>,
-    /// What the operator should know of it.
-    #[serde(default)]
-    pub warnings: Vec<String>,
-    /// What the clocks of the other managers show of this host's clock.
-    #[serde(default)]
-    pub clock_fault: Option<String>,
-    /// Names what the node's key is to be sealed with on the disk; nothing unless managers are locked.
-    #[serde(default)]
-    pub certificate_seal: Option<String>,
 }
 
 /// Something this product does not do yet, named as the caller did.

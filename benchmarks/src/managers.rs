@@ -11,10 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_agent::{
-    identity::ca_calls::{self, IssueRequest, Issued},
+    identity::ca_calls::{self},
     supervisor::MALLOC_TUNABLES,
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
+use swarm_protocol::{IssueRequest, IssueResponse, paths};
 use swarm_types::{Availability, NodeId};
 use tempfile::TempDir;
 
@@ -42,7 +43,7 @@ pub struct Manager {
 
 /// Certificate, key and roots of a node.
 pub struct NodeIdentity {
-    pub issued: Issued,
+    pub issued: IssueResponse,
     pub credentials: Credentials,
     pub roots: RootBundle,
 }
@@ -134,7 +135,7 @@ impl Manager {
     }
 
     async fn status(&self) -> Result<Value> {
-        Api::connect(&self.socket()).await?.get("/internal/status").await
+        Api::connect(&self.socket()).await?.get(paths::INTERNAL_STATUS).await
     }
 
     async fn wait_ready(&mut self) -> Result<()> {

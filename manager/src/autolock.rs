@@ -5,9 +5,9 @@ use crate::{control, raft::RaftNode};
 use anyhow::{Context, Result};
 use axum::{Json, Router, extract::State as Held, routing::get, routing::post};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
 use std::{path::Path, sync::Arc, time::Duration};
 use swarm_pki::{CertStore, Seal, StoreError, UnlockKey};
+use swarm_protocol::{ManagerPhase, ManagerStatus, UnlockRequest, paths};
 use swarm_raftlog::{Kek, Keys, KeysError};
 use swarm_state::Autolock;
 use swarm_types::Backoff;
@@ -24,21 +24,6 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 /// On a text that is none.
 fn kek_of(key: &str) -> Result<Kek, swarm_pki::InvalidUnlockKey> {
     key.parse::<UnlockKey>().map(|key| Kek::from_bytes(*key.as_bytes()))
-}
-
-/// Body of `POST /internal/unlock`, in Docker's form.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnlockRequest {
-    #[serde(default)]
-    unlock_key: String,
-}
-
-/// How a locked manager shows itself: as [`control::Status`] does, as far as it is known.
-#[derive(Serialize)]
-struct LockedStatus {
-    #[serde(flatten)]
-    phase: control::Phase,
 }
 
 /// A try with its answer.
@@ -67,9 +52,9 @@ pub(crate) async fn until_unlocked(state_dir: &Path, socket: &Path, stopped: imp
     let stop = Arc::new(Notify::new());
     let listener = control::listen(socket).with_context(|| format!("could not listen on {}", socket.display()))?;
     let routes = Router::new()
-        .route("/internal/status", get(async || Json(LockedStatus { phase: control::Phase::Locked(String::new()) })))
-        .route("/internal/stop", post(async |Held(locked): Held<Locked>| locked.stop.notify_one()))
-        .route("/internal/unlock", post(unlock))
+        .route(paths::INTERNAL_STATUS, get(async || Json(ManagerStatus { state: ManagerPhase::Locked, ..ManagerStatus::default() })))
+        .route(paths::INTERNAL_STOP, post(async |Held(locked): Held<Locked>| locked.stop.notify_one()))
+        .route(paths::INTERNAL_UNLOCK, post(unlock))
         .with_state(Locked { attempts, stop: Arc::clone(&stop) });
     let opened = Arc::new(Notify::new());
     let closing = Arc::clone(&opened);

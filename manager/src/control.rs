@@ -3,68 +3,29 @@
 
 use crate::{
     api,
-    ca::{Authority, RenewRequest, Renewed},
+    ca::Authority,
     raft::{RaftNode, membership::MembershipError},
     server::CallError,
     store::{Leadership, Store},
 };
 use axum::{Json, Router, extract::State as Held, routing::get, routing::post};
 use http::StatusCode;
-use serde::Serialize;
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::CertStore;
-use swarm_types::{NodeId, RemoteManager, Swarm};
+use swarm_protocol::{ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths};
+use swarm_types::{ClusterId, NodeId, RemoteManager};
 use tokio::{
     net::UnixListener,
     sync::{Notify, watch},
 };
 
-/// How far the manager is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase", tag = "state", content = "error")]
+/// The [`ManagerPhase`] of an unlocked manager, with its reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
-    /// Its data key is sealed, and nobody has given the unlock key yet.
-    Locked(String),
-    /// Opening its state.
-    Starting(String),
-    /// Becoming a member.
+    Starting,
     Joining(String),
-    /// A member that answers.
-    Ready(String),
-    /// Cannot go on.
+    Ready,
     Error(String),
-}
-
-/// Answer of `GET /internal/status`.
-#[derive(Debug, Serialize)]
-pub struct Status {
-    /// How far the manager is, and why it cannot go on.
-    #[serde(flatten)]
-    pub phase: Phase,
-    /// Own node.
-    pub node_id: NodeId,
-    /// Own cluster.
-    pub cluster_id: String,
-    /// Whether this manager leads.
-    pub leader: bool,
-    /// Whether anybody leads.
-    pub has_leader: bool,
-    /// Nodes in the cluster.
-    pub nodes: u64,
-    /// Managers in the cluster.
-    pub managers: u64,
-    /// Managers that vote and answer, as the leader sees it; on other managers, all voters.
-    pub reachable_managers: u64,
-    /// The cluster without its tokens.
-    pub cluster: Option<Swarm>,
-    /// Where managers answer.
-    pub remote_managers: Vec<RemoteManager>,
-    /// What the operator should know of this manager.
-    pub warnings: Vec<String>,
-    /// Names what the key of this node's certificate is to be sealed with on the disk; nothing unless managers are locked.
-    pub certificate_seal: Option<String>,
-    /// What the clocks of the other managers show of this host's clock.
-    pub clock_fault: Option<String>,
 }
 
 /// What the handlers hold.
@@ -75,7 +36,7 @@ pub struct Control {
     /// Own node.
     pub node_id: NodeId,
     /// Own cluster.
-    pub cluster_id: String,
+    pub cluster_id: ClusterId,
     /// Set once consensus runs.
     pub raft: watch::Receiver<Option<RaftNode>>,
     /// Asked to stop.
@@ -87,47 +48,46 @@ pub struct Control {
     /// For this node's own certificate.
     pub authority: Authority,
     /// For leaving the group.
-    pub links: Arc<crate::links::Links>,
+    pub leader_client: Arc<crate::leader_client::LeaderClient>,
 }
 
 /// The routes of the manager itself.
 pub fn router(control: Control) -> Router {
     Router::new()
-        .route("/internal/status", get(status))
-        .route("/internal/stop", post(stop))
-        .route("/internal/certs-changed", post(certs_changed))
-        .route("/internal/renew", post(renew))
-        .route("/internal/leave", post(leave))
+        .route(paths::INTERNAL_STATUS, get(status))
+        .route(paths::INTERNAL_STOP, post(stop))
+        .route(paths::INTERNAL_CERTS_CHANGED, post(certs_changed))
+        .route(paths::INTERNAL_RENEW, post(renew))
+        .route(paths::INTERNAL_LEAVE, post(leave))
         .with_state(control)
 }
 
-async fn status(Held(control): Held<Control>) -> Json<Status> {
+async fn status(Held(control): Held<Control>) -> Json<ManagerStatus> {
     let phase = control.phase.borrow().clone();
     let raft = control.raft.borrow().clone();
     let store = raft.as_ref().map(RaftNode::store);
     let clock_fault = raft.as_ref().and_then(|raft| raft.clock_fault()).map(|fault| fault.to_string());
     let warnings = raft.as_ref().and_then(RaftNode::slow_disk).into_iter().collect();
-    Json(Status { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
+    Json(ManagerStatus { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
 }
 
-fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> Status {
-    let mut status = Status {
-        phase,
-        node_id: control.node_id,
-        cluster_id: control.cluster_id.clone(),
-        leader: false,
-        has_leader: false,
-        nodes: 0,
-        managers: 0,
-        reachable_managers: 0,
-        cluster: None,
-        remote_managers: Vec::new(),
-        warnings: Vec::new(),
-        clock_fault: None,
+fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerStatus {
+    let (state, error) = match phase {
+        Phase::Starting => (ManagerPhase::Starting, String::new()),
+        Phase::Joining(reason) => (ManagerPhase::Joining, reason),
+        Phase::Ready => (ManagerPhase::Ready, String::new()),
+        Phase::Error(error) => (ManagerPhase::Error, error),
+    };
+    let mut status = ManagerStatus {
+        state,
+        error,
+        node_id: Some(control.node_id),
+        cluster_id: Some(control.cluster_id),
         certificate_seal: control.certs.seal_in_force().unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "it is not known how this node's key is to be sealed");
             None
         }),
+        ..ManagerStatus::default()
     };
     let Some(store) = store else { return status };
     let state = store.state();
@@ -154,13 +114,13 @@ async fn certs_changed(Held(control): Held<Control>) {
 
 /// A new certificate for this manager's own node. Over the network nobody takes one that has expired, which all have after a cluster
 /// was off for long; whoever reaches this socket has the keys of the cluster anyway.
-async fn renew(Held(control): Held<Control>, Json(request): Json<RenewRequest>) -> Result<Json<Renewed>, CallError> {
+async fn renew(Held(control): Held<Control>, Json(request): Json<RenewRequest>) -> Result<Json<RenewResponse>, CallError> {
     control.authority.renew(control.node_id.as_str(), &request.csr).await.map(Json)
 }
 
 /// Takes this manager out of the group, so that the others are no weaker for its absence. The last one cannot leave so.
 async fn leave(Held(control): Held<Control>) -> Result<(), (StatusCode, String)> {
-    let left = control.links.leave_group(control.node_id).await;
+    let left = control.leader_client.leave_group(control.node_id).await;
     left.map_err(|error| {
         let status = match &error {
             MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::CONFLICT,

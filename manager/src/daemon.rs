@@ -11,25 +11,20 @@ use crate::{
     dispatcher_routes::DispatcherRoutes,
     events::EventLog,
     force_new, known_managers,
-    links::Links,
+    leader_client::LeaderClient,
     logs::Logs,
     loops::Loops,
     member::MemberFile,
-    peer::{PeerError, Peers},
+    peer::Peers,
     planner_loop,
     process_lock::ProcessLock,
-    raft::{
-        JoinRequest, Member, OpenError, RaftNode, Tuning, TypeConfig,
-        membership::Membership,
-        routes::{NOT_WANTED, RaftRoutes},
-    },
+    raft::{Member, OpenError, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
     rebuild,
-    server::{self, LiveTls, Rooms},
+    server::{self, Handlers, LiveTls},
     store::Leadership,
 };
 use anyhow::{Context, Result, bail};
 use futures_util::future::LocalBoxFuture;
-use serde::Deserialize;
 use std::{
     fs,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
@@ -37,7 +32,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ClockFault, LiveIdentity, NodeKey, NodeSubject, RootBundle, RootCa, StateIndex, Stored, UnlockKey};
+use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, RaftJoinRequest, paths};
 use swarm_raftlog::{Kek, Keys, KeysError, RaftLog};
+use swarm_rpc::RpcError;
 use swarm_state::{Autolock, Batch, Change, Object};
 use swarm_types::{
     Actor, ClusterId, InitRequest, JoinTokens, NetworkCreate, NodeId, Role, Swarm, Timestamp, TlsInfo, Version, validate::check_network,
@@ -48,8 +45,6 @@ use tokio::{
     sync::{Notify, watch},
 };
 
-/// The process ends with this code when its node is no manager any more: its state is of no use.
-pub const EXIT_NO_MEMBER: u8 = 3;
 /// What is under way when the manager is asked to stop may take this long.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a manager that could not become a member says why before it ends.
@@ -64,18 +59,6 @@ const ADDR_POOL_DEFAULT: &str = "10.0.0.0/8";
 const SUBNET_SIZE_DEFAULT: u32 = 24;
 /// Name of the network that carries the routing mesh, as Docker has it.
 const INGRESS_NAME: &str = "ingress";
-
-/// What the agent writes for `--init`.
-#[derive(Debug, Deserialize)]
-pub struct InitFile {
-    /// The first node.
-    pub node_id: NodeId,
-    /// Its name.
-    #[serde(default)]
-    pub hostname: String,
-    /// What the operator asked for, addresses resolved.
-    pub request: InitRequest,
-}
 
 /// Runs the manager until it is asked to stop.
 ///
@@ -187,7 +170,7 @@ async fn start(
     mut member: MemberFile,
     kek: Option<Kek>,
 ) -> Result<u8> {
-    let phase = watch::Sender::new(Phase::Starting(String::new()));
+    let phase = watch::Sender::new(Phase::Starting);
     let (stop, certs_changed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let live = Arc::new(LiveIdentity::new(identity.stored.credentials.clone()));
     let roots = identity.stored.roots.clone();
@@ -200,17 +183,17 @@ async fn start(
     }
     let store = raft.store();
     let membership = Membership::new(raft.clone());
-    let links = Arc::new(Links::new(store.clone(), Arc::clone(&peers), identity.node_id, membership.clone()));
-    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&links) as Arc<_>, Timing::default());
-    links.set_dispatcher(dispatcher.clone());
+    let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), identity.node_id, membership.clone()));
+    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
+    leader_client.set_dispatcher(dispatcher.clone());
     let events = EventLog::default();
-    let logs = Logs::new(store.clone(), Arc::clone(&links) as Arc<_>);
-    let context = api::Context::new(store.clone(), Arc::clone(&links) as Arc<_>, identity.node_id, events.clone(), logs.clone());
+    let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, identity.node_id, events.clone(), logs.clone());
     let clock = raft.clone();
     let context = context.with_external(ca::External::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
     let docker_api = api::router(context);
     let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: raft.raft_id };
-    let rooms = Rooms {
+    let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: identity.node_id },
         ca: authority.clone(),
         dispatcher: DispatcherRoutes { dispatcher: dispatcher.clone() },
@@ -223,17 +206,17 @@ async fn start(
     let control = Control {
         phase: phase.subscribe(),
         node_id: identity.node_id,
-        cluster_id: identity.cluster_id.to_string(),
+        cluster_id: identity.cluster_id,
         raft: watch::Sender::new(Some(raft.clone())).subscribe(),
         stop: Arc::clone(&stop),
         certs_changed: Arc::clone(&certs_changed),
         certs: certs.clone(),
         authority,
-        links: Arc::clone(&links),
+        leader_client: Arc::clone(&leader_client),
     };
     let socket = control::listen(&config.socket).with_context(|| format!("could not listen on {}", config.socket.display()))?;
     let loops = Loops::default();
-    let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&rooms)));
+    let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let local = control::router(control).merge(docker_api);
     let serve_local = async move {
         if let Err(error) = axum::serve(socket, local).await {
@@ -248,7 +231,7 @@ async fn start(
     });
     loops.spawn("Raft membership", membership.keep_in_step());
     let is_ready = phase.subscribe();
-    loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready(_))));
+    loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
     loops.spawn("data key", autolock::keep(keys, raft.clone(), certs.clone()));
     loops.spawn("root certificate rotation", ca::rotation::run(store.clone()));
     loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
@@ -256,7 +239,7 @@ async fn start(
     let take_part = async {
         match become_member(&config, &identity, init.as_ref(), &mut member, &raft, &phase).await {
             Ok(true) => {
-                phase.send_replace(Phase::Ready(String::new()));
+                phase.send_replace(Phase::Ready);
                 loops.spawn("manager list", known_managers::keep(config.state_dir.clone(), identity.node_id, raft.clone()));
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
@@ -475,7 +458,7 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
     let raft_id = member.raft_id;
     let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
     let managers: Vec<&String> = config.join.iter().chain(rebuilt_from).collect();
-    let request = JoinRequest { node_id: identity.node_id, raft_id, addr: config.advertise_addr.to_string() };
+    let request = RaftJoinRequest { node_id: identity.node_id, raft_id, addr: config.advertise_addr.to_string() };
     let mut hint: Option<String> = None;
     for attempt in 0usize.. {
         // A voter that is not recorded was interrupted on its way, and is unknown to agents until it asks again.
@@ -488,13 +471,13 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
             bail!("no manager to join was named");
         };
         hint = None;
-        match raft.peers.call::<_, String>(&addr, "/raft/join", &request).await {
+        match raft.peers.call::<_, String>(&addr, paths::RAFT_JOIN, &request).await {
             Ok(recorded) => {
                 tracing::info!(leader = %addr, own = %recorded, role = %Role::Manager, "joined the managers");
                 return Ok(true);
             }
-            Err(PeerError::Status { status: NOT_WANTED, .. }) => return Ok(false),
-            Err(PeerError::Status { status, message, leader, .. }) => {
+            Err(RpcError::Status { code: Some(ErrorCode::NodeDemoted), .. }) => return Ok(false),
+            Err(RpcError::Status { status, message, leader, .. }) => {
                 if matches!(status, http::StatusCode::FORBIDDEN | http::StatusCode::NOT_FOUND) {
                     bail!("{message}");
                 }
@@ -512,7 +495,7 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
 
 fn taken_out() -> u8 {
     tracing::info!("this node was taken out of the managers");
-    EXIT_NO_MEMBER
+    EXIT_NOT_MEMBER
 }
 
 /// Waits for the end of this node's Raft membership, and returns the exit code.
@@ -522,7 +505,7 @@ async fn until_removed(raft: &RaftNode) -> Result<u8> {
         expelled = raft.expelled() => {
             expelled?;
             tracing::info!("this node is no manager any more");
-            Ok(EXIT_NO_MEMBER)
+            Ok(EXIT_NOT_MEMBER)
         }
     }
 }

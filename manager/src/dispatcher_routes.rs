@@ -1,13 +1,16 @@
 //! The dispatcher's part of port 2377.
 
 use crate::{
-    dispatcher::{CallForLogs, Diagnose, Dispatcher, LeaderAnswer, LeaderMessage, Left},
+    dispatcher::Dispatcher,
     server::{CallError, Msgpack, PeerAddr, caller, node_of},
 };
 use axum::{Extension, body::Body, extract::State as Held, response::Response};
 use http::StatusCode;
 use swarm_pki::Peer;
-use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+use swarm_protocol::{
+    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
+    LeaderMessage, LeaderResponse, LogSubscriptionRelay,
+};
 use swarm_types::NodeDiagnosis;
 
 /// Memory of a decoded request to attach a container. It waits for the leader even when its caller has gone.
@@ -42,7 +45,7 @@ pub async fn leave(Held(held): Held<DispatcherRoutes>, Extension(peer): Extensio
     Ok(())
 }
 
-/// `POST /dispatch/take`: what another manager hands to the leader about its agents.
+/// `POST /dispatch/leader-message`: what another manager hands to the leader about its agents.
 ///
 /// # Errors
 /// 403 without a certificate.
@@ -50,12 +53,12 @@ pub async fn take(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
     Msgpack(message): Msgpack<LeaderMessage>,
-) -> Result<Msgpack<LeaderAnswer>, CallError> {
+) -> Result<Msgpack<LeaderResponse>, CallError> {
     let from = node_of(caller(&peer)?)?;
     Ok(Msgpack(held.dispatcher.take(from, message).await))
 }
 
-/// `POST /dispatch/is-led`: whether this manager knows a leader. One that knows none asks before it sends agents elsewhere.
+/// `POST /dispatch/has-leader`: whether this manager knows a leader. One that knows none asks before it sends agents elsewhere.
 pub async fn is_led(Held(held): Held<DispatcherRoutes>, Msgpack(()): Msgpack<()>) -> Msgpack<bool> {
     Msgpack(held.dispatcher.is_led())
 }
@@ -67,8 +70,8 @@ pub async fn is_led(Held(held): Held<DispatcherRoutes>, Msgpack(()): Msgpack<()>
 pub async fn find_network(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
-    Msgpack(request): Msgpack<FindRequest>,
-) -> Result<Msgpack<FindAnswer>, CallError> {
+    Msgpack(request): Msgpack<FindNetworkRequest>,
+) -> Result<Msgpack<FindNetworkResponse>, CallError> {
     caller(&peer)?;
     Ok(Msgpack(held.dispatcher.find_network(&request).await))
 }
@@ -81,12 +84,12 @@ pub async fn attach(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<AttachRequest>,
-) -> Result<Msgpack<AttachAnswer>, CallError> {
+) -> Result<Msgpack<AttachResponse>, CallError> {
     let node = node_of(caller(&peer)?)?;
     let texts = request.aliases.iter().chain([&request.container, &request.name, &request.network]);
     let bytes = texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + size_of_val(&*request.addresses);
     if bytes > ATTACH_BYTES_MAX {
-        return Ok(Msgpack(AttachAnswer::Refused(format!(
+        return Ok(Msgpack(AttachResponse::Refused(format!(
             "the names and addresses of the container take more than {ATTACH_BYTES_MAX} bytes"
         ))));
     }
@@ -106,14 +109,14 @@ pub async fn detach(
     noted.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
-/// `POST /dispatch/left`: answers when the nodes with sessions here know that something left the load balancing.
+/// `POST /dispatch/endpoints-removed`: answers when the nodes with sessions here know that something left the load balancing.
 ///
 /// # Errors
 /// 403 without a certificate.
 pub async fn left(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
-    Msgpack(left): Msgpack<Left>,
+    Msgpack(left): Msgpack<EndpointsRemoved>,
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
     held.dispatcher.left(&left).await;
@@ -127,7 +130,7 @@ pub async fn left(
 pub async fn diagnose(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
-    Msgpack(asked): Msgpack<Diagnose>,
+    Msgpack(asked): Msgpack<DiagnoseRequest>,
 ) -> Result<Msgpack<Vec<NodeDiagnosis>>, CallError> {
     caller(&peer)?;
     Ok(Msgpack(held.dispatcher.diagnose(asked).await))
@@ -140,7 +143,7 @@ pub async fn diagnose(
 pub async fn call_for_logs(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
-    Msgpack(CallForLogs { nodes, call }): Msgpack<CallForLogs>,
+    Msgpack(LogSubscriptionRelay { nodes, subscription: call }): Msgpack<LogSubscriptionRelay>,
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
     // Those without a session here are called by whoever has one.

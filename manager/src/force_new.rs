@@ -165,24 +165,25 @@ mod tests {
     use super::*;
     use crate::{
         ca::first_node,
-        peer::{PeerError, Peers, Transport},
+        peer::{Peers, Transport},
         raft::Tuning,
     };
     use axum::body::Body;
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
     use openraft::{SnapshotMeta, StoredMembership};
+    use swarm_rpc::RpcError;
     use swarm_types::{Availability, Timestamp};
 
     /// The others are gone.
     struct Nobody;
 
     impl Transport for Nobody {
-        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
-            Box::pin(async { Err(PeerError::Dial { addr: addr.to_owned(), source: io::ErrorKind::ConnectionRefused.into() }) })
+        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+            Box::pin(async { Err(RpcError::connect(addr, io::ErrorKind::ConnectionRefused)) })
         }
 
-        fn takes_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+        fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
             Box::pin(async { false })
         }
     }
@@ -230,7 +231,7 @@ mod tests {
             writer.commit().expect("is there");
 
             append_membership(&mut log, Some(id(4, 9)), 7, member(1)).await.expect("appends");
-            let peers = Arc::new(Peers::over(Arc::new(Nobody)));
+            let peers = Arc::new(Peers::with_transport(Arc::new(Nobody)));
             let node = RaftNode::open_on(log, dir.path(), &keys, 7, peers, &Tuning::default()).await.expect("opens");
             let mut leadership = node.store().leadership();
             let leads = tokio::time::timeout(std::time::Duration::from_secs(20), leadership.wait_for(Leadership::is_own));

@@ -16,7 +16,7 @@ pub mod dispatcher_routes;
 pub mod events;
 pub mod force_new;
 pub mod known_managers;
-pub mod links;
+pub mod leader_client;
 pub mod logs;
 pub mod logs_routes;
 pub mod loops;
@@ -29,8 +29,5 @@ pub mod raft;
 pub mod rebuild;
 pub mod server;
 pub mod store;
-
-/// Docker's words for a swarm without a leader.
-pub const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";
 
 pub use swarm_types::error_chain::chain;

@@ -11,16 +11,9 @@ use axum::{
     response::Response,
 };
 use http::StatusCode;
-use serde::Deserialize;
 use std::time::SystemTime;
 use swarm_pki::Peer;
-use swarm_types::ReadingId;
-
-/// Which reading a node comes for.
-#[derive(Debug, Clone, Copy, Deserialize)]
-pub struct For {
-    reading: ReadingId,
-}
+use swarm_protocol::LogQuery;
 
 /// `POST /logs?reading=ID`: a node that was called brings logs, frames both ways.
 ///
@@ -29,7 +22,7 @@ pub struct For {
 pub async fn arrive(
     Held(logs): Held<Logs>,
     Extension(peer): Extension<Peer>,
-    Query(For { reading }): Query<For>,
+    Query(LogQuery { reading }): Query<LogQuery>,
     body: Body,
 ) -> Result<Response, CallError> {
     let identity = caller(&peer)?;

@@ -2,7 +2,7 @@
 
 use super::container_config::{NodeContext, TemplateContext};
 use std::sync::Arc;
-use swarm_protocol::{AssignedTask, HeldPayloads, SharedSpec};
+use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_template::{Function, FunctionError, Functions, Value};
 use swarm_types::{ConfigId, ContainerSpec, FileTarget, NodeId, Payload, PayloadSpec, SecretId};
 
@@ -74,7 +74,7 @@ pub fn task_files(
     shared: &SharedSpec,
     spec: &ContainerSpec,
     (node_id, node): (NodeId, &NodeContext),
-    received: &HeldPayloads,
+    received: &PayloadCache,
 ) -> Result<Vec<TaskFile>, FilesError> {
     let references = references(spec, received)?;
     let context = TemplateContext::new(task, shared, node_id, node);
@@ -83,7 +83,7 @@ pub fn task_files(
     mounted.map(|(reference, file)| task_file(reference, file, &context, &functions)).collect()
 }
 
-fn references<'a>(spec: &'a ContainerSpec, received: &'a HeldPayloads) -> Result<Vec<Reference<'a>>, FilesError> {
+fn references<'a>(spec: &'a ContainerSpec, received: &'a PayloadCache) -> Result<Vec<Reference<'a>>, FilesError> {
     let mut found = Vec::with_capacity(spec.secrets.len() + spec.configs.len());
     for secret in &spec.secrets {
         let (kind, name) = ("secret", secret.secret_name.as_str());

@@ -1,7 +1,7 @@
 //! `/events`: what happens on this host and in the cluster, in one stream.
 
 use super::{
-    Gateway, MANAGER_VERSION, NEWEST, Target, proxy,
+    Gateway, NEWEST, Target, proxy,
     reply::{self, Body},
     status::ApiError,
 };
@@ -18,6 +18,7 @@ use std::{
     task::Poll,
     time::{Duration, SystemTime},
 };
+use swarm_protocol::headers;
 use swarm_types::Timestamp;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -74,7 +75,7 @@ impl Gateway {
         let version = target.version.unwrap_or(NEWEST).to_string();
         let request = Request::get(target.uri("")?)
             .header(header::HOST, "localhost")
-            .header(MANAGER_VERSION, HeaderValue::try_from(version).expect("digits and a dot are a header value"))
+            .header(headers::API_VERSION, HeaderValue::try_from(version).expect("digits and a dot are a header value"))
             .body(Empty::<Bytes>::new())
             .expect("the parts are valid");
         match backend::send(self.manager.endpoint(), request).await {

@@ -5,21 +5,18 @@ use super::{
     reply::{self, Body},
     status::{self, ApiError},
 };
-use crate::membership::{ManagerPhase, ManagerStatus, ManagerView, NodeView};
+use crate::membership::{ManagerView, NodeView};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use swarm_protocol::{ManagerPhase, ManagerStatus, NO_LEADER};
 use swarm_types::{LocalNodeState, SwarmInfo};
 
 /// Bytes of the engine's `/info` at most.
 const INFO_BYTES_MAX: usize = 16 << 20;
 
 const SWARM: HeaderName = HeaderName::from_static("swarm");
-
-/// Docker's words for a cluster that writes nothing.
-const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers \
-     are online. Make sure more than half of the managers are online.";
 
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. This configuration provides
          no fault tolerance, and poses a high risk to lose control over the cluster.

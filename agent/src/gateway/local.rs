@@ -9,7 +9,7 @@ use super::{
 use crate::membership::ManagerView;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use serde::Deserialize;
+use swarm_protocol::UnlockRequest;
 
 impl Gateway {
     pub(super) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
@@ -41,13 +41,6 @@ impl Gateway {
             ManagerView::NotReady | ManagerView::None => Err(status::no_manager(&view)),
         }
     }
-}
-
-/// Body of `POST /swarm/unlock`.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct UnlockRequest {
-    unlock_key: String,
 }
 
 /// Whether a query has this key with a true value, as Docker reads them: everything but nothing, `0`, `no`, `false` and

@@ -36,7 +36,7 @@ use crate::{
     membership::{ManagerView, Membership},
     network::Networks,
 };
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use manager_client::ManagerClient;
 use reply::Body;
@@ -46,12 +46,10 @@ use std::{
     path::PathBuf,
     sync::{Arc, atomic::AtomicBool},
 };
+use swarm_protocol::{ManagerPhase, headers};
 use target::Target;
 use tokio_util::task::TaskTracker;
 use version::NEWEST;
-
-/// Tells the manager which version the client speaks; its paths have no prefix.
-const MANAGER_VERSION: HeaderName = HeaderName::from_static("x-swarm-api-version");
 
 /// The API of this host, on whatever listeners.
 #[derive(Clone)]
@@ -130,7 +128,7 @@ impl Gateway {
         }
         let version = target.version.unwrap_or(NEWEST).to_string();
         let version = HeaderValue::try_from(version).expect("digits and a dot are a header value");
-        request.headers_mut().insert(MANAGER_VERSION, version);
+        request.headers_mut().insert(headers::API_VERSION, version);
         let uri = target.uri("")?;
         let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
         let mut response = forwarded.map_err(|error| {
@@ -150,7 +148,7 @@ impl Gateway {
     /// The view follows the manager with a delay; a manager that has just become ready is not to be refused for that.
     async fn is_manager_ready_now(&self) -> bool {
         let status = self.membership.manager_status().await;
-        status.is_some_and(|status| status.state == crate::membership::ManagerPhase::Ready)
+        status.is_some_and(|status| status.state == ManagerPhase::Ready)
     }
 
     async fn forward_to_engine(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {

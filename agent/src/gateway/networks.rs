@@ -4,7 +4,7 @@
 //! shown in their place; a worker knows of the cluster's networks only those that its tasks are on.
 
 use super::{
-    Gateway, MANAGER_VERSION, NEWEST, Target, body,
+    Gateway, NEWEST, Target, body,
     reply::{self, Body},
     status::{self, ApiError},
     target::query_pairs,
@@ -21,6 +21,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use serde_json::{Map, Value};
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
+use swarm_protocol::headers;
 use swarm_types::ENGINE_NETWORKS;
 use tokio::time::timeout;
 
@@ -255,7 +256,7 @@ impl Gateway {
             .uri(target.uri("").ok()?)
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, "application/json")
-            .header(MANAGER_VERSION, HeaderValue::try_from(version).expect("digits and a dot are a header value"))
+            .header(headers::API_VERSION, HeaderValue::try_from(version).expect("digits and a dot are a header value"))
             .body(Full::new(bytes))
             .expect("the parts are valid");
         let endpoint = self.manager.endpoint();

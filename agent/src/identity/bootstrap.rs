@@ -2,18 +2,19 @@
 
 use super::{
     address::{HostPort, listen_for},
-    ca_calls::{self, IssueRequest, Issued},
+    ca_calls::{self},
     record::{NodeRecord, Phase, RecordError, RecordFile},
     request::JoinPlan,
     role_of,
 };
-use crate::{cluster_port::CallError, membership::JoinError};
+use crate::membership::JoinError;
 use std::{
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
-use swarm_protocol::Generation;
+use swarm_protocol::{Generation, IssueRequest, IssueResponse};
+use swarm_rpc::RpcError;
 use swarm_types::Backoff;
 
 /// How often the root is asked for, and the pause between. Docker's numbers.
@@ -27,7 +28,7 @@ const ISSUE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 #[derive(Debug)]
 pub struct Joined {
     /// What the cluster said of the node.
-    pub issued: Issued,
+    pub issued: IssueResponse,
     /// Certificate and key.
     pub credentials: Credentials,
     /// Roots to trust from now on.
@@ -74,7 +75,7 @@ async fn trusted_roots(remote: &str, token: &JoinToken) -> Result<RootBundle, Jo
     RootBundle::from_pem(text).map_err(|error| unreadable(error.to_string()))
 }
 
-async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(Issued, SocketAddr), JoinError> {
+async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, SocketAddr), JoinError> {
     let mut backoff = ISSUE_BACKOFF;
     loop {
         match ca_calls::issue(remote, roots, request).await {
@@ -89,25 +90,25 @@ async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Resu
 }
 
 /// Whether the same call may succeed later.
-fn is_passing(error: &CallError) -> bool {
+fn is_passing(error: &RpcError) -> bool {
     match error {
-        CallError::Connect { .. } | CallError::Broken { .. } | CallError::Timeout { .. } => true,
-        CallError::Refused { status, .. } => status.is_server_error(),
-        CallError::Tls { .. } | CallError::Clock(_) | CallError::Answer { .. } => false,
+        RpcError::Connect { .. } | RpcError::Broken { .. } | RpcError::Timeout { .. } => true,
+        RpcError::Status { status, .. } => status.is_server_error(),
+        RpcError::Tls { .. } | RpcError::Clock(_) | RpcError::Codec { .. } => false,
     }
 }
 
-fn final_error(error: CallError) -> JoinError {
+fn final_error(error: RpcError) -> JoinError {
     match error {
-        CallError::Refused { status, message } => JoinError::Refused { status: status.as_u16(), message },
-        CallError::Connect { .. } | CallError::Timeout { .. } => JoinError::Unavailable(error.to_string()),
-        CallError::Clock(fault) => JoinError::Clock(fault),
-        CallError::Tls { .. } | CallError::Broken { .. } | CallError::Answer { .. } => JoinError::NotManager(error.to_string()),
+        RpcError::Status { status, message, .. } => JoinError::Refused { status: status.as_u16(), message },
+        RpcError::Connect { .. } | RpcError::Timeout { .. } => JoinError::Unavailable(error.to_string()),
+        RpcError::Clock(fault) => JoinError::Clock(fault),
+        RpcError::Tls { .. } | RpcError::Broken { .. } | RpcError::Codec { .. } => JoinError::NotManager(error.to_string()),
     }
 }
 
 /// Whether what came is a certificate for our key, of the node and cluster it is said to be, under roots we now trust.
-fn check(issued: Issued, key: NodeKey, local: SocketAddr, now: SystemTime) -> Result<Joined, JoinError> {
+fn check(issued: IssueResponse, key: NodeKey, local: SocketAddr, now: SystemTime) -> Result<Joined, JoinError> {
     let refused = |what: String| JoinError::NotManager(format!("the swarm issued a certificate that cannot be used: {what}"));
     let roots = RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
     let credentials = Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
@@ -173,7 +174,7 @@ pub fn started(plan: &JoinPlan) -> NodeRecord {
         advertise_addr: plan.advertise.as_ref().map(ToString::to_string).unwrap_or_default(),
         data_path_addr: plan.data_path.map(|ip| ip.to_string()).unwrap_or_default(),
         managers: vec![],
-        stand_ins: vec![],
-        orders_generation: Generation::default(),
+        fallback_addrs: vec![],
+        config_generation: Generation::default(),
     }
 }

@@ -52,10 +52,10 @@ pub struct NodeRecord {
     pub managers: Vec<RemoteManager>,
     /// Where some of the other nodes would be managers, as told last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stand_ins: Vec<String>,
+    pub fallback_addrs: Vec<String>,
     /// The newest orders taken from a manager: generation of the cluster's state.
     #[serde(default)]
-    pub orders_generation: Generation,
+    pub config_generation: Generation,
 }
 
 /// The record cannot be read or written.
@@ -195,8 +195,8 @@ mod tests {
             advertise_addr: String::new(),
             data_path_addr: String::new(),
             managers: vec![],
-            stand_ins: vec![],
-            orders_generation: Generation::default(),
+            fallback_addrs: vec![],
+            config_generation: Generation::default(),
         }
     }
 

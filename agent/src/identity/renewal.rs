@@ -1,13 +1,10 @@
 //! Replacing the certificate in time, and when the cluster gives the node another role.
 
 use super::{
-    ca_calls::{self, Renewed},
+    ca_calls::{self},
     role_of,
 };
-use crate::{
-    backend::{self, Endpoint},
-    cluster_port::CallError,
-};
+use crate::backend::{self, Endpoint};
 use http::StatusCode;
 use std::{
     path::PathBuf,
@@ -15,6 +12,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError};
+use swarm_protocol::{ErrorCode, RenewRequest, RenewResponse, paths};
+use swarm_rpc::RpcError;
 use swarm_types::{Backoff, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
 
@@ -110,7 +109,7 @@ enum RenewError {
     #[error("no manager is known")]
     NoManager,
     #[error(transparent)]
-    Call(#[from] CallError),
+    Call(#[from] RpcError),
     #[error("this host's manager gave no certificate: {0}")]
     OwnManager(String),
     #[error("could not make a key: {0}")]
@@ -124,19 +123,17 @@ enum RenewError {
 impl RenewError {
     /// Whether the cluster says that the node is gone from it.
     fn is_removed(&self) -> bool {
-        match self {
-            Self::Call(CallError::Refused { status, message }) => {
-                *status == StatusCode::NOT_FOUND
-                    || (*status == StatusCode::FORBIDDEN
-                        && (message.contains("not found when attempting to renew") || message.contains("was removed from swarm")))
-            }
-            _ => false,
-        }
+        matches!(
+            self,
+            Self::Call(
+                RpcError::Status { status: StatusCode::NOT_FOUND, .. } | RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. }
+            )
+        )
     }
 
     fn clock_fault(&self) -> Option<ClockFault> {
         match self {
-            Self::Call(CallError::Clock(fault)) => Some(*fault),
+            Self::Call(RpcError::Clock(fault)) => Some(*fault),
             _ => None,
         }
     }
@@ -331,20 +328,19 @@ impl Renewal {
     }
 
     /// Asks this host's manager, over its private socket: no connection of the network takes a certificate that has expired.
-    async fn renew_here(&self, csr: &str) -> Result<Renewed, RenewError> {
+    async fn renew_here(&self, csr: &str) -> Result<RenewResponse, RenewError> {
         let failed = |error: &(dyn std::error::Error + 'static)| RenewError::OwnManager(crate::chain(error));
-        let (endpoint, body) = (Endpoint::Unix(self.own_manager.clone()), serde_json::json!({ "csr": csr }));
-        let answer = backend::post_json(&endpoint, "/internal/renew", &body, OWN_MANAGER_TIMEOUT, ANSWER_BYTES_MAX).await;
+        let (endpoint, body) = (Endpoint::Unix(self.own_manager.clone()), serde_json::json!(RenewRequest { csr: csr.to_owned() }));
+        let answer = backend::post_json(&endpoint, paths::INTERNAL_RENEW, &body, OWN_MANAGER_TIMEOUT, ANSWER_BYTES_MAX).await;
         let answer = answer.map_err(|error| failed(&error))?;
         if !answer.status.is_success() {
-            let message = String::from_utf8_lossy(&answer.body).into_owned();
-            return Err(CallError::Refused { status: answer.status, message }.into());
+            return Err(RpcError::from_response(answer.status, &answer.headers, &answer.body).into());
         }
         serde_json::from_slice(&answer.body).map_err(|error| failed(&error))
     }
 
     /// Checks and saves a new certificate, then presents it.
-    fn take(&self, renewed: &Renewed, key: &NodeKey) -> Result<Role, RenewError> {
+    fn take(&self, renewed: &RenewResponse, key: &NodeKey) -> Result<Role, RenewError> {
         let unusable = |what: String| RenewError::Unusable(what);
         let roots = RootBundle::from_pem(&renewed.root_ca).map_err(|e| unusable(e.to_string()))?;
         let credentials = Credentials::new(&renewed.certificate, key.clone()).map_err(|e| unusable(e.to_string()))?;

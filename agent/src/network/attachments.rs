@@ -23,7 +23,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer};
+use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkResponse};
 use swarm_types::{NetworkId, TaskId};
 use tokio::{
     sync::{Notify, RwLock, RwLockReadGuard, watch},
@@ -80,9 +80,9 @@ pub struct Unheard {
 /// What is asked of the managers about this host's containers. Any of them answers for all.
 pub trait Managers: Send + Sync + 'static {
     /// Which network is meant?
-    fn find(&self, network: String) -> BoxFuture<'_, Result<FindAnswer, Unheard>>;
+    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, Unheard>>;
     /// A container is to be on a network. Asking twice gives the same.
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachAnswer, Unheard>>;
+    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, Unheard>>;
     /// Containers are attached no more.
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), Unheard>>;
 }
@@ -193,9 +193,9 @@ impl Attachments {
         let request = request(network, &wish, addresses);
         let answer = managers.ok_or(AttachError::NoManagers)?.attach(request).await;
         let unheard = match answer {
-            Ok(AttachAnswer::Attached { task, attachment, .. }) => return Ok(Attached { task, addresses: attachment.addresses, wish }),
-            Ok(AttachAnswer::Refused(why)) => return Err(AttachError::Refused(why)),
-            Ok(AttachAnswer::Unavailable(why)) => Unheard { why, is_doubtful: true },
+            Ok(AttachResponse::Attached { task, attachment, .. }) => return Ok(Attached { task, addresses: attachment.addresses, wish }),
+            Ok(AttachResponse::Refused(why)) => return Err(AttachError::Refused(why)),
+            Ok(AttachResponse::Unavailable(why)) => Unheard { why, is_doubtful: true },
             Err(unheard) => unheard,
         };
         // It may have been done all the same.
@@ -259,18 +259,18 @@ impl Attachments {
     async fn renew(&self, managers: &dyn Managers, network: NetworkId, attached: &Attached) -> bool {
         let addresses = attached.addresses.iter().map(IpNet::addr).collect();
         match managers.attach(request(network, &attached.wish, addresses)).await {
-            Ok(AttachAnswer::Attached { task, .. }) => {
+            Ok(AttachResponse::Attached { task, .. }) => {
                 if task != attached.task {
                     tracing::info!(container = attached.wish.name, %network, "a container is on its network again");
                     noted(self.book().replace_task(attached.task, task));
                 }
                 true
             }
-            Ok(AttachAnswer::Refused(why)) => {
+            Ok(AttachResponse::Refused(why)) => {
                 tracing::error!(container = attached.wish.name, %network, why, "a container lost its place on a network; restart it");
                 true
             }
-            Ok(AttachAnswer::Unavailable(_)) | Err(_) => false,
+            Ok(AttachResponse::Unavailable(_)) | Err(_) => false,
         }
     }
 

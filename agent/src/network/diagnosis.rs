@@ -6,7 +6,7 @@ use super::{
     plane::{Applied, Request},
     told::Member,
 };
-use crate::session::Holdings;
+use crate::session::NetworkInspector;
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_dataplane::{Compared, Comparison};
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 /// Entries that are named at most, of each kind on a network; the numbers tell how many there are.
 const NAMED_MAX: usize = 20;
 
-impl Holdings for Networks {
+impl NetworkInspector for Networks {
     fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis> {
         Box::pin(async move {
             let (reply, answer) = oneshot::channel();

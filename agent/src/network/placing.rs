@@ -13,7 +13,7 @@ use std::{
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
 };
-use swarm_protocol::{FindAnswer, NodeNetwork};
+use swarm_protocol::{FindNetworkResponse, NodeNetwork};
 use swarm_types::{ContainerSpec, NetworkId};
 
 /// A container cannot be put on a network.
@@ -84,11 +84,11 @@ impl Networks {
         let managers = self.link.borrow().managers.clone();
         let managers = managers.ok_or_else(|| unheard("no manager has accepted this node yet".to_owned()))?;
         match managers.find(asked.to_owned()).await {
-            Ok(FindAnswer::Found(network)) => Ok(Some(*network)),
-            Ok(FindAnswer::Missing) => Ok(None),
-            Ok(FindAnswer::Refused(why)) => Err(PlaceError::Refused(why)),
-            Ok(FindAnswer::Ambiguous(why)) => Err(PlaceError::Ambiguous(why)),
-            Ok(FindAnswer::Unavailable(why)) | Err(Unheard { why, .. }) => Err(unheard(why)),
+            Ok(FindNetworkResponse::Found(network)) => Ok(Some(*network)),
+            Ok(FindNetworkResponse::Missing) => Ok(None),
+            Ok(FindNetworkResponse::Refused(why)) => Err(PlaceError::Refused(why)),
+            Ok(FindNetworkResponse::Ambiguous(why)) => Err(PlaceError::Ambiguous(why)),
+            Ok(FindNetworkResponse::Unavailable(why)) | Err(Unheard { why, .. }) => Err(unheard(why)),
         }
     }
 

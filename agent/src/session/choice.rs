@@ -98,12 +98,12 @@ mod tests {
     #[test]
     fn after_some_rounds_one_other_node_is_asked_in_each() {
         let known = ["a:1".to_owned(), "b:1".to_owned()];
-        let mut stand_ins = StandIns::default();
-        let mut asked = |known: &[String]| (0..6).map(|_| stand_ins.next(known, 1).unwrap_or("-").to_owned()).collect::<Vec<_>>();
+        let mut fallback_addrs = StandIns::default();
+        let mut asked = |known: &[String]| (0..6).map(|_| fallback_addrs.next(known, 1).unwrap_or("-").to_owned()).collect::<Vec<_>>();
         assert_eq!(asked(&known), ["-", "-", "-", "b:1", "a:1", "b:1"]);
         assert_eq!(asked(&[]), ["-"; 6]);
-        stand_ins.reset();
-        assert_eq!(stand_ins.next(&known, 0), None);
+        fallback_addrs.reset();
+        assert_eq!(fallback_addrs.next(&known, 0), None);
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! How a session reaches a manager: a stream of frames there, and one back.
 
 use super::machine::End;
-use crate::cluster_port::{CallError, ClusterPort};
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
@@ -13,6 +12,8 @@ use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Frame;
 use std::{convert::Infallible, sync::Arc};
 use swarm_pki::{LiveIdentity, RootBundle};
+use swarm_protocol::{ErrorCode, headers, paths};
+use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -36,31 +37,31 @@ pub struct Opened {
 }
 
 /// The way over port 2377.
-pub struct OverTls {
+pub struct TlsDialer {
     /// What connections present.
     pub identity: Arc<LiveIdentity>,
     /// What connections trust.
     pub roots: watch::Receiver<RootBundle>,
 }
 
-impl Dial for OverTls {
+impl Dial for TlsDialer {
     fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<Opened, End>> {
         Box::pin(async move {
-            let failed = |error: CallError| end_of(&error, addr);
+            let failed = |error: RpcError| end_of(&error, addr);
             let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-            let connected = ClusterPort::connect(addr, config, swarm_pki::manager_server_name()).await;
-            let mut port = connected.map_err(|error| match failed(error) {
+            let connected = Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await;
+            let mut connection = connected.map_err(|error| match failed(error) {
                 End::Elsewhere(why) => End::Unreached(why),
                 other => other,
             })?;
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
             let frames = ReceiverStream::new(queue).map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
-            let sent = port.send(Method::POST, "/session", "application/msgpack", StreamBody::new(frames));
+            let sent = connection.send(Method::POST, paths::SESSION, headers::MSGPACK, StreamBody::new(frames));
             let response = sent.await.map_err(failed)?;
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
                 // The connection is open for as long as the stream is.
-                let _open = &port;
+                let _open = &connection;
                 ready(frame.map_err(|error| error.to_string()).map(|frame| frame.into_data().ok()).transpose())
             });
             Ok(Opened { outgoing, incoming: incoming.boxed() })
@@ -69,16 +70,11 @@ impl Dial for OverTls {
 }
 
 /// What a failed call means for the session.
-fn end_of(error: &CallError, addr: &str) -> End {
+fn end_of(error: &RpcError, addr: &str) -> End {
     match error {
-        CallError::Refused { status, message } if *status == StatusCode::FORBIDDEN => {
-            if message.contains("was removed from swarm") {
-                End::Removed
-            } else {
-                End::Refused(message.clone())
-            }
-        }
-        CallError::Clock(fault) => End::Clock(*fault),
+        RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. } => End::Removed,
+        RpcError::Status { status: StatusCode::FORBIDDEN, message, .. } => End::Refused(message.clone()),
+        RpcError::Clock(fault) => End::Clock(*fault),
         other => End::Elsewhere(format!("no session with {addr}: {other}")),
     }
 }

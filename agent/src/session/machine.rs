@@ -2,7 +2,9 @@
 
 use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
-use swarm_protocol::{Assign, CloseReason, FromAgent, FromManager, Generation, Hello, LogCall, NodeOrders, PROTOCOL, StatusReport, encode};
+use swarm_protocol::{
+    Assignment, CloseReason, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode,
+};
 use swarm_types::{
     Nanos, NetworkId, NodeDescription, NodeId, Timestamp, TunnelEnd,
     limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, cut_status_text},
@@ -50,19 +52,19 @@ pub enum Effect {
     /// The heartbeat period is this from now on.
     Period(Duration),
     /// Give this to the worker.
-    Assign(Box<Assign>),
+    Assign(Box<Assignment>),
     /// Ask the worker for statuses that no manager has taken.
     CollectReports,
     /// The managers have these statuses.
     Taken(Vec<StatusReport>),
     /// What the node is to the cluster.
-    Orders(NodeOrders),
+    Orders(NodeConfig),
     /// A manager wants to read logs.
-    ReadLogs(LogCall),
+    ReadLogs(LogSubscription),
     /// Tell the manager what the host holds of this network, or of all, when it is known.
     Diagnose {
         /// The number of the question.
-        question: u64,
+        request_id: u64,
         /// The network.
         network: Option<NetworkId>,
     },
@@ -125,8 +127,15 @@ impl Machine {
         tunnel: Option<TunnelEnd>,
         has_logs: bool,
     ) -> (Self, Effect) {
-        let hello =
-            Hello { protocol: PROTOCOL, node_id, description: description.clone(), generation: held, data_path_addr, tunnel, has_logs };
+        let hello = Hello {
+            protocol: PROTOCOL_VERSION,
+            node_id,
+            description: description.clone(),
+            generation: held,
+            data_path_addr,
+            tunnel,
+            has_logs,
+        };
         let machine = Self { phase: Phase::AwaitingWelcome, orders, batch: None, next_seq: 1, has_news: false, description };
         (machine, Effect::Send(FromAgent::Hello(Box::new(hello))))
     }
@@ -190,8 +199,8 @@ impl Machine {
             }
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
-            FromManager::StatusesTaken { seq } => self.taken(seq),
-            FromManager::Diagnose { question, network } => vec![Effect::Diagnose { question, network }],
+            FromManager::StatusesAcked { seq } => self.taken(seq),
+            FromManager::Diagnose { request_id, network } => vec![Effect::Diagnose { request_id, network }],
             FromManager::HeartbeatPeriod(nanos) => vec![Effect::Period(period(nanos))],
             FromManager::Welcome { .. } => self.end(End::Elsewhere("the manager accepted the session twice".to_owned())),
             FromManager::Close(reason) => self.end(closed(reason)),
@@ -272,7 +281,7 @@ fn first_problems(mut problems: Vec<String>) -> Vec<String> {
 
 fn closed(reason: CloseReason) -> End {
     match reason {
-        CloseReason::Elsewhere(why) => End::Elsewhere(why),
+        CloseReason::TryAnotherManager(why) => End::Elsewhere(why),
         CloseReason::Removed => End::Removed,
         CloseReason::Refused(why) => End::Refused(why),
         CloseReason::Replaced => End::Elsewhere("a newer session of this node took over".to_owned()),
@@ -293,7 +302,7 @@ mod tests {
         let node_id = NodeId::from_random([1; 16]);
         let (machine, first) = Machine::start(node_id, NodeDescription::default(), Generation::of(5), Generation::of(3), None, None, true);
         let Effect::Send(FromAgent::Hello(hello)) = first else { panic!("the first message is a Hello") };
-        assert_eq!((hello.protocol, hello.node_id, hello.generation), (PROTOCOL, node_id, Generation::of(5)));
+        assert_eq!((hello.protocol, hello.node_id, hello.generation), (PROTOCOL_VERSION, node_id, Generation::of(5)));
         machine
     }
 
@@ -310,11 +319,11 @@ mod tests {
     }
 
     fn orders(generation: u64) -> FromManager {
-        FromManager::Node(NodeOrders {
+        FromManager::Node(NodeConfig {
             generation: Generation::of(generation),
             role: Role::Worker,
             managers: vec![],
-            stand_ins: vec![],
+            fallback_addrs: vec![],
             root_ca: String::new(),
             issuer: String::new(),
             task_defaults: TaskDefaults::default(),
@@ -327,12 +336,12 @@ mod tests {
         let sent = machine.step(Event::Reports(vec![report(1)]));
         assert_eq!(sent, [Effect::Send(FromAgent::Statuses { seq: 1, reports: vec![report(1)] })]);
         assert_eq!(machine.step(Event::ReportsChanged), []);
-        assert_eq!(machine.step(Event::Received(FromManager::StatusesTaken { seq: 0 })), []);
-        let taken = machine.step(Event::Received(FromManager::StatusesTaken { seq: 1 }));
+        assert_eq!(machine.step(Event::Received(FromManager::StatusesAcked { seq: 0 })), []);
+        let taken = machine.step(Event::Received(FromManager::StatusesAcked { seq: 1 }));
         assert_eq!(taken, [Effect::Taken(vec![report(1)]), Effect::CollectReports]);
         let sent = machine.step(Event::Reports(vec![report(2)]));
         assert_eq!(sent, [Effect::Send(FromAgent::Statuses { seq: 2, reports: vec![report(2)] })]);
-        assert_eq!(machine.step(Event::Received(FromManager::StatusesTaken { seq: 2 })), [Effect::Taken(vec![report(2)])]);
+        assert_eq!(machine.step(Event::Received(FromManager::StatusesAcked { seq: 2 })), [Effect::Taken(vec![report(2)])]);
         assert_eq!(machine.step(Event::Reports(vec![])), []);
     }
 
@@ -346,7 +355,7 @@ mod tests {
             let message = encode(&FromAgent::Statuses { seq: *seq, reports: reports.clone() }).expect("has a form");
             assert!(!reports.is_empty() && message.len() <= NODE_MESSAGE_BYTES_MAX, "{} bytes", message.len());
             unreported.drain(..reports.len());
-            let taken = machine.step(Event::Received(FromManager::StatusesTaken { seq: *seq }));
+            let taken = machine.step(Event::Received(FromManager::StatusesAcked { seq: *seq }));
             assert_eq!(taken.contains(&Effect::CollectReports), !unreported.is_empty());
             effects = machine.step(Event::Reports(unreported.clone()));
         }
@@ -393,7 +402,7 @@ mod tests {
             other => panic!("expected an end, got {other:?}"),
         };
         assert_eq!(closed(CloseReason::Removed), End::Removed);
-        assert_eq!(closed(CloseReason::Elsewhere("x".into())), End::Elsewhere("x".into()));
+        assert_eq!(closed(CloseReason::TryAnotherManager("x".into())), End::Elsewhere("x".into()));
         assert!(matches!(closed(CloseReason::TooSlow), End::Again(_)));
         assert!(matches!(closed(CloseReason::Replaced), End::Elsewhere(_)));
         let unwelcome = started().step(Event::Received(orders(9)));

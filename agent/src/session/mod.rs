@@ -12,6 +12,6 @@ pub mod machine;
 mod run;
 mod tasks;
 
-pub use dial::{Dial, Opened, OverTls};
-pub use run::{Holdings, Session, SessionState};
+pub use dial::{Dial, Opened, TlsDialer};
+pub use run::{NetworkInspector, Session, SessionState};
 pub use tasks::Tasks;

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::ClockFault;
-use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, LogCall, NodeOrders, encode};
+use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode};
 use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEnd, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
@@ -55,7 +55,7 @@ pub struct SessionState {
 }
 
 /// What this host holds of cluster networks, beside what it should hold.
-pub trait Holdings: Send + Sync + 'static {
+pub trait NetworkInspector: Send + Sync + 'static {
     /// Of this network, or of all.
     fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis>;
     /// What the host cannot have, as soon as that is something else than `told`. Cancel-safe.
@@ -73,11 +73,11 @@ pub struct Session<T> {
     /// Up to which generation names and load balancing are in place; `None` on hosts that carry no networks.
     pub in_place: Option<watch::Receiver<Generation>>,
     /// Who knows what the host holds of cluster networks; `None` on hosts that carry none.
-    pub holdings: Option<Arc<dyn Holdings>>,
+    pub holdings: Option<Arc<dyn NetworkInspector>>,
     /// This host's tasks.
     pub tasks: T,
     /// Where managers are heard that want to read logs; `None` on hosts whose logs cannot be read.
-    pub log_calls: Option<mpsc::Sender<LogCall>>,
+    pub log_calls: Option<mpsc::Sender<LogSubscription>>,
     /// The way to managers.
     pub dial: Arc<dyn Dial>,
     /// Every manager known.
@@ -89,7 +89,7 @@ pub struct Session<T> {
     /// What this host is; no session begins before it is known.
     pub description: watch::Receiver<Option<NodeDescription>>,
     /// The newest orders about this node.
-    pub orders: Arc<watch::Sender<Option<NodeOrders>>>,
+    pub orders: Arc<watch::Sender<Option<NodeConfig>>>,
     /// Generation of the orders known from before.
     pub orders_known: Generation,
     /// How it goes.
@@ -131,13 +131,13 @@ impl<T: Tasks> Session<T> {
         let mut backoff = RECONNECT_BACKOFF;
         let mut candidates = Vec::new();
         let mut left: Option<String> = None;
-        let mut stand_ins = StandIns::default();
+        let mut fallback_addrs = StandIns::default();
         let mut stand_in = None;
         let first = rand::random_range(0..usize::MAX);
         loop {
             if candidates.is_empty() {
                 candidates = self.order(left.take());
-                stand_in = stand_ins.next(&self.stand_ins(), first).map(str::to_owned);
+                stand_in = fallback_addrs.next(&self.fallback_addrs(), first).map(str::to_owned);
                 candidates.extend(stand_in.clone());
             }
             let (mut is_stand_in, mut is_own) = (false, false);
@@ -150,7 +150,7 @@ impl<T: Tasks> Session<T> {
                 let (ended, was_open) = self.run_once(&addr).await;
                 if was_open {
                     backoff.reset();
-                    stand_ins.reset();
+                    fallback_addrs.reset();
                     candidates.clear();
                     left = Some(addr);
                 }
@@ -184,8 +184,8 @@ impl<T: Tasks> Session<T> {
         choice::order(own, &managers, left.as_deref(), |bound| rand::random_range(0..bound))
     }
 
-    fn stand_ins(&self) -> Vec<String> {
-        self.orders.borrow().as_ref().map_or_else(|| self.stand_ins_known.clone(), |orders| orders.stand_ins.clone())
+    fn fallback_addrs(&self) -> Vec<String> {
+        self.orders.borrow().as_ref().map_or_else(|| self.stand_ins_known.clone(), |orders| orders.fallback_addrs.clone())
     }
 
     fn tell_end(&self, end: &End) {
@@ -377,12 +377,12 @@ impl<T: Tasks> Session<T> {
                 }
                 Ok(None)
             }
-            Effect::Diagnose { question, network } => {
+            Effect::Diagnose { request_id, network } => {
                 if let Some(holdings) = self.holdings.clone() {
                     // It takes its time, and the session goes on.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        let answer = diagnosis(question, holdings.diagnose(network).await);
+                        let answer = diagnosis(request_id, holdings.diagnose(network).await);
                         // Of a session that is over nobody waits for it.
                         drop(send(&outgoing, &answer).await);
                     });
@@ -395,7 +395,7 @@ impl<T: Tasks> Session<T> {
 }
 
 /// What the host cannot have, when that is something else than was told. Cancel-safe.
-async fn next_problems(holdings: Option<&dyn Holdings>, told: &[String]) -> Vec<String> {
+async fn next_problems(holdings: Option<&dyn NetworkInspector>, told: &[String]) -> Vec<String> {
     match holdings {
         Some(holdings) => holdings.next_problems(told).await,
         None => std::future::pending().await,
@@ -413,13 +413,13 @@ async fn next_in_place(in_place: &mut Option<watch::Receiver<Generation>>) -> Ge
 }
 
 /// The answer to a question about networks. One that managers would not take is left out: it would end the session.
-fn diagnosis(question: u64, diagnosis: NodeDiagnosis) -> FromAgent {
-    let answer = FromAgent::Diagnosis { question, diagnosis: Box::new(diagnosis) };
+fn diagnosis(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
+    let answer = FromAgent::Diagnosis { request_id, diagnosis: Box::new(diagnosis) };
     if encode(&answer).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
         return answer;
     }
     let error = "too many entries of its networks differ to name them; diagnose one network at a time".to_owned();
-    FromAgent::Diagnosis { question, diagnosis: Box::new(NodeDiagnosis { error, ..NodeDiagnosis::default() }) }
+    FromAgent::Diagnosis { request_id, diagnosis: Box::new(NodeDiagnosis { error, ..NodeDiagnosis::default() }) }
 }
 
 fn next_beat(period: Duration) -> Instant {

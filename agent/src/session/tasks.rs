@@ -2,7 +2,7 @@
 
 use crate::worker::WorkerHandle;
 use std::future::Future;
-use swarm_protocol::{Assign, Generation, StatusReport};
+use swarm_protocol::{Assignment, Generation, StatusReport};
 use tokio::sync::watch;
 
 /// The tasks of this host.
@@ -10,7 +10,7 @@ pub trait Tasks: Send + Sync + 'static {
     /// The newest generation taken.
     fn generation(&self) -> Generation;
     /// Takes an assignment for good, or says why not: the manager then has to send a complete set.
-    fn assign(&self, assign: Assign) -> impl Future<Output = Result<(), String>> + Send;
+    fn assign(&self, assign: Assignment) -> impl Future<Output = Result<(), String>> + Send;
     /// Changes whenever there may be something new to report.
     fn reports_changed(&self) -> watch::Receiver<u64>;
     /// Newest status of each task whose status the managers have not taken yet.
@@ -26,7 +26,7 @@ impl Tasks for WorkerHandle {
         Self::generation(self)
     }
 
-    async fn assign(&self, assign: Assign) -> Result<(), String> {
+    async fn assign(&self, assign: Assignment) -> Result<(), String> {
         Self::assign(self, assign).await.map_err(|error| error.to_string())
     }
 

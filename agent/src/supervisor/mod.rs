@@ -12,13 +12,14 @@ pub use unit::Unit;
 use crate::{
     backend::{self, Endpoint},
     config::{LogFormat, LogLevel},
-    membership::{ManagerPhase, ManagerStatus, UnlockError},
+    membership::UnlockError,
     watch_ext::send_if_changed,
 };
 use http::Method;
 use log_file::LogFile;
 use process::{ManagerProcess, StartError};
 use std::{path::PathBuf, time::Duration};
+use swarm_protocol::{EXIT_NOT_MEMBER, ManagerPhase, ManagerStatus, UnlockRequest, paths};
 use swarm_types::{Backoff, Node, NodeId, Reachability};
 use tokio::{
     sync::watch,
@@ -29,8 +30,6 @@ use tokio::{
 /// glibc's allocator keeps for itself. Its default of seven is far below the hundreds that one log entry of many writes frees.
 /// Measured with 256 writers: 14 % less processor time of the managers, and no more memory while idle.
 pub const MALLOC_TUNABLES: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
-/// Exit code of a manager that is no member of the managers any more.
-const NOT_MEMBER: i32 = 3;
 /// Pauses before a restart.
 const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// A manager that ran this long restarts as if it had never failed.
@@ -200,7 +199,7 @@ impl Supervisor {
                 code = process.wait_for_exit() => {
                     process.remove_socket();
                     return match code {
-                        Some(NOT_MEMBER) => RunOutcome::NotMember,
+                        Some(code) if code == i32::from(EXIT_NOT_MEMBER) => RunOutcome::NotMember,
                         Some(code) => RunOutcome::Failed(with_log(format!("the manager ended with exit code {code}"), &log)),
                         None => RunOutcome::Failed(with_log("the manager was ended by a signal".to_owned(), &log)),
                     };
@@ -262,7 +261,7 @@ fn with_log(what: String, log: &LogFile) -> String {
 /// How the manager behind this socket is; `None` if it does not answer.
 pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = match backend::fetch(&endpoint, Method::GET, "/internal/status", STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
+    let response = match backend::fetch(&endpoint, Method::GET, paths::INTERNAL_STATUS, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
         Ok(response) => response,
         Err(error) => {
             tracing::trace!(%error, "the manager does not answer");
@@ -312,7 +311,7 @@ pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<Man
 /// refusal is only logged: whoever calls this leaves in any case. The last manager cannot, and one without a leader neither.
 pub async fn leave_group(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let result = backend::fetch(&endpoint, Method::POST, "/internal/leave", LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
+    let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_LEAVE, LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {
@@ -329,8 +328,8 @@ pub async fn leave_group(socket: &std::path::Path) {
 /// [`UnlockError`]: the manager's refusal, or that it does not answer.
 pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockError> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let body = serde_json::json!({ "UnlockKey": key });
-    let response = backend::post_json(&endpoint, "/internal/unlock", &body, UNLOCK_TIMEOUT, STATUS_BYTES_MAX).await;
+    let body = serde_json::json!(UnlockRequest { unlock_key: key.to_owned() });
+    let response = backend::post_json(&endpoint, paths::INTERNAL_UNLOCK, &body, UNLOCK_TIMEOUT, STATUS_BYTES_MAX).await;
     let response = response.map_err(|error| UnlockError::Unavailable(crate::chain(&error)))?;
     if response.status.is_success() {
         return Ok(());
@@ -342,7 +341,7 @@ pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockErr
 /// it starts.
 pub async fn certificates_changed(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let result = backend::fetch(&endpoint, Method::POST, "/internal/certs-changed", STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
+    let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_CERTS_CHANGED, STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {

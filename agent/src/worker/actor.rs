@@ -13,7 +13,7 @@ use crate::{
     network::Told,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_protocol::{AssignedTask, HeldPayloads, SharedSpec};
+use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
 use tokio::sync::{mpsc, watch};
 
@@ -53,7 +53,7 @@ pub(super) struct ActorContext {
     /// Raised with each new connection to the engine.
     pub(super) engine: watch::Receiver<u64>,
     /// Secrets and configs of this node's tasks, as far as they have arrived.
-    pub(super) payloads: watch::Receiver<HeldPayloads>,
+    pub(super) payloads: watch::Receiver<PayloadCache>,
     /// Host ports of tasks that are being stopped.
     pub(super) held_ports: watch::Receiver<BTreeSet<HostPort>>,
     pub(super) reports: mpsc::Sender<Report>,

@@ -25,7 +25,7 @@ use crate::executor::{ContainerId, Executor, ExecutorError};
 use crate::network::Told;
 use reconciler::{Reconciler, Request};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
-use swarm_protocol::{Assign, AssignmentError, Generation, StatusReport};
+use swarm_protocol::{Assignment, AssignmentError, Generation, StatusReport};
 use swarm_types::{NodeId, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -105,7 +105,7 @@ impl WorkerHandle {
     ///
     /// # Errors
     /// [`AssignError::Refused`] leaves everything as it was.
-    pub async fn assign(&self, assign: Assign) -> Result<(), AssignError> {
+    pub async fn assign(&self, assign: Assignment) -> Result<(), AssignError> {
         let result = self.call(|reply_tx| Request::Assign(Box::new(assign), reply_tx)).await;
         Ok(result.ok_or(AssignError::Stopped)??)
     }

@@ -17,7 +17,7 @@ use std::{
     path::PathBuf,
     sync::Arc,
 };
-use swarm_protocol::{AgentView, Assign, AssignmentError, Generation, HeldPayloads, StatusReport};
+use swarm_protocol::{AgentView, Assignment, AssignmentError, Generation, PayloadCache, StatusReport};
 use swarm_types::{Platform, TaskId, TaskState};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
@@ -35,7 +35,7 @@ const QUEUED_UPDATES_MAX: usize = 1024;
 
 /// What handles ask for.
 pub(super) enum Request {
-    Assign(Box<Assign>, oneshot::Sender<Result<(), AssignmentError>>),
+    Assign(Box<Assignment>, oneshot::Sender<Result<(), AssignmentError>>),
     Unreported(oneshot::Sender<Vec<StatusReport>>),
     Taken(Vec<StatusReport>, oneshot::Sender<()>),
     ReportAllAgain(oneshot::Sender<()>),
@@ -94,7 +94,7 @@ pub(super) struct Reconciler {
     disk_jobs: JoinSet<DiskJobResult>,
     node: watch::Sender<NodeContext>,
     /// In memory only.
-    payloads: watch::Sender<HeldPayloads>,
+    payloads: watch::Sender<PayloadCache>,
     held_ports: watch::Sender<BTreeSet<HostPort>>,
     generation: watch::Sender<Generation>,
     changed: watch::Sender<u64>,
@@ -116,7 +116,7 @@ impl Reconciler {
         };
         let known_node = stored.node.map(|node| NodeContext { hostname: hostname.clone(), ..node });
         let (node, node_rx) = watch::channel(known_node.unwrap_or_else(default_node));
-        let (payloads, payloads_rx) = watch::channel(HeldPayloads::default());
+        let (payloads, payloads_rx) = watch::channel(PayloadCache::default());
         let (held_ports, held_ports_rx) = watch::channel(BTreeSet::new());
         let (generation, generation_rx) = watch::channel(stored.view.generation);
         let (changed, changed_rx) = watch::channel(0);
@@ -267,7 +267,7 @@ impl Reconciler {
         }
     }
 
-    fn assign(&mut self, assign: Assign) -> Result<(), AssignmentError> {
+    fn assign(&mut self, assign: Assignment) -> Result<(), AssignmentError> {
         let complete = assign.from.is_none();
         let mut assign = assign;
         let payloads = std::mem::take(&mut assign.payloads);

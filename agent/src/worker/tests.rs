@@ -6,7 +6,7 @@ use crate::executor::{
     fake::{self, Hooks, Operation},
 };
 use std::time::Duration;
-use swarm_protocol::{AssignedTask, PayloadOrders, SharedSpec};
+use swarm_protocol::{AssignedTask, PayloadDelta, SharedSpec};
 use swarm_types::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
 use tempfile::TempDir;
 
@@ -69,19 +69,19 @@ impl Fixture {
 
     /// A complete set of orders.
     async fn assign(&mut self, tasks: &[AssignedTask]) {
-        self.assign_with(tasks, PayloadOrders::default()).await;
+        self.assign_with(tasks, PayloadDelta::default()).await;
     }
 
-    async fn assign_with(&mut self, tasks: &[AssignedTask], payloads: PayloadOrders) {
+    async fn assign_with(&mut self, tasks: &[AssignedTask], payloads: PayloadDelta) {
         self.generation += 1;
-        let assign = Assign {
+        let assign = Assignment {
             from: None,
             generation: Generation::of(self.generation),
             specs: vec![spec(1, 0), spec(2, 8080), losses::spec_with_secret()],
             tasks: tasks.to_vec(),
             removed: vec![],
             specs_removed: vec![],
-            networks: swarm_protocol::NetworkOrders::default(),
+            networks: swarm_protocol::NetworkDelta::default(),
             payloads,
         };
         self.worker.assign(assign).await.expect("taken");
@@ -228,15 +228,15 @@ async fn a_bad_template_rejects_the_task() {
     fixture.generation += 1;
     let mut bad = spec(1, 0);
     bad.template.container_spec.as_mut().expect("there").hostname = "{{.Nope}}".into();
-    let assign = Assign {
+    let assign = Assignment {
         from: None,
         generation: Generation::of(1),
         specs: vec![bad],
         tasks: vec![task(1)],
         removed: vec![],
         specs_removed: vec![],
-        networks: swarm_protocol::NetworkOrders::default(),
-        payloads: PayloadOrders::default(),
+        networks: swarm_protocol::NetworkDelta::default(),
+        payloads: PayloadDelta::default(),
     };
     fixture.worker.assign(assign).await.expect("taken");
     let status = fixture.reaches(task(1).id, TaskState::Rejected).await;
@@ -459,15 +459,15 @@ async fn only_the_newest_status_is_reported_until_it_is_taken() {
 async fn assignments_that_do_not_fit_change_nothing() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
-    let gap = Assign {
+    let gap = Assignment {
         from: Some(Generation::of(7)),
         generation: Generation::of(8),
         specs: vec![],
         tasks: vec![],
         removed: vec![task(1).id],
         specs_removed: vec![],
-        networks: swarm_protocol::NetworkOrders::default(),
-        payloads: PayloadOrders::default(),
+        networks: swarm_protocol::NetworkDelta::default(),
+        payloads: PayloadDelta::default(),
     };
     assert!(matches!(fixture.worker.assign(gap).await, Err(AssignError::Refused(AssignmentError::Gap { .. }))));
     assert_eq!(fixture.worker.generation(), Generation::of(1));

@@ -71,7 +71,7 @@ async fn a_foreign_secret_is_refused_in_dockers_words() {
 #[tokio::test]
 async fn a_cluster_without_a_leader_is_waited_for() {
     let cluster = FakeCluster::start().await;
-    *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::SERVICE_UNAVAILABLE, "no leader".into()));
+    *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
     let (to, token) = (cluster.addr.to_string(), cluster.shared.worker_token.clone());
     let joining = tokio::spawn(async move { bootstrap(&plan(&to, &token)).await });
     crate::support::until("a request is refused", || cluster.requests().len() >= 2).await;

@@ -13,6 +13,7 @@ use std::{
     process::{Command, Stdio},
 };
 use swarm_pki::{CertStore, Seal, in_memory};
+use swarm_protocol::paths;
 use swarm_types::Role;
 
 /// Id of the user `nobody`.
@@ -269,7 +270,7 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     peer.send(&swarm_protocol::FromManager::Node(cluster.orders(3, Role::Worker))).await;
     until("the manager ends", || fixture.managers().is_empty() && !fixture.state.join("manager").exists()).await;
     assert_eq!(fixture.until_state("active").await["ControlAvailable"], false);
-    let renewals = shared.requests().iter().filter(|call| call.contains("/ca/renew")).count();
+    let renewals = shared.requests().iter().filter(|call| call.contains(paths::CA_RENEW)).count();
     assert_eq!(renewals, 2);
 }
 
@@ -314,7 +315,7 @@ async fn a_join_that_takes_long_goes_on_in_the_background_and_a_crash_ends_it() 
     let cluster = FakeCluster::start().await;
     let shared = std::sync::Arc::clone(&cluster.shared);
     let refuse = |refusal: Option<&str>| {
-        let refusal = refusal.map(|text| (http::StatusCode::SERVICE_UNAVAILABLE, text.to_owned()));
+        let refusal = refusal.map(|text| (http::StatusCode::SERVICE_UNAVAILABLE, text.to_owned(), None));
         *shared.refusal.lock().expect("not poisoned") = refusal;
     };
     let body = join_body(&cluster, &shared.worker_token);
@@ -324,7 +325,7 @@ async fn a_join_that_takes_long_goes_on_in_the_background_and_a_crash_ends_it() 
     refuse(Some("no leader"));
     let (socket, hanging) = (fixture.socket.clone(), body.clone());
     let hanging = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &hanging).await });
-    until("a request for a certificate", || shared.requests().iter().any(|call| call.contains("/ca/issue"))).await;
+    until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
     assert_eq!(fixture.swarm().await["LocalNodeState"], "pending");
     fixture.end(Signal::SIGKILL).await;
     assert!(hanging.await.is_err());
@@ -350,11 +351,11 @@ async fn leaving_breaks_a_join_off() {
     let cluster = FakeCluster::start().await;
     let shared = std::sync::Arc::clone(&cluster.shared);
     let body = join_body(&cluster, &shared.worker_token);
-    *shared.refusal.lock().expect("not poisoned") = Some((http::StatusCode::SERVICE_UNAVAILABLE, "no leader".into()));
+    *shared.refusal.lock().expect("not poisoned") = Some((http::StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
     fixture.start().await;
     let (socket, leaving) = (fixture.socket.clone(), body.clone());
     let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &leaving).await });
-    until("a request for a certificate", || shared.requests().iter().any(|call| call.contains("/ca/issue"))).await;
+    until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
     assert_eq!(fixture.post("/swarm/leave", "").await.0, 200);
     let (head, response) = joining.await.expect("no panic");
     let expected = "the operation was broken off because this node was told to leave";

@@ -13,6 +13,7 @@ use std::{
 };
 use swarm_agent::identity::renewal::{Renewal, RenewalState, Wish};
 use swarm_pki::{CertStore, Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
+use swarm_protocol::{ErrorCode, paths};
 use swarm_types::NodeId;
 use tokio::sync::watch;
 
@@ -78,7 +79,7 @@ fn own_manager(cluster: &FakeCluster, socket: &Path) {
     let service = service_fn(move |request: Request<Incoming>| {
         let shared = Arc::clone(&shared);
         async move {
-            assert_eq!(request.uri().path(), "/internal/renew");
+            assert_eq!(request.uri().path(), paths::INTERNAL_RENEW);
             let body = request.collect().await.expect("a body").to_bytes();
             let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
             let node = node();
@@ -187,7 +188,7 @@ async fn an_ended_certificate_and_a_removal_are_told() {
     let fixture = Fixture::new(&cluster, 100 * DAY);
     fixture.until_state("the end of the certificate", |state| matches!(state, RenewalState::Failing { is_expired: true, .. })).await;
     let text = "rpc error: code = NotFound desc = node x not found when attempting to renew certificate";
-    *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::FORBIDDEN, text.into()));
+    *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::FORBIDDEN, text.into(), Some(ErrorCode::NodeRemoved)));
     let fixture = Fixture::new(&cluster, 80 * DAY);
     fixture.until_state("the removal", |state| *state == RenewalState::Removed(text.into())).await;
 }

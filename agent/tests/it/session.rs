@@ -3,9 +3,9 @@
 use crate::support::{cluster::FakeCluster, until, with_timeout};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use swarm_agent::session::{OverTls, Session, SessionState, Tasks};
+use swarm_agent::session::{Session, SessionState, Tasks, TlsDialer};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
-use swarm_protocol::{Assign, CloseReason, FromAgent, FromManager, Generation, PayloadOrders, StatusReport};
+use swarm_protocol::{Assignment, CloseReason, FromAgent, FromManager, Generation, PayloadDelta, StatusReport};
 use swarm_types::{NodeDescription, NodeId, RemoteManager, TaskId, TaskStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -42,7 +42,7 @@ impl Tasks for FakeTasks {
     fn generation(&self) -> Generation {
         *self.0.generation.lock().expect("not poisoned")
     }
-    async fn assign(&self, assign: Assign) -> Result<(), String> {
+    async fn assign(&self, assign: Assignment) -> Result<(), String> {
         let mut held = self.0.generation.lock().expect("not poisoned");
         if assign.from.is_some_and(|from| from != *held) {
             return Err("a gap".to_owned());
@@ -69,7 +69,7 @@ struct Fixture {
     tasks: FakeTasks,
     managers: watch::Sender<Vec<RemoteManager>>,
     description: watch::Sender<Option<NodeDescription>>,
-    orders: Arc<watch::Sender<Option<swarm_protocol::NodeOrders>>>,
+    orders: Arc<watch::Sender<Option<swarm_protocol::NodeConfig>>>,
     state: watch::Receiver<SessionState>,
     stop: CancellationToken,
     session: tokio::task::JoinHandle<()>,
@@ -103,7 +103,7 @@ impl Fixture {
             holdings: None,
             tasks: tasks.clone(),
             log_calls: None,
-            dial: Arc::new(OverTls {
+            dial: Arc::new(TlsDialer {
                 identity: Arc::new(LiveIdentity::new(credentials)),
                 roots: watch::channel(cluster.shared.ca.roots().clone()).1,
             }),
@@ -126,15 +126,15 @@ fn own_node() -> NodeId {
 }
 
 fn assign(from: Option<u64>, generation: u64) -> FromManager {
-    FromManager::Assign(Box::new(Assign {
+    FromManager::Assign(Box::new(Assignment {
         from: from.map(Generation::of),
         generation: Generation::of(generation),
         specs: vec![],
         tasks: vec![],
         removed: vec![],
         specs_removed: vec![],
-        networks: swarm_protocol::NetworkOrders::default(),
-        payloads: PayloadOrders::default(),
+        networks: swarm_protocol::NetworkDelta::default(),
+        payloads: PayloadDelta::default(),
     }))
 }
 
@@ -150,10 +150,10 @@ async fn a_session_is_welcome_beats_reports_and_says_goodbye() {
     // What changes while a batch is under way goes with the next one.
     fixture.tasks.report(2);
     fixture.tasks.report(3);
-    peer.send(&FromManager::StatusesTaken { seq: 1 }).await;
+    peer.send(&FromManager::StatusesAcked { seq: 1 }).await;
     let second = peer.receive().await;
     assert!(matches!(&second, FromAgent::Statuses { seq: 2, reports } if reports.len() == 2), "{second:?}");
-    peer.send(&FromManager::StatusesTaken { seq: 2 }).await;
+    peer.send(&FromManager::StatusesAcked { seq: 2 }).await;
     assert_eq!(peer.receive().await, FromAgent::Heartbeat);
     assert_eq!(peer.receive().await, FromAgent::Heartbeat);
 
@@ -251,7 +251,7 @@ async fn the_next_manager_is_tried_when_one_is_gone_or_silent() {
     let mut peer = cluster.session().await;
     assert!(started_at.elapsed() >= Duration::from_secs(4), "the own manager comes first");
     peer.welcome().await;
-    peer.send(&FromManager::Close(CloseReason::Elsewhere("stopping".into()))).await;
+    peer.send(&FromManager::Close(CloseReason::TryAnotherManager("stopping".into()))).await;
     until("the end is told", || fixture.state.borrow().error.contains("stopping")).await;
     assert_eq!(fixture.state.borrow().manager, None);
     fixture.stop.cancel();

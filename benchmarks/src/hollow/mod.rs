@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use swarm_agent::{
     executor::fake::FakeEngine,
     network::Told,
-    session::{OverTls, Session, SessionState},
+    session::{Session, SessionState, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::{LiveIdentity, RootBundle};
@@ -136,7 +136,7 @@ impl Node {
             holdings: None,
             tasks,
             log_calls: None,
-            dial: Arc::new(OverTls { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen }),
+            dial: Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen }),
             managers: managers_seen,
             stand_ins_known: vec![],
             own: own_seen,

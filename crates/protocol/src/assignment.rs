@@ -1,6 +1,6 @@
 //! The agent's side of assignments: a set of tasks and templates that only moves forward in generations.
 
-use crate::{Assign, AssignedTask, Generation, NetworkView, NetworksApplied, SharedSpec};
+use crate::{AssignedTask, Assignment, ChangedNetworks, Generation, NetworkView, SharedSpec};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{NetworkId, SpecId, TaskId};
@@ -42,16 +42,16 @@ pub enum AssignmentError {
 
 /// What applying an assignment changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct AssignmentChanges {
     /// Tasks that are new or differ.
     pub changed: Vec<TaskId>,
     /// Tasks to stop and forget.
     pub removed: Vec<TaskId>,
     /// What changed on networks.
-    pub networks: NetworksApplied,
+    pub networks: ChangedNetworks,
 }
 
-impl Applied {
+impl AssignmentChanges {
     /// Whether a task is new, differs or is gone.
     #[must_use]
     pub fn changes_tasks(&self) -> bool {
@@ -80,7 +80,7 @@ impl AgentView {
     ///
     /// # Errors
     /// [`AssignmentError`]: ask for a complete set.
-    pub fn apply(&mut self, assign: Assign) -> Result<Applied, AssignmentError> {
+    pub fn apply(&mut self, assign: Assignment) -> Result<AssignmentChanges, AssignmentError> {
         match assign.from {
             Some(from) if from != self.generation => return Err(AssignmentError::Gap { from, held: self.generation }),
             None if assign.generation < self.generation => {
@@ -98,7 +98,7 @@ impl AgentView {
         if let Some(network) = self.networks.unknown_network(&assign.networks, complete) {
             return Err(AssignmentError::UnknownNetwork { network });
         }
-        let mut applied = Applied { networks: self.networks.apply(assign.networks, complete), ..Applied::default() };
+        let mut applied = AssignmentChanges { networks: self.networks.apply(assign.networks, complete), ..AssignmentChanges::default() };
         if complete {
             let kept: std::collections::BTreeSet<TaskId> = assign.tasks.iter().map(|t| t.id).collect();
             applied.removed = self.tasks.keys().filter(|id| !kept.contains(id)).copied().collect();
@@ -129,8 +129,8 @@ impl AgentView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::NetworkOrders;
-    use crate::PayloadOrders;
+    use crate::NetworkDelta;
+    use crate::PayloadDelta;
     use swarm_types::{TaskSpec, TaskState};
 
     fn spec(n: u8) -> SharedSpec {
@@ -156,17 +156,17 @@ mod tests {
         }
     }
 
-    fn assign(from: Option<u64>, to: u64, tasks: Vec<AssignedTask>, removed: Vec<TaskId>) -> Assign {
+    fn assign(from: Option<u64>, to: u64, tasks: Vec<AssignedTask>, removed: Vec<TaskId>) -> Assignment {
         let specs = if from.is_none() { vec![spec(1)] } else { vec![] };
-        Assign {
+        Assignment {
             from: from.map(Generation::of),
             generation: Generation::of(to),
             specs,
             tasks,
             removed,
             specs_removed: vec![],
-            networks: NetworkOrders::default(),
-            payloads: PayloadOrders::default(),
+            networks: NetworkDelta::default(),
+            payloads: PayloadDelta::default(),
         }
     }
 
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn a_task_without_its_template_changes_nothing() {
         let mut view = AgentView::default();
-        let bad = Assign { specs: vec![], ..assign(None, 5, vec![task(1, TaskState::Running)], vec![]) };
+        let bad = Assignment { specs: vec![], ..assign(None, 5, vec![task(1, TaskState::Running)], vec![]) };
         assert!(matches!(view.apply(bad), Err(AssignmentError::UnknownSpec { .. })));
         assert_eq!(view, AgentView::default());
     }

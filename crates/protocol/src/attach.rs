@@ -1,8 +1,8 @@
 //! Containers that are no tasks on cluster networks: what an agent asks its manager for, over port 2377.
 //!
-//! `POST /networks/attach` takes an [`AttachRequest`] and answers an [`AttachAnswer`]; asking the same twice gives the same.
+//! `POST /networks/attach` takes an [`AttachRequest`] and answers an [`AttachResponse`]; asking the same twice gives the same.
 //! `POST /networks/detach` takes a [`DetachRequest`] and answers nothing. An agent that starts says with
-//! [`DetachRequest::AllBut`] what it still has. `POST /networks/find` takes a [`FindRequest`] and answers a [`FindAnswer`]: before a
+//! [`DetachRequest::AllBut`] what it still has. `POST /networks/find` takes a [`FindNetworkRequest`] and answers a [`FindNetworkResponse`]: before a
 //! container is made there is nothing to attach yet. The network's table comes with the session, as for a task, as long as
 //! something of the node is attached.
 
@@ -30,7 +30,7 @@ pub struct AttachRequest {
 
 /// What became of an [`AttachRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum AttachAnswer {
+pub enum AttachResponse {
     /// It is attached.
     Attached {
         /// Stands for the container in the cluster; to be named when it goes.
@@ -48,14 +48,14 @@ pub enum AttachAnswer {
 
 /// Which network does somebody mean that containers may attach to?
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FindRequest {
+pub struct FindNetworkRequest {
     /// Its id, its name, or the beginning of its id.
     pub network: String,
 }
 
-/// The answer to a [`FindRequest`].
+/// The answer to a [`FindNetworkRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum FindAnswer {
+pub enum FindNetworkResponse {
     /// This one.
     Found(Box<NodeNetwork>),
     /// The cluster has none like that.

@@ -11,20 +11,32 @@
 
 pub mod assignment;
 pub mod attach;
+pub mod ca;
+pub mod control;
+pub mod dispatch;
+pub mod error;
 pub mod frame;
+pub mod headers;
 pub mod logs;
 pub mod message;
 pub mod network;
+pub mod paths;
 pub mod payloads;
+pub mod raft;
 mod shared;
 
-pub use assignment::{AgentView, Applied, AssignmentError};
-pub use attach::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
+pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
+pub use ca::*;
+pub use control::*;
+pub use dispatch::*;
+pub use error::*;
 pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
-pub use logs::{LogCall, LogNews, LogOptions, LogOrder, TaskLog};
+pub use logs::{LogCommand, LogMessage, LogOptions, LogQuery, LogSubscription, TaskLog};
 pub use message::*;
 pub use network::{
-    DataPathNode, NetworkEndpoint, NetworkOrders, NetworkService, NetworkTable, NetworkView, NetworksApplied, NodeNetwork, TaskAttachment,
+    ChangedNetworks, DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, TaskAttachment,
 };
-pub use payloads::HeldPayloads;
-pub use shared::SharedOrders;
+pub use payloads::PayloadCache;
+pub use raft::*;
+pub use shared::SharedNetworkDelta;

@@ -1,11 +1,11 @@
 //! The logs of tasks on their way from an agent to a client of a manager.
 //!
 //! A *reading* is one client's request. The manager that answers it has the nodes concerned called through their sessions,
-//! whichever managers hold those ([`LogCall`]). A node that is called connects to the manager that is named and posts to
-//! `/logs?reading=ID`: the request body is frames of [`LogNews`], the response body frames of [`LogOrder`]. The connection is
+//! whichever managers hold those ([`LogSubscription`]). A node that is called connects to the manager that is named and posts to
+//! `/logs?reading=ID`: the request body is frames of [`LogMessage`], the response body frames of [`LogCommand`]. The connection is
 //! its own, since a client that reads slowly must hold up nothing but what it reads.
 //!
-//! What always holds: a node has sent no more than [`LogOrder::More`] allowed; so much is held by a manager for a client that
+//! What always holds: a node has sent no more than [`LogCommand::Credit`] allowed; so much is held by a manager for a client that
 //! does not read, and no more.
 //!
 //! Entries are framed as the engine frames them: the output (1 or 2), three zero bytes, the length of the text in four bytes,
@@ -15,37 +15,40 @@ use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 use swarm_types::{ReadingId, RemoteManager, TaskId, Timestamp};
 
-/// Where a node that is called posts to; `?reading=` and the id follow.
-pub const LOGS_PATH: &str = "/logs";
-
 /// Bytes after which an agent sends what it has read of a log. One entry may be longer.
-pub const PIECE_BYTES: usize = 32 << 10;
+pub const CHUNK_BYTES: usize = 32 << 10;
 
 /// Bytes of one entry's text at most. Engines cut lines at 16 KiB, plugins of theirs at a megabyte.
 pub const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of a frame of [`LogNews`] at most: a piece, or one entry, and what is around it.
-pub const NEWS_BYTES_MAX: usize = ENTRY_BYTES_MAX + PIECE_BYTES + 1024;
+/// Bytes of a frame of [`LogMessage`] at most: a piece, or one entry, and what is around it.
+pub const LOG_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + CHUNK_BYTES + 1024;
 
 /// Bytes before an entry's text.
 const HEADER_BYTES: usize = 8;
 
 /// Asks a node to come to a manager for a reading.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogCall {
+pub struct LogSubscription {
     /// The reading.
     pub reading: ReadingId,
     /// Who answers the client.
     pub manager: RemoteManager,
 }
 
+/// The query of [`paths::LOGS`](crate::paths::LOGS).
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub struct LogQuery {
+    pub reading: ReadingId,
+}
+
 /// What a manager says to a node that has come.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum LogOrder {
+pub enum LogCommand {
     /// Read these logs too.
     Read(Vec<TaskLog>),
     /// So many more bytes of entries may be sent, each piece counted as [`cost`] says. None may be at first.
-    More(u32),
+    Credit(u32),
 }
 
 /// The log of one task, and which part of it is wanted.
@@ -79,7 +82,7 @@ pub struct LogOptions {
 
 /// What a node says to a manager it has come to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum LogNews {
+pub enum LogMessage {
     /// A piece of a task's log.
     Entries {
         /// The task.
@@ -97,17 +100,17 @@ pub enum LogNews {
     },
 }
 
-/// What a piece of so many bytes counts against [`LogOrder::More`]. A piece of one long entry counts as a full one, or it
+/// What a piece of so many bytes counts against [`LogCommand::Credit`]. A piece of one long entry counts as a full one, or it
 /// could never be sent.
 #[must_use]
 pub fn cost(piece_bytes: usize) -> u32 {
-    u32::try_from(piece_bytes.min(PIECE_BYTES)).unwrap_or(u32::MAX)
+    u32::try_from(piece_bytes.min(CHUNK_BYTES)).unwrap_or(u32::MAX)
 }
 
 /// Bytes that are no entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not an entry of a log")]
-pub struct NotAnEntry;
+pub struct InvalidEntry;
 
 /// One entry: usually a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,13 +125,13 @@ impl<'a> Entry<'a> {
     /// Takes the first entry off `bytes`; `None` if it is not there whole.
     ///
     /// # Errors
-    /// [`NotAnEntry`] if the bytes cannot become one.
-    pub fn take(bytes: &mut &'a [u8]) -> Result<Option<Self>, NotAnEntry> {
+    /// [`InvalidEntry`] if the bytes cannot become one.
+    pub fn take(bytes: &mut &'a [u8]) -> Result<Option<Self>, InvalidEntry> {
         let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-        let [output @ 0..=3, 0, 0, 0, length @ ..] = *header else { return Err(NotAnEntry) };
+        let [output @ 0..=3, 0, 0, 0, length @ ..] = *header else { return Err(InvalidEntry) };
         let length = u32::from_be_bytes(length) as usize;
         if length > ENTRY_BYTES_MAX {
-            return Err(NotAnEntry);
+            return Err(InvalidEntry);
         }
         let Some((text, rest)) = rest.split_at_checked(length) else { return Ok(None) };
         *bytes = rest;
@@ -139,8 +142,8 @@ impl<'a> Entry<'a> {
 /// Bytes of the whole entries at the beginning of `bytes`.
 ///
 /// # Errors
-/// [`NotAnEntry`] if what follows them cannot become one.
-pub fn whole_entries(bytes: &[u8]) -> Result<usize, NotAnEntry> {
+/// [`InvalidEntry`] if what follows them cannot become one.
+pub fn whole_entries(bytes: &[u8]) -> Result<usize, InvalidEntry> {
     let mut rest = bytes;
     while Entry::take(&mut rest)?.is_some() {}
     Ok(bytes.len() - rest.len())
@@ -180,12 +183,12 @@ mod tests {
     #[test]
     fn nonsense_is_no_entry() {
         for bad in [[4, 0, 0, 0, 0, 0, 0, 0], [1, 1, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 0], *b"2026-01-"] {
-            assert_eq!(whole_entries(&bad), Err(NotAnEntry), "{bad:?}");
+            assert_eq!(whole_entries(&bad), Err(InvalidEntry), "{bad:?}");
         }
     }
 
     #[test]
     fn a_long_entry_can_be_sent_within_the_smallest_allowance() {
-        assert_eq!((cost(10), cost(ENTRY_BYTES_MAX)), (10, cost(PIECE_BYTES)));
+        assert_eq!((cost(10), cost(ENTRY_BYTES_MAX)), (10, cost(CHUNK_BYTES)));
     }
 }

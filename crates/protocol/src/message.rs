@@ -9,7 +9,7 @@ use swarm_types::{
 };
 
 /// The version of this protocol that both sides name; a different one is refused with the reason.
-pub const PROTOCOL: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 1;
 
 /// Orders what a node is told: the Raft log index of the state that it was derived from, and before that the cluster's epoch.
 ///
@@ -71,7 +71,7 @@ pub enum FromAgent {
     },
     /// The host's names and load balancing are as the networks of this generation say, or of a newer one: no new connection
     /// goes to an endpoint that was out of service then. Said once right after the hello, about whatever the host has, and
-    /// again after each [`Assign`] that says anything of networks. A task that is to stop is told so only when every node
+    /// again after each [`Assignment`] that says anything of networks. A task that is to stop is told so only when every node
     /// that carries its networks has confirmed that it is out of service, or after some seconds; nodes that never say this
     /// are not waited for.
     Applied {
@@ -85,7 +85,7 @@ pub enum FromAgent {
     /// The answer to [`FromManager::Diagnose`].
     Diagnosis {
         /// The number of the question.
-        question: u64,
+        request_id: u64,
         /// What the host holds.
         diagnosis: Box<NodeDiagnosis>,
     },
@@ -99,7 +99,7 @@ pub enum FromAgent {
 /// Who speaks, what the host is, and what the agent already knows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`PROTOCOL`].
+    /// [`PROTOCOL_VERSION`].
     pub protocol: u32,
     /// Must be the CN of the connection's certificate.
     pub node_id: NodeId,
@@ -141,25 +141,25 @@ pub enum FromManager {
         clock: Option<Timestamp>,
     },
     /// What the node is to the cluster; sent first and on each change.
-    Node(NodeOrders),
+    Node(NodeConfig),
     /// Orders about tasks.
-    Assign(Box<Assign>),
+    Assign(Box<Assignment>),
     /// Statuses up to this batch are in the replicated state (or were refused for good).
-    StatusesTaken {
+    StatusesAcked {
         /// Of [`FromAgent::Statuses`].
         seq: u64,
     },
     /// What does the host hold of cluster networks? To be answered when it is known.
     Diagnose {
         /// To be named in the answer.
-        question: u64,
+        request_id: u64,
         /// Of this network; `None` is all.
         network: Option<NetworkId>,
     },
     /// The heartbeat period changed.
     HeartbeatPeriod(Nanos),
     /// A manager wants to read logs of the node. Said again until the node has come, and to nodes that have come too.
-    ReadLogs(crate::LogCall),
+    ReadLogs(crate::LogSubscription),
     /// The manager ends the session.
     Close(CloseReason),
 }
@@ -168,7 +168,7 @@ pub enum FromManager {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CloseReason {
     /// Connect to another manager (this one stops or has no leader).
-    Elsewhere(String),
+    TryAnotherManager(String),
     /// The node was removed from the cluster; final.
     Removed,
     /// The protocols differ, or the hello is not the certificate's node; final until one side is replaced.
@@ -181,7 +181,7 @@ pub enum CloseReason {
 
 /// What a node is to the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct NodeOrders {
+pub struct NodeConfig {
     /// State this was derived from.
     pub generation: Generation,
     /// The role the node should have; different from its certificate's means "renew".
@@ -191,7 +191,7 @@ pub struct NodeOrders {
     /// `host:port` where some of the other nodes would be managers. An agent that finds no manager for long asks there: all that
     /// it knows may have been replaced while it was away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stand_ins: Vec<String>,
+    pub fallback_addrs: Vec<String>,
     /// Root certificates, PEM.
     pub root_ca: String,
     /// Public key that the node's certificate should be signed with, as `CertIssuerPublicKey` of the Docker API; another one
@@ -204,7 +204,7 @@ pub struct NodeOrders {
 
 /// Orders about tasks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Assign {
+pub struct Assignment {
     /// The generation this applies on: `None` for a complete set that replaces everything.
     pub from: Option<Generation>,
     /// The generation reached by applying it.
@@ -218,18 +218,18 @@ pub struct Assign {
     /// Templates that no task of the node uses any more.
     pub specs_removed: Vec<SpecId>,
     /// What changed on the networks that the node needs.
-    #[serde(default, skip_serializing_if = "crate::NetworkOrders::is_empty")]
-    pub networks: crate::NetworkOrders,
+    #[serde(default, skip_serializing_if = "crate::NetworkDelta::is_empty")]
+    pub networks: crate::NetworkDelta,
     /// Secrets and configs of the node's tasks.
     #[serde(default)]
-    pub payloads: PayloadOrders,
+    pub payloads: PayloadDelta,
 }
 
-impl Assign {
+impl Assignment {
     /// Orders that change nothing.
     #[must_use]
-    pub fn nothing(from: Option<Generation>, generation: Generation) -> Self {
-        let (networks, payloads) = (crate::NetworkOrders::default(), PayloadOrders::default());
+    pub fn empty(from: Option<Generation>, generation: Generation) -> Self {
+        let (networks, payloads) = (crate::NetworkDelta::default(), PayloadDelta::default());
         Self { from, generation, specs: vec![], tasks: vec![], removed: vec![], specs_removed: vec![], networks, payloads }
     }
 }
@@ -237,7 +237,7 @@ impl Assign {
 /// Secrets and configs that come to a node with the first task that needs them and leave with the last.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct PayloadOrders {
+pub struct PayloadDelta {
     /// Secrets that the agent may not have yet; a complete set holds all.
     pub secrets: Vec<Arc<Secret>>,
     /// Configs likewise.
@@ -252,7 +252,7 @@ pub struct PayloadOrders {
     pub registry_auths_removed: Vec<SpecId>,
 }
 
-impl PayloadOrders {
+impl PayloadDelta {
     /// Whether they change nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -2,9 +2,9 @@
 //!
 //! A node gets the table of each network that one of its tasks is on, of every attachable network only once something of
 //! the node attaches, and of the ingress network always. A table is complete when a network is told first, and changes
-//! after that, under the generation of the [`Assign`](crate::Assign) that carries it.
+//! after that, under the generation of the [`Assignment`](crate::Assignment) that carries it.
 
-use crate::SharedOrders;
+use crate::SharedNetworkDelta;
 use imbl::OrdMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -132,10 +132,10 @@ pub struct DataPathNode {
     pub tunnel: Option<TunnelEnd>,
 }
 
-/// Changes of the networks that a node needs. Part of an [`Assign`](crate::Assign): with a complete one, all there is.
+/// Changes of the networks that a node needs. Part of an [`Assignment`](crate::Assignment): with a complete one, all there is.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NetworkOrders {
+pub struct NetworkDelta {
     /// Networks that the node needs from now on, or that differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NodeNetwork>,
@@ -165,13 +165,13 @@ pub struct NetworkOrders {
     pub data_path_port: u32,
     /// What changed on networks that the node was told of before, in order. It comes after all of the above.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub shared: Vec<SharedOrders>,
+    pub shared: Vec<SharedNetworkDelta>,
 }
 
-impl NetworkOrders {
+impl NetworkDelta {
     /// These orders and the shared ones among them, in the order in which they are taken.
     pub fn parts(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(self.shared.iter().map(SharedOrders::orders))
+        std::iter::once(self).chain(self.shared.iter().map(SharedNetworkDelta::delta))
     }
 
     /// Whether nothing changes.
@@ -215,7 +215,7 @@ pub struct NetworkView {
 
 /// What of the networks changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NetworksApplied {
+pub struct ChangedNetworks {
     /// Networks that are new, or with a change on them.
     pub changed: BTreeSet<NetworkId>,
     /// Networks that the node does not need any more.
@@ -225,50 +225,50 @@ pub struct NetworksApplied {
 }
 
 impl NetworkView {
-    /// The first network that `orders` speak of and that is not known after them.
-    pub(crate) fn unknown_network(&self, orders: &NetworkOrders, complete: bool) -> Option<NetworkId> {
-        let told: BTreeSet<NetworkId> = orders.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
-        let endpoints = orders.parts().flat_map(|part| &part.endpoints).map(|e| e.network);
-        let mut named = endpoints.chain(orders.parts().flat_map(|part| &part.services).map(|s| s.network));
+    /// The first network that `delta` speak of and that is not known after them.
+    pub(crate) fn unknown_network(&self, delta: &NetworkDelta, complete: bool) -> Option<NetworkId> {
+        let told: BTreeSet<NetworkId> = delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
+        let endpoints = delta.parts().flat_map(|part| &part.endpoints).map(|e| e.network);
+        let mut named = endpoints.chain(delta.parts().flat_map(|part| &part.services).map(|s| s.network));
         named.find(|id| !told.contains(id) && (complete || !self.tables.contains_key(id)))
     }
 
     /// Takes orders; those that are complete replace everything. The caller has looked for unknown networks.
-    pub(crate) fn apply(&mut self, mut orders: NetworkOrders, complete: bool) -> NetworksApplied {
+    pub(crate) fn apply(&mut self, mut delta: NetworkDelta, complete: bool) -> ChangedNetworks {
         let before = self.clone();
         if complete {
             *self = Self::default();
         }
-        let shared = std::mem::take(&mut orders.shared);
-        self.take(orders);
-        for orders in shared {
-            self.take(orders.into_orders());
+        let shared = std::mem::take(&mut delta.shared);
+        self.take(delta);
+        for delta in shared {
+            self.take(delta.into_delta());
         }
         self.difference(&before)
     }
 
-    fn take(&mut self, orders: NetworkOrders) {
-        if orders.data_path_port != 0 {
-            self.data_path_port = orders.data_path_port;
+    fn take(&mut self, delta: NetworkDelta) {
+        if delta.data_path_port != 0 {
+            self.data_path_port = delta.data_path_port;
         }
-        if !orders.nodes.is_empty() || !orders.nodes_removed.is_empty() {
+        if !delta.nodes.is_empty() || !delta.nodes_removed.is_empty() {
             let nodes = Arc::make_mut(&mut self.nodes);
-            for gone in &orders.nodes_removed {
+            for gone in &delta.nodes_removed {
                 nodes.remove(gone);
             }
-            nodes.extend(orders.nodes.into_iter().map(|n| (n.node, n)));
+            nodes.extend(delta.nodes.into_iter().map(|n| (n.node, n)));
         }
-        for id in &orders.networks_removed {
+        for id in &delta.networks_removed {
             self.tables.remove(id);
         }
-        for network in orders.networks {
+        for network in delta.networks {
             match self.tables.get_mut(&network.id) {
                 Some(table) => Arc::make_mut(table).network = network,
                 None => drop(self.tables.insert(network.id, Arc::new(NetworkTable::new(network)))),
             }
         }
-        self.apply_endpoints(orders.endpoints, &orders.endpoints_removed);
-        self.apply_services(orders.services, &orders.services_removed);
+        self.apply_endpoints(delta.endpoints, &delta.endpoints_removed);
+        self.apply_services(delta.services, &delta.services_removed);
     }
 
     fn table(&mut self, id: NetworkId) -> Option<&mut NetworkTable> {
@@ -301,10 +301,10 @@ impl NetworkView {
         }
     }
 
-    fn difference(&self, before: &Self) -> NetworksApplied {
+    fn difference(&self, before: &Self) -> ChangedNetworks {
         let same =
             |id: &NetworkId, table: &Arc<NetworkTable>| before.tables.get(id).is_some_and(|old| Arc::ptr_eq(old, table) || old == table);
-        NetworksApplied {
+        ChangedNetworks {
             changed: self.tables.iter().filter(|(id, table)| !same(id, table)).map(|(id, _)| *id).collect(),
             removed: before.tables.keys().filter(|id| !self.tables.contains_key(id)).copied().collect(),
             nodes_changed: self.nodes != before.nodes || self.data_path_port != before.data_path_port,

@@ -1,13 +1,13 @@
 //! The agent's side of secrets and configs. They are held in memory only: what a restarted agent needs comes again with the
 //! complete set that every session begins with.
 
-use crate::PayloadOrders;
+use crate::PayloadDelta;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{Config, ConfigId, RegistryAuth, Secret, SecretId, SpecId};
 
 /// The secrets and configs that a node's tasks need, as far as they have arrived.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct HeldPayloads {
+pub struct PayloadCache {
     /// Secrets by id.
     pub secrets: BTreeMap<SecretId, Arc<Secret>>,
     /// Configs by id.
@@ -18,30 +18,30 @@ pub struct HeldPayloads {
     pub complete: bool,
 }
 
-impl HeldPayloads {
+impl PayloadCache {
     /// Takes orders; those of a complete set replace everything. Tells whether anything changed.
-    pub fn apply(&mut self, complete: bool, orders: PayloadOrders) -> bool {
+    pub fn apply(&mut self, complete: bool, delta: PayloadDelta) -> bool {
         let before = self.clone();
         if complete {
             *self = Self { complete, ..Self::default() };
         }
-        for id in &orders.secrets_removed {
+        for id in &delta.secrets_removed {
             self.secrets.remove(id);
         }
-        for id in &orders.configs_removed {
+        for id in &delta.configs_removed {
             self.configs.remove(id);
         }
-        for id in &orders.registry_auths_removed {
+        for id in &delta.registry_auths_removed {
             self.registry_auths.remove(id);
         }
-        self.registry_auths.extend(orders.registry_auths);
-        self.secrets.extend(orders.secrets.into_iter().map(|secret| (secret.id, secret)));
-        self.configs.extend(orders.configs.into_iter().map(|config| (config.id, config)));
+        self.registry_auths.extend(delta.registry_auths);
+        self.secrets.extend(delta.secrets.into_iter().map(|secret| (secret.id, secret)));
+        self.configs.extend(delta.configs.into_iter().map(|config| (config.id, config)));
         *self != before
     }
 }
 
-impl PayloadOrders {
+impl PayloadDelta {
     /// Leaves about this many bytes of secrets and configs, one at least, and gives the rest in parts of as many.
     pub fn split_off(&mut self, bytes: usize) -> Vec<Self> {
         let (secrets, configs) = (std::mem::take(&mut self.secrets), std::mem::take(&mut self.configs));
@@ -83,12 +83,12 @@ mod tests {
     #[test]
     fn what_is_too_much_at_once_comes_in_parts() {
         let id = secret(9).id;
-        let all = PayloadOrders { secrets: (1..=5).map(secret).collect(), secrets_removed: vec![id], ..PayloadOrders::default() };
+        let all = PayloadDelta { secrets: (1..=5).map(secret).collect(), secrets_removed: vec![id], ..PayloadDelta::default() };
         let mut first = all.clone();
         let rest = first.split_off(2);
         assert_eq!(std::iter::once(&first).chain(&rest).map(|part| part.secrets.len()).collect::<Vec<_>>(), [2, 2, 1]);
         assert_eq!((first.secrets_removed.len(), rest[0].secrets_removed.len()), (1, 0), "what goes is said once");
-        let (mut held, mut whole) = (HeldPayloads::default(), HeldPayloads::default());
+        let (mut held, mut whole) = (PayloadCache::default(), PayloadCache::default());
         held.apply(true, first);
         for part in rest {
             held.apply(false, part);
@@ -97,18 +97,18 @@ mod tests {
         assert_eq!(held, whole);
         let mut fits = all.clone();
         assert!(fits.split_off(5).is_empty() && fits == all);
-        assert_eq!(PayloadOrders::default().split_off(5), []);
+        assert_eq!(PayloadDelta::default().split_off(5), []);
     }
 
     #[test]
     fn payloads_come_and_go_as_ordered() {
-        let mut held = HeldPayloads::default();
-        assert!(held.apply(true, PayloadOrders { secrets: vec![secret(1), secret(2)], ..PayloadOrders::default() }));
-        assert!(!held.apply(false, PayloadOrders::default()));
-        let change = PayloadOrders { secrets: vec![secret(3)], secrets_removed: vec![secret(1).id], ..PayloadOrders::default() };
+        let mut held = PayloadCache::default();
+        assert!(held.apply(true, PayloadDelta { secrets: vec![secret(1), secret(2)], ..PayloadDelta::default() }));
+        assert!(!held.apply(false, PayloadDelta::default()));
+        let change = PayloadDelta { secrets: vec![secret(3)], secrets_removed: vec![secret(1).id], ..PayloadDelta::default() };
         assert!(held.apply(false, change));
         assert_eq!(held.secrets.keys().copied().collect::<Vec<_>>(), [secret(2).id, secret(3).id]);
-        assert!(held.apply(true, PayloadOrders::default()));
-        assert_eq!(held, HeldPayloads { complete: true, ..HeldPayloads::default() });
+        assert!(held.apply(true, PayloadDelta::default()));
+        assert_eq!(held, PayloadCache { complete: true, ..PayloadCache::default() });
     }
 }

@@ -1,6 +1,6 @@
 //! Orders that many nodes get alike: they are written once, and each node's message takes the bytes as they are.
 
-use crate::NetworkOrders;
+use crate::NetworkDelta;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use std::{
     fmt,
@@ -9,51 +9,51 @@ use std::{
 
 /// What changed on networks, for every node that carries them. Cloning is cheap, and so is writing it again.
 #[derive(Clone)]
-pub struct SharedOrders(Arc<Content>);
+pub struct SharedNetworkDelta(Arc<Content>);
 
 struct Content {
-    orders: NetworkOrders,
+    delta: NetworkDelta,
     /// As MessagePack, made when the first message needs it.
     written: OnceLock<Box<[u8]>>,
 }
 
-impl SharedOrders {
+impl SharedNetworkDelta {
     /// What is in them.
     #[must_use]
-    pub fn orders(&self) -> &NetworkOrders {
-        &self.0.orders
+    pub fn delta(&self) -> &NetworkDelta {
+        &self.0.delta
     }
 
     /// What is in them, without a copy for the last who has them.
-    pub(crate) fn into_orders(self) -> NetworkOrders {
-        Arc::try_unwrap(self.0).map_or_else(|shared| shared.orders.clone(), |content| content.orders)
+    pub(crate) fn into_delta(self) -> NetworkDelta {
+        Arc::try_unwrap(self.0).map_or_else(|shared| shared.delta.clone(), |content| content.delta)
     }
 }
 
-impl From<NetworkOrders> for SharedOrders {
-    fn from(orders: NetworkOrders) -> Self {
-        Self(Arc::new(Content { orders, written: OnceLock::new() }))
+impl From<NetworkDelta> for SharedNetworkDelta {
+    fn from(delta: NetworkDelta) -> Self {
+        Self(Arc::new(Content { delta, written: OnceLock::new() }))
     }
 }
 
-impl fmt::Debug for SharedOrders {
+impl fmt::Debug for SharedNetworkDelta {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.orders.fmt(f)
+        self.0.delta.fmt(f)
     }
 }
 
-impl PartialEq for SharedOrders {
+impl PartialEq for SharedNetworkDelta {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0.orders == other.0.orders
+        Arc::ptr_eq(&self.0, &other.0) || self.0.delta == other.0.delta
     }
 }
 
-impl Serialize for SharedOrders {
+impl Serialize for SharedNetworkDelta {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let written = match self.0.written.get() {
             Some(written) => written,
             None => {
-                let written = rmp_serde::to_vec_named(&self.0.orders).map_err(ser::Error::custom)?;
+                let written = rmp_serde::to_vec_named(&self.0.delta).map_err(ser::Error::custom)?;
                 self.0.written.get_or_init(|| written.into())
             }
         };
@@ -61,7 +61,7 @@ impl Serialize for SharedOrders {
     }
 }
 
-impl<'de> Deserialize<'de> for SharedOrders {
+impl<'de> Deserialize<'de> for SharedNetworkDelta {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_bytes(Written)
     }
@@ -71,14 +71,14 @@ impl<'de> Deserialize<'de> for SharedOrders {
 struct Written;
 
 impl de::Visitor<'_> for Written {
-    type Value = SharedOrders;
+    type Value = SharedNetworkDelta;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("network orders as MessagePack")
     }
 
-    fn visit_bytes<E: de::Error>(self, written: &[u8]) -> Result<SharedOrders, E> {
-        rmp_serde::from_slice::<NetworkOrders>(written).map(SharedOrders::from).map_err(E::custom)
+    fn visit_bytes<E: de::Error>(self, written: &[u8]) -> Result<SharedNetworkDelta, E> {
+        rmp_serde::from_slice::<NetworkDelta>(written).map(SharedNetworkDelta::from).map_err(E::custom)
     }
 }
 
@@ -88,18 +88,18 @@ mod tests {
 
     #[test]
     fn what_is_written_once_reads_as_it_was() {
-        let shared = SharedOrders::from(NetworkOrders { data_path_port: 4789, ..NetworkOrders::default() });
-        let orders = NetworkOrders { shared: vec![shared.clone(), shared.clone()], ..NetworkOrders::default() };
-        let written = rmp_serde::to_vec_named(&orders).expect("encodes");
-        let read: NetworkOrders = rmp_serde::from_slice(&written).expect("decodes");
-        assert_eq!(read, orders);
-        assert_eq!(read.shared[1].orders().data_path_port, 4789);
+        let shared = SharedNetworkDelta::from(NetworkDelta { data_path_port: 4789, ..NetworkDelta::default() });
+        let delta = NetworkDelta { shared: vec![shared.clone(), shared.clone()], ..NetworkDelta::default() };
+        let written = rmp_serde::to_vec_named(&delta).expect("encodes");
+        let read: NetworkDelta = rmp_serde::from_slice(&written).expect("decodes");
+        assert_eq!(read, delta);
+        assert_eq!(read.shared[1].delta().data_path_port, 4789);
         assert!(shared.0.written.get().is_some(), "the bytes are kept for the next message");
     }
 
     #[test]
     fn nonsense_in_them_is_an_error() {
         let broken = rmp_serde::to_vec_named(&std::collections::BTreeMap::from([("shared", vec![7])])).expect("encodes");
-        assert!(rmp_serde::from_slice::<NetworkOrders>(&broken).is_err());
+        assert!(rmp_serde::from_slice::<NetworkDelta>(&broken).is_err());
     }
 }

@@ -22,7 +22,7 @@ use swarm_agent::{
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::StateIndex;
-use swarm_protocol::{Generation, NodeOrders};
+use swarm_protocol::{Generation, NodeConfig, paths};
 use swarm_types::{NodeDescription, Platform, RemoteManager, Resources};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -38,14 +38,14 @@ const SEND_QUEUE: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Record {
     pub(crate) managers: Vec<RemoteManager>,
-    pub(crate) stand_ins: Vec<String>,
+    pub(crate) fallback_addrs: Vec<String>,
     pub(crate) orders: Generation,
 }
 
 /// What the world can look at while the agent runs.
 #[derive(Clone)]
 pub(crate) struct Seen {
-    pub(crate) orders: watch::Receiver<Option<NodeOrders>>,
+    pub(crate) orders: watch::Receiver<Option<NodeConfig>>,
     pub(crate) session: watch::Receiver<SessionState>,
     pub(crate) worker: WorkerHandle,
     pub(crate) told: watch::Receiver<Told>,
@@ -102,7 +102,7 @@ pub(crate) async fn run(start: Start) {
         log_calls: None,
         dial: Arc::new(Way(start.port)),
         managers: managers_seen,
-        stand_ins_known: record.stand_ins,
+        stand_ins_known: record.fallback_addrs,
         own: start.own,
         description: description_seen,
         orders,
@@ -117,14 +117,14 @@ pub(crate) async fn run(start: Start) {
 }
 
 /// Knows the managers that the orders name, also after a restart.
-async fn keep_record(mut orders: watch::Receiver<Option<NodeOrders>>, managers: watch::Sender<Vec<RemoteManager>>, record: &Mutex<Record>) {
+async fn keep_record(mut orders: watch::Receiver<Option<NodeConfig>>, managers: watch::Sender<Vec<RemoteManager>>, record: &Mutex<Record>) {
     while orders.changed().await.is_ok() {
         let Some(orders) = orders.borrow_and_update().clone() else { continue };
         let mut record = record.lock().expect("nothing panics while holding it");
         record.orders = orders.generation;
         if !orders.managers.is_empty() {
             record.managers.clone_from(&orders.managers);
-            record.stand_ins.clone_from(&orders.stand_ins);
+            record.fallback_addrs.clone_from(&orders.fallback_addrs);
             managers.send_if_modified(|known| {
                 let is_other = *known != orders.managers;
                 known.clone_from(&orders.managers);
@@ -151,7 +151,7 @@ impl Dial for Way {
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
             let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
-            let request = Request::post("/session").body(body).expect("a request");
+            let request = Request::post(paths::SESSION).body(body).expect("a request");
             let response = self.0.send_one(addr, request).await.map_err(|error| End::Elsewhere(error.to_string()))?;
             if response.status() == StatusCode::FORBIDDEN {
                 return Err(End::Removed);

@@ -8,7 +8,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_manager::peer::Peers;
-use swarm_protocol::{AttachAnswer, AttachRequest};
+use swarm_protocol::{AttachRequest, AttachResponse, paths};
 
 const HOUR: i64 = 3600;
 /// A host or process that went down is back after this many milliseconds at most.
@@ -139,8 +139,9 @@ impl World {
         self.places[place].agent.start_beside(async move {
             let (container, name, network) = ("c".into(), "x".repeat(bytes), ATTACHABLE.into());
             let attach = AttachRequest { container, name, network, addresses: vec![], aliases: vec![] };
-            let answer = Peers::over(Arc::new(port)).call::<_, AttachAnswer>(&addr(manager), "/networks/attach", &attach).await;
-            assert!(!matches!(answer, Ok(AttachAnswer::Attached { .. })), "a name of {bytes} bytes was stored");
+            let answer =
+                Peers::with_transport(Arc::new(port)).call::<_, AttachResponse>(&addr(manager), paths::NETWORKS_ATTACH, &attach).await;
+            assert!(!matches!(answer, Ok(AttachResponse::Attached { .. })), "a name of {bytes} bytes was stored");
         });
     }
 }

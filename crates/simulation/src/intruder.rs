@@ -16,12 +16,11 @@ use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, Vote, raft::Append
 use serde::Serialize;
 use serde_json::Value;
 use std::{io, time::Duration};
-use swarm_manager::{
-    dispatcher::{Closed, LeaderMessage},
-    raft::{JoinRequest, TypeConfig},
-};
+use swarm_manager::raft::TypeConfig;
 use swarm_pki::{Peer, StateIndex};
-use swarm_protocol::{FromAgent, Generation, Hello, PROTOCOL, StatusReport, encode};
+use swarm_protocol::{
+    ClosedSession, FromAgent, Generation, Hello, LeaderMessage, PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode, paths,
+};
 use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -63,20 +62,20 @@ impl Intruder {
         let (to, raft_id) = (&addr(place), place as u64 + 1);
         let victim = node_id(rand::random_range(0..NODES));
         match rand::random_range(0..10) {
-            0 | 1 => self.post(to, &format!("/raft/vote?to={raft_id}"), &candidacy()).await,
-            2 | 3 => self.post(to, &format!("/raft/append?to={raft_id}"), &entries()).await,
-            4 => self.post(to, "/raft/leave", &victim).await,
+            0 | 1 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_VOTE), &candidacy()).await,
+            2 | 3 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_APPEND), &entries()).await,
+            4 => self.post(to, paths::RAFT_LEAVE, &victim).await,
             5 => {
-                let request = JoinRequest { node_id: node_id(PLACE), raft_id, addr: addr(PLACE) };
-                self.post(to, "/raft/join", &request).await;
+                let request = RaftJoinRequest { node_id: node_id(PLACE), raft_id, addr: addr(PLACE) };
+                self.post(to, paths::RAFT_JOIN, &request).await;
             }
-            6 => self.post(to, "/ca/given", &Timestamp::from_nanos(i64::MAX)).await,
+            6 => self.post(to, paths::CA_RECORD_EXPIRY, &Timestamp::from_nanos(i64::MAX)).await,
             7 => {
-                let closed = vec![Closed { node_id: victim, session_id: SessionId::from_random(rand::random()), announced: false }];
-                self.post(to, "/dispatch/take", &LeaderMessage::Digest { connected: vec![], closed }).await;
+                let closed = vec![ClosedSession { node_id: victim, session_id: SessionId::from_random(rand::random()), announced: false }];
+                self.post(to, paths::DISPATCH_LEADER_MESSAGE, &LeaderMessage::Digest { connected: vec![], closed }).await;
             }
             8 => {
-                let service = format!("/forward/services/{}{}", client::KEY_PREFIX, rand::random_range(0..client::KEYS));
+                let service = format!("{}/services/{}{}", paths::FORWARD_PREFIX, client::KEY_PREFIX, rand::random_range(0..client::KEYS));
                 let request = Request::delete(service).body(Body::empty()).expect("a request");
                 drop(self.port(swarm_pki::Role::Manager).send_one(to, request).await);
             }
@@ -95,7 +94,7 @@ impl Intruder {
         let Some((200, Value::Array(tasks))) = call(&client::port(&self.net, "intruder"), to, "GET", "/tasks", None).await else { return };
         let is_own = rand::random_range(0..4) > 0;
         let hello = Hello {
-            protocol: PROTOCOL,
+            protocol: PROTOCOL_VERSION,
             node_id: if is_own { node_id(PLACE) } else { node_id(rand::random_range(0..NODES)) },
             description: NodeDescription::default(),
             generation: Generation::default(),
@@ -118,7 +117,7 @@ impl Intruder {
             frames.try_send(encode(message).expect("a frame")).expect("the queue has room");
         }
         let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
-        let request = Request::post("/session").body(body).expect("a request");
+        let request = Request::post(paths::SESSION).body(body).expect("a request");
         if let Ok(response) = self.port(swarm_pki::Role::Worker).send_one(to, request).await {
             // The session goes on until the patience ends.
             drop(axum::body::to_bytes(response.into_body(), usize::MAX).await);

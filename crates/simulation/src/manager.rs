@@ -20,20 +20,18 @@ use swarm_manager::{
     api, ca,
     dispatcher::{Dispatcher, Timing},
     dispatcher_routes::DispatcherRoutes,
-    links::Links,
+    leader_client::LeaderClient,
     logs::Logs,
-    peer::{PeerError, Peers},
+    peer::Peers,
     planner_loop,
-    raft::{
-        JoinRequest, Member, RaftNode, Tuning,
-        membership::Membership,
-        routes::{NOT_WANTED, RaftRoutes},
-    },
-    server::{self, PeerAddr, Rooms},
+    raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes},
+    server::{self, Handlers, PeerAddr},
     store::{Leadership, Store},
 };
 use swarm_pki::{NodeIdentity, Peer, StateIndex};
+use swarm_protocol::{ErrorCode, RaftJoinRequest, paths};
 use swarm_raftlog::{Keys, RaftLog};
+use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{Actor, Availability, ClusterId, NodeId, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
 use tower::ServiceExt;
@@ -123,7 +121,7 @@ pub(crate) async fn run(start: Start) {
     let mut deliveries = start.net.listen(&own);
     let identity = identity(place, swarm_pki::Role::Manager, start.certificate_from);
     let port = Port { net: start.net.clone(), own: host(place), peer: Peer::Manager(identity) };
-    let peers = Arc::new(Peers::over(Arc::new(port)));
+    let peers = Arc::new(Peers::with_transport(Arc::new(port)));
     let keys = Keys::open(&start.dir, None).expect("keys");
     let disk = start.disk.clone();
     let log = RaftLog::open_in_place(Box::new(start.disk.clone()), &keys, move || disk.sync_time()).expect("a log");
@@ -141,19 +139,19 @@ pub(crate) async fn run(start: Start) {
     }
     let store = raft.store();
     let membership = Membership::new(raft.clone());
-    let links = Arc::new(Links::new(store.clone(), Arc::clone(&peers), node_id(place), membership.clone()));
+    let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), node_id(place), membership.clone()));
     let timing = Timing { period: Some(Duration::from_secs(2)) };
-    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&links) as Arc<_>, timing);
-    links.set_dispatcher(dispatcher.clone());
-    let logs = Logs::new(store.clone(), Arc::clone(&links) as Arc<_>);
+    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
+    leader_client.set_dispatcher(dispatcher.clone());
+    let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let docker_api = api::router(api::Context::new(
         start.bug.map_or_else(|| store.clone(), |bug| bug.store(&store)),
-        Arc::clone(&links) as Arc<_>,
+        Arc::clone(&leader_client) as Arc<_>,
         node_id(place),
         swarm_manager::events::EventLog::default(),
         logs.clone(),
     ));
-    let rooms = Rooms {
+    let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(place) },
         ca: ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: start.raft_id },
         dispatcher: DispatcherRoutes { dispatcher },
@@ -163,7 +161,7 @@ pub(crate) async fn run(start: Start) {
         cluster_id: cluster_id().to_string(),
         node_id: node_id(place),
     };
-    let router = server::router(&rooms);
+    let router = server::router(&handlers);
     tokio::spawn(start.witness.clone().watch(place, store.subscribe()));
     tokio::spawn(planner_loop::run(store.clone()));
     tokio::spawn(membership.keep_in_step());
@@ -193,7 +191,7 @@ async fn answer(delivery: Delivery, port: Router, docker_api: Router, net: Net, 
     // Clients are on no host.
     let ip = from.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     request.extensions_mut().insert(PeerAddr(SocketAddr::new(ip, 1)));
-    let is_stream = request.uri().path() == "/session";
+    let is_stream = request.uri().path() == paths::SESSION;
     let router = if is_client { docker_api } else { port };
     let Ok(response) = router.oneshot(request).await;
     let (parts, body) = response.into_parts();
@@ -231,14 +229,14 @@ async fn become_member(start: &Start, raft: &RaftNode, peers: &Peers) -> bool {
             store.propose(batch).await.expect("the cluster is stored");
         }
     } else {
-        let request = JoinRequest { node_id: node_id(start.place), raft_id: start.raft_id, addr: own };
+        let request = RaftJoinRequest { node_id: node_id(start.place), raft_id: start.raft_id, addr: own };
         let mut ask = start.join.clone();
         loop {
             let first = ask.remove(0);
-            match peers.call::<_, String>(&first, "/raft/join", &request).await {
+            match peers.call::<_, String>(&first, paths::RAFT_JOIN, &request).await {
                 Ok(_) => break,
-                Err(PeerError::Status { status: NOT_WANTED, .. }) => return false,
-                Err(PeerError::Status { leader: Some(leader), .. }) => ask.insert(0, leader),
+                Err(RpcError::Status { code: Some(ErrorCode::NodeDemoted), .. }) => return false,
+                Err(RpcError::Status { leader: Some(leader), .. }) => ask.insert(0, leader),
                 Err(_) => {}
             }
             ask.push(first);

@@ -10,8 +10,10 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
-use swarm_manager::peer::{PeerError, Transport};
+use swarm_manager::peer::Transport;
 use swarm_pki::{ClockFault, Peer};
+use swarm_protocol::paths;
+use swarm_rpc::RpcError;
 use tokio::sync::{mpsc, oneshot};
 
 /// A silent host costs a dial so long.
@@ -211,11 +213,11 @@ pub(crate) struct Port {
 }
 
 impl Transport for Port {
-    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
+    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(self.send_one(addr, request))
     }
 
-    fn takes_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool> {
+    fn accepts_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             // The way there and back.
             for (from, to) in [(self.own.as_str(), host_of(addr)), (host_of(addr), self.own.as_str())] {
@@ -233,18 +235,18 @@ impl Transport for Port {
 }
 
 impl Port {
-    pub(crate) async fn send_one(&self, to: &str, request: Request<Body>) -> Result<Response<Body>, PeerError> {
-        let dial = |kind: io::ErrorKind| PeerError::Dial { addr: to.to_owned(), source: kind.into() };
-        let broken = || PeerError::Http { addr: to.to_owned(), source: "the connection broke".into() };
+    pub(crate) async fn send_one(&self, to: &str, request: Request<Body>) -> Result<Response<Body>, RpcError> {
+        let dial = |kind: io::ErrorKind| RpcError::connect(to, kind);
+        let broken = || RpcError::Broken { addr: to.to_owned(), reason: "the connection broke".into() };
         // As TLS does, by this host's clock.
         let (now, end) = (SystemTime::now(), manager::certificate_end_of(host_of(to)));
         if self.peer != Peer::Anonymous && end < now {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            return Err(PeerError::Dial { addr: to.to_owned(), source: io::Error::other(ClockFault::after_end(now, end)) });
+            return Err(RpcError::Clock(ClockFault::after_end(now, end)));
         }
         let (parts, body) = request.into_parts();
         let body = match parts.uri.path() {
-            "/session" => self.net.carry(body, &self.own, host_of(to)),
+            paths::SESSION => self.net.carry(body, &self.own, host_of(to)),
             _ => Body::from(axum::body::to_bytes(body, usize::MAX).await.map_err(|_| broken())?),
         };
         match self.net.fate_of_request(&self.own, to) {

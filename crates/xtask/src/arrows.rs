@@ -19,12 +19,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-protocol", &["swarm-types"]),
     ("swarm-raftlog", &["swarm-aead", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-types"]),
+    ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
     ("swarm-dataplane", &["swarm-types"]),
     ("swarm-client", &["swarm-types"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
     ("swarm-cli", &["swarm-types", "swarm-client", "swarm-template", "swarm-compose"]),
-    ("swarm-agent", &["swarm-types", "swarm-pki", "swarm-protocol", "swarm-template", "swarm-dataplane"]),
-    ("swarm-manager", &["swarm-types", "swarm-state", "swarm-planner", "swarm-raftlog", "swarm-pki", "swarm-protocol", "swarm-template"]),
+    ("swarm-agent", &["swarm-types", "swarm-pki", "swarm-protocol", "swarm-rpc", "swarm-template", "swarm-dataplane"]),
+    (
+        "swarm-manager",
+        &["swarm-types", "swarm-state", "swarm-planner", "swarm-raftlog", "swarm-pki", "swarm-protocol", "swarm-rpc", "swarm-template"],
+    ),
     ("swarm-testkit", &[]),
     ("xtask", &[]),
 ];

@@ -7,14 +7,13 @@ use http::{HeaderMap, Request, header, request::Parts};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use swarm_protocol::headers;
 use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
 
 /// A client that sends too much is listened to up to here, and so long: one that is cut off while it sends reads a broken
 /// connection instead of the answer.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The version of the API that the client spoke to the gateway.
-pub(super) const API_VERSION_HEADER: &str = "x-swarm-api-version";
 /// Registry credentials of the client.
 const REGISTRY_AUTH_HEADER: &str = "x-registry-auth";
 
@@ -53,7 +52,7 @@ impl Call {
         let (parts, body) = request.into_parts();
         let (route, path_version) = Route::of(&parts.method, parts.uri.path())?;
         let query = Query::of(&parts.uri)?;
-        let header_version = ApiVersion::parse_lenient(text(&parts.headers, API_VERSION_HEADER));
+        let header_version = ApiVersion::parse_lenient(text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
         let body = read_bounded(body).await?;
         Ok(Self { route, query, version, parts, body })

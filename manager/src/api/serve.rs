@@ -4,14 +4,13 @@ use super::{
     ApiError, Context, Forwarded, diagnose, events, logs, networks, nodes, payloads,
     request::Call,
     route::{PayloadKind, Route},
-    service_write, services,
-    status::NOT_LEADING_HEADER,
-    swarm, tasks,
+    service_write, services, swarm, tasks,
 };
 use crate::store::{Leadership, ReadError};
 use axum::{body::Body, response::IntoResponse};
 use http::{Request, Response};
 use std::time::Duration;
+use swarm_protocol::headers;
 use swarm_state::State;
 use swarm_types::{ConfigId, RemoteManager, SecretId};
 use tokio::time::Instant;
@@ -138,7 +137,7 @@ async fn lead(context: &Context, call: &Call) -> Result<Response<Body>, ApiError
 
 async fn forward(context: &Context, call: &Call, leader: &RemoteManager) -> Tried {
     match context.forward.forward(leader, call.to_request()).await {
-        Ok(answer) if answer.headers().contains_key(NOT_LEADING_HEADER) => Tried::Again,
+        Ok(answer) if answer.headers().contains_key(headers::NOT_LEADER) => Tried::Again,
         Ok(answer) => Tried::Done(Ok(answer)),
         Err(error) if !error.sent || call.route.is_read() => {
             tracing::debug!(%error, "could not forward a request; trying again");

@@ -12,13 +12,11 @@ use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
+use swarm_protocol::{NO_LEADER, headers};
 use swarm_types::{
     NodeId, ServiceId,
     validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
 };
-
-/// Marks an answer of a manager that was taken for the leader and is not: nothing was done.
-pub(super) const NOT_LEADING_HEADER: &str = "x-swarm-not-leading";
 
 /// The kinds of gRPC errors. Docker's texts carry their names, and its status codes follow from them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,16 +215,16 @@ pub enum ApiError {
     #[error("This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.")]
     NotReady,
     /// Nobody leads, or not for long enough to answer.
-    #[error("{}", crate::NO_LEADER)]
+    #[error("{}", NO_LEADER)]
     NoLeader,
     /// There is no leader for this manager because its clock is wrong.
     #[error("{0}")]
     Clock(ClockFault),
     /// A write was under way when the leader lost its majority, or its office: it may be stored yet.
-    #[error("{} It is not known whether this change was stored; it may still be", crate::NO_LEADER)]
+    #[error("{} It is not known whether this change was stored; it may still be", NO_LEADER)]
     Unconfirmed,
     /// This manager was taken for the leader by another one; it does nothing.
-    #[error("{}", crate::NO_LEADER)]
+    #[error("{}", NO_LEADER)]
     NotLeading,
     /// The connection to the leader broke after the request was sent: it may have been carried out.
     #[error("the connection to the leader was lost, and it is not known whether the request was carried out: {0}")]
@@ -356,7 +354,7 @@ impl IntoResponse for ApiError {
             Err(_) => status.into_response(),
         };
         if matches!(self, Self::NotLeading) {
-            response.headers_mut().insert(NOT_LEADING_HEADER, HeaderValue::from_static("1"));
+            response.headers_mut().insert(headers::NOT_LEADER, HeaderValue::from_static("1"));
         }
         response
     }

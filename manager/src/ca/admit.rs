@@ -1,9 +1,10 @@
 //! Admitting a node: from a join token to a node object and a certificate.
 
-use super::{Authority, IssueRequest, Issued, certify};
+use super::{Authority, certify};
 use crate::{server::CallError, store::ProposeError};
 use std::{net::IpAddr, sync::Arc, time::SystemTime};
 use swarm_pki::JoinToken;
+use swarm_protocol::{IssueRequest, IssueResponse};
 use swarm_state::{Batch, Change, Node, Object};
 use swarm_types::{
     Actor, Availability, Labels, Node as ApiNode, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, RemoteManager, Role, Timestamp,
@@ -31,7 +32,7 @@ pub enum AdmitError {
 ///
 /// # Errors
 /// [`AdmitError`]
-pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -> Result<Issued, AdmitError> {
+pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -> Result<IssueResponse, AdmitError> {
     let Authority { store, peers, .. } = authority;
     let state = store.state();
     let cluster = state.cluster().ok_or(AdmitError::NoCluster)?;
@@ -46,14 +47,7 @@ pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -
     let change = Change::create(Object::Node(Arc::new(node)));
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![change] }).await?;
     let managers = state.managers().filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr })).collect();
-    Ok(Issued {
-        node_id,
-        cluster_id: cluster.id().to_string(),
-        role,
-        certificate,
-        root_ca: cluster.api.tls_info.trust_root.clone(),
-        managers,
-    })
+    Ok(IssueResponse { node_id, cluster_id: cluster.id(), role, certificate, root_ca: cluster.api.tls_info.trust_root.clone(), managers })
 }
 
 /// Which role the token grants.

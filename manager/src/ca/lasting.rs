@@ -12,6 +12,7 @@ use axum::extract::State as Held;
 use http::StatusCode;
 use std::{sync::Arc, time::SystemTime};
 use swarm_pki::NodeIdentity;
+use swarm_protocol::{NO_LEADER, paths};
 use swarm_state::{Batch, Change, Cluster, Object, State};
 use swarm_types::{Actor, Timestamp};
 
@@ -20,7 +21,7 @@ const ATTEMPTS_MAX: usize = 10;
 /// This part of a certificate's life is the room for those that come next.
 const ROOM: u32 = 4;
 
-/// `POST /ca/given`: another manager is about to give a certificate that holds until then.
+/// `POST /ca/record-expiry`: another manager is about to give a certificate that holds until then.
 ///
 /// # Errors
 /// 421 when this manager does not lead, 503 when it cannot be stored.
@@ -41,10 +42,10 @@ impl Authority {
         match leadership {
             Leadership::Own { .. } => record(&self.store, until).await,
             Leadership::Other(leader) => {
-                let told = self.peers.call::<_, ()>(&leader.addr, "/ca/given", &until).await;
+                let told = self.peers.call::<_, ()>(&leader.addr, paths::CA_RECORD_EXPIRY, &until).await;
                 told.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))
             }
-            Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::NO_LEADER)),
+            Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)),
         }
     }
 }
@@ -72,8 +73,8 @@ async fn record(store: &Store, until: Timestamp) -> Result<(), CallError> {
 mod tests {
     use super::*;
     use crate::{
-        ca::{RenewRequest, renew, rotation::tests as made, sign},
-        peer::{PeerError, Peers, Transport},
+        ca::{renew, rotation::tests as made, sign},
+        peer::{Peers, Transport},
         store::testing::LocalLog,
     };
     use axum::{Extension, Json, Router, body::Body, routing::post};
@@ -82,6 +83,8 @@ mod tests {
     use std::time::Duration;
     use swarm_pki::{NodeKey, Peer};
     use swarm_planner::remove_node;
+    use swarm_protocol::RenewRequest;
+    use swarm_rpc::RpcError;
     use swarm_types::{NodeId, RemoteManager, Role};
     use tower::ServiceExt as _;
 
@@ -91,11 +94,11 @@ mod tests {
     struct Leader(Router);
 
     impl Transport for Leader {
-        fn send<'a>(&'a self, _: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
+        fn send<'a>(&'a self, _: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
             Box::pin(async { Ok(self.0.clone().oneshot(request).await.unwrap_or_else(|never| match never {})) })
         }
 
-        fn takes_connections<'a>(&'a self, _: &'a str) -> BoxFuture<'a, bool> {
+        fn accepts_connections<'a>(&'a self, _: &'a str) -> BoxFuture<'a, bool> {
             Box::pin(async { true })
         }
     }
@@ -104,9 +107,10 @@ mod tests {
     async fn a_removed_node_is_refused_until_its_renewed_certificate_has_ended() {
         let ca = made::root();
         let (store, _log, leadership) = LocalLog::store(made::state(&made::cluster(&ca), &["", ""]));
-        let leading = Authority { raft_id: 1, store: store.clone(), peers: Arc::new(Peers::over(Arc::new(Leader(Router::new())))) };
-        let leader = Router::new().route("/ca/given", post(given)).with_state(leading);
-        let held = Authority { raft_id: 2, store: store.clone(), peers: Arc::new(Peers::over(Arc::new(Leader(leader)))) };
+        let leading =
+            Authority { raft_id: 1, store: store.clone(), peers: Arc::new(Peers::with_transport(Arc::new(Leader(Router::new())))) };
+        let leader = Router::new().route(paths::CA_RECORD_EXPIRY, post(given)).with_state(leading);
+        let held = Authority { raft_id: 2, store: store.clone(), peers: Arc::new(Peers::with_transport(Arc::new(Leader(leader)))) };
         let [first, second] = [0, 1].map(|n| NodeId::from_random([n; 16]));
         leadership.send_replace(Leadership::Other(RemoteManager { node_id: second, addr: "10.0.0.1:2377".into() }));
 

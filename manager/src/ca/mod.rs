@@ -26,14 +26,14 @@ use crate::{
 };
 use axum::{Extension, Json, body::Body, extract::State as Held, response::IntoResponse, response::Response};
 use http::{Request, StatusCode, header};
-use serde::{Deserialize, Serialize};
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
 use swarm_pki::{NodeSubject, Peer, RootCa, SignError};
+use swarm_protocol::{ErrorCode, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths};
 use swarm_state::{Cluster, Node, State};
-use swarm_types::{Availability, NodeId, RemoteManager, Role, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
+use swarm_types::{NodeId, Role, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
 /// Bytes of a request at most: a certificate request and a token.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -47,53 +47,6 @@ pub struct Authority {
     pub peers: Arc<Peers>,
     /// This manager's id in Raft.
     pub raft_id: u64,
-}
-
-/// Body of `POST /ca/issue`.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct IssueRequest {
-    /// Certificate request, PEM; only its public key counts.
-    pub csr: String,
-    /// Join token: decides the role.
-    pub token: String,
-    /// Wish for tasks of the new node.
-    #[serde(default)]
-    pub availability: Availability,
-}
-
-/// A node's new identity.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Issued {
-    /// Its id.
-    pub node_id: NodeId,
-    /// Its cluster.
-    pub cluster_id: String,
-    /// Its role.
-    pub role: Role,
-    /// Certificate chain, PEM.
-    pub certificate: String,
-    /// Root certificates, PEM.
-    pub root_ca: String,
-    /// Managers to connect to.
-    pub managers: Vec<RemoteManager>,
-}
-
-/// Body of `POST /ca/renew`.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct RenewRequest {
-    /// Certificate request, PEM; only its public key counts.
-    pub csr: String,
-}
-
-/// Answer of `POST /ca/renew`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Renewed {
-    /// The node's role now.
-    pub role: Role,
-    /// Certificate chain, PEM.
-    pub certificate: String,
-    /// Root certificates, PEM.
-    pub root_ca: String,
 }
 
 /// `GET /ca/root`: the root certificates, for whoever wants to join.
@@ -125,7 +78,7 @@ pub async fn renew(
     Held(held): Held<Authority>,
     Extension(peer): Extension<Peer>,
     Json(request): Json<RenewRequest>,
-) -> Result<Json<Renewed>, CallError> {
+) -> Result<Json<RenewResponse>, CallError> {
     let identity = peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))?;
     held.renew(&identity.node_id, &request.csr).await.map(Json)
 }
@@ -135,7 +88,7 @@ fn known<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError
     let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
     node.ok_or_else(|| {
         let text = format!("rpc error: code = NotFound desc = node {node_id} not found when attempting to renew certificate");
-        CallError::new(StatusCode::FORBIDDEN, text)
+        CallError { code: Some(ErrorCode::NodeRemoved), ..CallError::new(StatusCode::FORBIDDEN, text) }
     })
 }
 
@@ -144,7 +97,7 @@ impl Authority {
     ///
     /// # Errors
     /// As [`renew`].
-    pub(crate) async fn renew(&self, node_id: &str, csr: &str) -> Result<Renewed, CallError> {
+    pub(crate) async fn renew(&self, node_id: &str, csr: &str) -> Result<RenewResponse, CallError> {
         let state = self.newest().await?;
         let node = known(&state, node_id)?;
         self.check_clock().await?;
@@ -157,7 +110,7 @@ impl Authority {
             // One that was removed before that would be refused for too short a time.
             known(&self.newest().await?, node_id)?;
         }
-        Ok(Renewed { role: node.role, certificate, root_ca: cluster.api.tls_info.trust_root.clone() })
+        Ok(RenewResponse { role: node.role, certificate, root_ca: cluster.api.tls_info.trust_root.clone() })
     }
 
     async fn check_clock(&self) -> Result<(), CallError> {
@@ -183,7 +136,7 @@ impl Authority {
                 Ok(Json(issued).into_response())
             }
             Leadership::Other(leader) => {
-                let request = Request::post("/ca/issue").header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
+                let request = Request::post(paths::CA_ISSUE).header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
                 let request = request.map_err(|e| CallError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
                 let answer = self.peers.send(&leader.addr, request).await;
                 let answer = answer.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e)))?;
@@ -192,7 +145,7 @@ impl Authority {
                 let body = axum::body::to_bytes(body, NODE_MESSAGE_BYTES_MAX).await;
                 Ok((head, body.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e)))?).into_response())
             }
-            Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::NO_LEADER)),
+            Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)),
         }
     }
 }
@@ -288,7 +241,7 @@ impl From<AdmitError> for CallError {
             AdmitError::Sign(error) => error,
             AdmitError::NoCluster => no_cluster(),
             AdmitError::Record(ProposeError::NotLeader(leader)) => {
-                Self { status: StatusCode::MISDIRECTED_REQUEST, message: crate::NO_LEADER.into(), leader: leader.map(|l| l.addr) }
+                Self { status: StatusCode::MISDIRECTED_REQUEST, message: NO_LEADER.into(), leader: leader.map(|l| l.addr), code: None }
             }
             AdmitError::Record(error) => Self::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)),
         }

@@ -1,14 +1,13 @@
 //! What a node is told: a pure function of the state and of what it was told before.
 
 use super::{
-    draining::Left,
     journal::{Heard, Journal, NetworkNews},
     networks,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use swarm_protocol::{Assign, AssignedTask, Generation, NodeOrders, PayloadOrders};
+use swarm_protocol::{AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta};
 use swarm_state::{State, Task};
 use swarm_types::{ConfigId, NetworkId, NodeId, RegistryAuth, RemoteManager, SecretId, SpecId, TaskId, TaskState};
 
@@ -24,7 +23,7 @@ pub(super) struct Told {
     secrets: BTreeSet<SecretId>,
     configs: BTreeSet<ConfigId>,
     registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
-    node: Option<NodeOrders>,
+    node: Option<NodeConfig>,
     networks: Heard,
     /// What the agent knew when the session began: it was told to stop no task whose end came after that.
     knew: u64,
@@ -33,7 +32,7 @@ pub(super) struct Told {
     /// Tasks that have left.
     drained: BTreeSet<TaskId>,
     /// Of those held, the ones that nobody waits for yet.
-    newly_held: Option<(Left, Vec<TaskId>)>,
+    newly_held: Option<(EndpointsRemoved, Vec<TaskId>)>,
     /// Some have left that were not told to stop yet.
     releases: bool,
 }
@@ -46,7 +45,7 @@ impl Told {
 
     /// Tasks that [`assign`](Self::assign) held back from being stopped since this was asked last, and what has to be known
     /// everywhere before they may stop.
-    pub(super) fn newly_held(&mut self) -> Option<(Left, Vec<TaskId>)> {
+    pub(super) fn newly_held(&mut self) -> Option<(EndpointsRemoved, Vec<TaskId>)> {
         self.newly_held.take()
     }
 
@@ -62,7 +61,7 @@ impl Told {
     }
 
     /// The node's orders, if they differ from the last ones. `None` also when the node is gone from the state.
-    pub(super) fn node_orders(&mut self, state: &State, node_id: NodeId) -> Option<NodeOrders> {
+    pub(super) fn node_orders(&mut self, state: &State, node_id: NodeId) -> Option<NodeConfig> {
         let orders = node_orders(state, node_id)?;
         if self.node.as_ref().is_some_and(|old| says_the_same(old, &orders)) {
             return None;
@@ -82,14 +81,14 @@ impl Told {
     }
 
     /// The assignment that brings the agent to `state`: complete at first, then what changed; `None` if nothing did.
-    pub(super) fn assign(&mut self, state: &State, node_id: NodeId, news: NetworkNews) -> Option<Assign> {
+    pub(super) fn assign(&mut self, state: &State, node_id: NodeId, news: NetworkNews) -> Option<Assignment> {
         // What the node knows already may be an index that lies behind this state by nothing but entries without changes.
         let generation = Generation::of(state.applied()).max(self.generation.unwrap_or(Generation::of(self.knew)));
         if news.only_networks && !self.releases {
             self.networks = news.heard;
             return (!news.orders.is_empty()).then(|| {
                 let from = self.generation.replace(generation);
-                Assign { networks: news.orders, ..Assign::nothing(from, generation) }
+                Assignment { networks: news.orders, ..Assignment::empty(from, generation) }
             });
         }
         self.releases = false;
@@ -114,12 +113,12 @@ impl Told {
         let known = if from.is_some() { std::mem::take(&mut self.specs) } else { BTreeSet::new() };
         let specs_new = specs.difference(&known).filter_map(|id| state.spec(*id)).map(|s| (**s).clone()).collect();
         (self.generation, self.tasks, self.specs) = (Some(generation), wanted, specs);
-        Some(Assign { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
+        Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
     }
 
     /// What the tasks that are not over need of secrets and configs and the agent does not have, and the reverse. A complete set
     /// has all that they need.
-    fn payloads(&mut self, state: &State, wanted: &BTreeMap<TaskId, AssignedTask>, complete: bool) -> PayloadOrders {
+    fn payloads(&mut self, state: &State, wanted: &BTreeMap<TaskId, AssignedTask>, complete: bool) -> PayloadDelta {
         if complete {
             self.secrets.clear();
             self.configs.clear();
@@ -136,7 +135,7 @@ impl Told {
         let configs = containers().flat_map(|c| &c.configs).filter_map(|r| state.config(ConfigId::parse(&r.config_id).ok()?));
         let configs: BTreeMap<ConfigId, _> = configs.map(|config| (config.id, config)).collect();
         let auths: BTreeMap<SpecId, Arc<RegistryAuth>> = live.iter().filter_map(|id| Some((*id, registry_auth(state, *id)?))).collect();
-        let orders = PayloadOrders {
+        let orders = PayloadDelta {
             secrets: secrets.iter().filter(|(id, _)| !self.secrets.contains(id)).map(|(_, secret)| Arc::clone(secret)).collect(),
             configs: configs.iter().filter(|(id, _)| !self.configs.contains(id)).map(|(_, config)| Arc::clone(config)).collect(),
             secrets_removed: self.secrets.iter().filter(|id| !secrets.contains_key(id)).copied().collect(),
@@ -157,7 +156,7 @@ impl Told {
 impl Told {
     /// Leaves tasks as they were told that are to stop and may still be sent new connections.
     fn hold(&mut self, state: &State, wanted: &mut BTreeMap<TaskId, AssignedTask>) {
-        let mut left = Left { networks: BTreeSet::new(), index: 0 };
+        let mut left = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
         let mut tasks = Vec::new();
         for task in wanted.values_mut() {
             let serves = task.recorded_state == TaskState::Running && !task.attachments.is_empty();
@@ -205,9 +204,9 @@ fn same_order(a: &AssignedTask, b: &AssignedTask) -> bool {
 }
 
 /// Whether two orders differ in nothing but their generation.
-fn says_the_same(old: &NodeOrders, new: &NodeOrders) -> bool {
-    let NodeOrders { generation: _, role, managers, stand_ins, root_ca, issuer, task_defaults } = old;
-    (role, managers, stand_ins) == (&new.role, &new.managers, &new.stand_ins)
+fn says_the_same(old: &NodeConfig, new: &NodeConfig) -> bool {
+    let NodeConfig { generation: _, role, managers, fallback_addrs, root_ca, issuer, task_defaults } = old;
+    (role, managers, fallback_addrs) == (&new.role, &new.managers, &new.fallback_addrs)
         && (root_ca, issuer) == (&new.root_ca, &new.issuer)
         && *task_defaults == new.task_defaults
 }
@@ -231,15 +230,15 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
     }
 }
 
-fn node_orders(state: &State, node_id: NodeId) -> Option<NodeOrders> {
+fn node_orders(state: &State, node_id: NodeId) -> Option<NodeConfig> {
     let node = state.node(node_id)?;
     let cluster = state.cluster()?;
     let managers = state.managers().filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr })).collect();
-    Some(NodeOrders {
+    Some(NodeConfig {
         generation: Generation::of(state.applied()),
         role: node.role,
         managers,
-        stand_ins: stand_ins(state, node_id),
+        fallback_addrs: fallback_addrs(state, node_id),
         root_ca: cluster.api.tls_info.trust_root.clone(),
         issuer: cluster.api.tls_info.cert_issuer_public_key.clone(),
         task_defaults: cluster.api.spec.task_defaults.clone(),
@@ -248,7 +247,7 @@ fn node_orders(state: &State, node_id: NodeId) -> Option<NodeOrders> {
 
 /// Where the first nodes that are no managers would answer if they were: on the port that the managers have. Whether they are there
 /// does not matter, so that the list seldom changes; nor do nodes that joined later than an agent heard of it.
-fn stand_ins(state: &State, but: NodeId) -> Vec<String> {
+fn fallback_addrs(state: &State, but: NodeId) -> Vec<String> {
     let port = state.managers().find_map(|n| n.manager_addr.as_ref()?.rsplit_once(':').map(|(_, port)| port));
     let Some(port) = port else { return Vec::new() };
     let could_be = state.nodes().filter(|n| n.manager_addr.is_none() && n.id() != but);

@@ -1,22 +1,15 @@
 //! Asking nodes what they hold of cluster networks, on the manager that has their session.
 
 use super::{Inner, Questions};
-use serde::{Deserialize, Serialize};
 use std::{collections::HashMap, sync::Mutex, time::Duration};
-use swarm_types::{NetworkId, NodeDiagnosis, NodeId};
+use swarm_protocol::DiagnoseRequest;
+use swarm_types::{NodeDiagnosis, NodeId};
 use tokio::sync::mpsc;
 
 /// Nodes that have not answered by then say nothing. Less than a request may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 /// Questions that may wait for one session; more are not asked.
 pub(super) const QUESTIONS_MAX: usize = 4;
-
-/// What the nodes with a session on one manager are asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Diagnose {
-    /// Of this network; `None` is all.
-    pub network: Option<NetworkId>,
-}
 
 /// Those who wait for answers, by the number of their question.
 #[derive(Debug, Default)]
@@ -34,7 +27,7 @@ impl Asked {
 }
 
 /// Asks the nodes with a session here. Those that do not answer are left out.
-pub(super) async fn diagnose_here(inner: &Inner, asked: Diagnose) -> Vec<NodeDiagnosis> {
+pub(super) async fn diagnose_here(inner: &Inner, asked: DiagnoseRequest) -> Vec<NodeDiagnosis> {
     let question: u64 = rand::random();
     let nodes: Vec<(NodeId, Questions)> = {
         let sessions = inner.sessions.lock().expect("nothing panics while holding it");

@@ -14,25 +14,16 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared},
 };
-use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
+use swarm_protocol::EndpointsRemoved;
 use swarm_types::{NetworkId, TaskId};
 
 /// A task is told to stop after this time whoever has not confirmed: Docker waits two seconds for everybody.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(3);
-
-/// Something left names and load balancing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Left {
-    /// On these networks.
-    pub networks: BTreeSet<NetworkId>,
-    /// With this log entry, or one before it.
-    pub index: u64,
-}
 
 /// What a session told its node of networks, and what that confirmed.
 #[derive(Debug, Default)]
@@ -49,7 +40,7 @@ pub(super) struct Carried {
 
 impl Carried {
     /// Whether the node knows, does not need to know, or will never say.
-    fn knows(&self, left: &Left) -> bool {
+    fn knows(&self, left: &EndpointsRemoved) -> bool {
         let confirmed = |applied: u64| self.seen >= left.index && applied >= self.told;
         self.networks.is_disjoint(&left.networks) || self.applied.is_none_or(confirmed)
     }
@@ -60,11 +51,11 @@ type Wait = WeakShared<BoxFuture<'static, ()>>;
 
 /// What is waited for now. The nodes of a service that is taken down all wait for the same: it is found out once for them.
 #[derive(Debug, Default)]
-pub(super) struct Leaving(Mutex<Vec<(Left, Wait)>>);
+pub(super) struct Leaving(Mutex<Vec<(EndpointsRemoved, Wait)>>);
 
 impl Leaving {
     /// Ends when every node knows.
-    fn known_everywhere(&self, inner: &Arc<Inner>, left: Left) -> Shared<BoxFuture<'static, ()>> {
+    fn known_everywhere(&self, inner: &Arc<Inner>, left: EndpointsRemoved) -> Shared<BoxFuture<'static, ()>> {
         let mut waits = self.0.lock().expect("nothing panics while holding it");
         // Those that nobody waits for any more are over.
         waits.retain(|(_, wait)| wait.upgrade().is_some());
@@ -83,7 +74,7 @@ impl Leaving {
 }
 
 /// Waits until every node knows, but no longer than [`DRAIN_MAX`]; gives back `tasks`.
-pub(super) async fn drained(inner: Arc<Inner>, left: Left, tasks: Vec<TaskId>) -> Vec<TaskId> {
+pub(super) async fn drained(inner: Arc<Inner>, left: EndpointsRemoved, tasks: Vec<TaskId>) -> Vec<TaskId> {
     let networks = left.networks.clone();
     let everywhere = inner.leaving.known_everywhere(&inner, left);
     if tokio::time::timeout(DRAIN_MAX, everywhere).await.is_err() {
@@ -93,7 +84,7 @@ pub(super) async fn drained(inner: Arc<Inner>, left: Left, tasks: Vec<TaskId>) -
 }
 
 /// Waits until the nodes with a session on this manager know. Ends early only when the manager stops.
-pub(super) async fn left_here(inner: &Inner, left: &Left) {
+pub(super) async fn left_here(inner: &Inner, left: &EndpointsRemoved) {
     let mut progress = inner.progress.subscribe();
     let journal_has_it = || inner.journal.lock().expect("nothing panics while holding it").until() >= left.index;
     loop {
@@ -123,7 +114,7 @@ mod tests {
     #[test]
     fn a_node_knows_when_it_confirmed_what_it_was_told_of_what_was_looked_at() {
         let (blue, green) = (NetworkId::from_random([1; 16]), NetworkId::from_random([2; 16]));
-        let left = Left { networks: [blue].into(), index: 10 };
+        let left = EndpointsRemoved { networks: [blue].into(), index: 10 };
         let carried =
             |networks: &[NetworkId], seen, told, applied| Carried { networks: networks.iter().copied().collect(), seen, told, applied };
         assert!(carried(&[green], 0, 0, Some(0)).knows(&left), "it does not carry the network");

@@ -45,7 +45,7 @@ pub(super) fn find_dead(store: &Store, link: &Arc<dyn LeaderLink>) -> mpsc::Rece
 async fn is_dead(link: &dyn LeaderLink, addr: &str) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < SILENT_FOR {
-        if link.takes_connections(addr).await {
+        if link.accepts_connections(addr).await {
             return false;
         }
         sleep(TRY_EVERY).await;
@@ -56,16 +56,17 @@ async fn is_dead(link: &dyn LeaderLink, addr: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dispatcher::{LeaderAnswer, LeaderMessage, LinkError, LinkFuture};
+    use crate::dispatcher::{LinkError, LinkFuture};
+    use swarm_protocol::{LeaderMessage, LeaderResponse};
 
     struct Hosts(bool);
 
     impl LeaderLink for Hosts {
-        fn send(&self, _message: LeaderMessage) -> LinkFuture<'_, Result<LeaderAnswer, LinkError>> {
+        fn send(&self, _message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
             Box::pin(async { Err(LinkError::NoLeader) })
         }
 
-        fn takes_connections<'a>(&'a self, _addr: &'a str) -> LinkFuture<'a, bool> {
+        fn accepts_connections<'a>(&'a self, _addr: &'a str) -> LinkFuture<'a, bool> {
             Box::pin(async { self.0 })
         }
     }

@@ -8,7 +8,7 @@ use super::assignments::is_news;
 use super::networks::{self, Touched};
 use crate::store::Committed;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use swarm_protocol::{NetworkOrders, SharedOrders};
+use swarm_protocol::{NetworkDelta, SharedNetworkDelta};
 use swarm_state::{Key, Object, State};
 use swarm_types::{NetworkId, NodeId};
 
@@ -22,11 +22,11 @@ const CHANGES_MAX: usize = 1 << 16;
 struct Entry {
     index: u64,
     /// On each network, for nodes that were told of it before.
-    networks: BTreeMap<NetworkId, SharedOrders>,
+    networks: BTreeMap<NetworkId, SharedNetworkDelta>,
     /// The nodes that have another place in the data path, or none any more.
     moved: BTreeSet<NodeId>,
     /// The same for nodes that have networks.
-    places: Option<SharedOrders>,
+    places: Option<SharedNetworkDelta>,
     changes: usize,
 }
 
@@ -106,7 +106,7 @@ fn concerned(committed: &Committed) -> Option<BTreeSet<NodeId>> {
 #[derive(Debug)]
 struct Whole {
     at: u64,
-    orders: SharedOrders,
+    orders: SharedNetworkDelta,
 }
 
 /// What changed lately, by log index.
@@ -142,7 +142,7 @@ pub(super) struct Heard {
 /// What a session has to tell of networks.
 #[derive(Debug)]
 pub(super) struct NetworkNews {
-    pub(super) orders: NetworkOrders,
+    pub(super) orders: NetworkDelta,
     /// Nothing but networks can have changed for the node.
     pub(super) only_networks: bool,
     /// The orders are all there is, and everything else has to be told again as well.
@@ -217,7 +217,7 @@ impl Journal {
         let mut orders = match known {
             Some(heard) => {
                 let gone = heard.networks.keys().filter(|id| !needed.contains(id));
-                NetworkOrders { networks_removed: gone.copied().collect(), ..NetworkOrders::default() }
+                NetworkDelta { networks_removed: gone.copied().collect(), ..NetworkDelta::default() }
             }
             None => networks::everybody(state, node, !needed.is_empty()),
         };
@@ -240,7 +240,7 @@ impl Journal {
     }
 
     /// Adds everything that is newer than what was heard.
-    fn add_changes(&self, state: &State, node: NodeId, heard: &Heard, orders: &mut NetworkOrders) {
+    fn add_changes(&self, state: &State, node: NodeId, heard: &Heard, orders: &mut NetworkDelta) {
         let oldest = heard.networks.values().fold(heard.places, |oldest, index| oldest.min(*index));
         let first = self.entries.partition_point(|entry| entry.index <= oldest);
         for entry in self.entries.range(first..) {
@@ -264,7 +264,7 @@ impl Journal {
             newer.filter(|entry| entry.networks.contains_key(&id)).map(|entry| entry.changes).sum()
         };
         // Once there is more to tell of what changed than of what is there, it is put into words anew.
-        let is_good = |whole: &Whole| whole.at >= self.since && changes_after(whole) <= whole.orders.orders().endpoints.len();
+        let is_good = |whole: &Whole| whole.at >= self.since && changes_after(whole) <= whole.orders.delta().endpoints.len();
         if !self.wholes.get(&id).is_some_and(is_good) {
             self.wholes.insert(id, Whole { at: state.applied(), orders: networks::whole(state, id).into() });
         }

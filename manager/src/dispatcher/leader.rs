@@ -1,7 +1,7 @@
 //! The leader's side: liveness verdicts, and the ways of what agents say into the replicated state.
 
 use super::{
-    LeaderAnswer, LeaderLink, LeaderMessage, attachments,
+    LeaderLink, attachments,
     host_probe::find_dead,
     liveness::{Liveness, Verdict},
     node_writes::{NodeWrites, Wish},
@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_protocol::CloseReason;
+use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, State};
 use swarm_types::{NodeId, NodeState, Timestamp, limits::cut_status_text};
 use tokio::{
@@ -73,7 +73,7 @@ impl Timing {
 
 struct Request {
     message: LeaderMessage,
-    answer: oneshot::Sender<LeaderAnswer>,
+    answer: oneshot::Sender<LeaderResponse>,
 }
 
 /// Hands messages to the leader's loop.
@@ -93,14 +93,14 @@ impl LeaderHandle {
     }
 
     /// Handles one message.
-    pub(super) async fn take(&self, message: LeaderMessage) -> LeaderAnswer {
+    pub(super) async fn take(&self, message: LeaderMessage) -> LeaderResponse {
         let (answer, answered) = oneshot::channel();
-        let stopped = || LeaderAnswer::Failed("the dispatcher stopped".into());
+        let stopped = || LeaderResponse::Failed("the dispatcher stopped".into());
         if self.requests.send(Request { message, answer }).await.is_err() {
             return stopped();
         }
         // The loop drops what waits when it ceases to lead.
-        answered.await.unwrap_or(LeaderAnswer::NotLeader)
+        answered.await.unwrap_or(LeaderResponse::NotLeader)
     }
 }
 
@@ -123,7 +123,7 @@ async fn run(
                 changed = leadership.changed() => if changed.is_err() { return },
                 request = queue.recv() => match request {
                     // The asker may be gone; it asks again anyway.
-                    Some(request) => drop(request.answer.send(LeaderAnswer::NotLeader)),
+                    Some(request) => drop(request.answer.send(LeaderResponse::NotLeader)),
                     None => return,
                 },
             }
@@ -271,7 +271,7 @@ impl Term {
         match message {
             LeaderMessage::Register { node_id, session_id, description, addr, data_path_addr, tunnel } => {
                 if self.store.state().node(node_id).is_none() {
-                    return drop(answer.send(LeaderAnswer::Refused(CloseReason::Removed)));
+                    return drop(answer.send(LeaderResponse::Refused(CloseReason::Removed)));
                 }
                 self.liveness.registered(node_id, session_id, grace, at);
                 self.writes.ask(node_id, Wish::Register { description, addr, data_path_addr, tunnel }, answer);
@@ -287,7 +287,7 @@ impl Term {
                 if let Err(mpsc::error::TrySendError::Full(request) | mpsc::error::TrySendError::Closed(request)) =
                     self.statuses.try_send(request)
                 {
-                    drop(request.answer.send(LeaderAnswer::Failed("too many statuses wait".into())));
+                    drop(request.answer.send(LeaderResponse::Failed("too many statuses wait".into())));
                 }
             }
             LeaderMessage::Digest { connected, closed } => {
@@ -296,14 +296,14 @@ impl Term {
                 for ended in closed {
                     self.liveness.closed(ended.node_id, ended.session_id, ended.announced, grace, at);
                 }
-                drop(answer.send(LeaderAnswer::Done));
+                drop(answer.send(LeaderResponse::Done));
             }
             LeaderMessage::Attach { node_id, request } => attachments::attach(self.store.clone(), node_id, request, answer),
             LeaderMessage::Detach { node_id, request } => attachments::detach(self.store.clone(), node_id, request, answer),
-            LeaderMessage::Left { node_id } => {
+            LeaderMessage::NodeLeft { node_id } => {
                 let verdicts = self.liveness.left(node_id, grace, at);
                 self.record(verdicts);
-                drop(answer.send(LeaderAnswer::Done));
+                drop(answer.send(LeaderResponse::Done));
             }
         }
     }

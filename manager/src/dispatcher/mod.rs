@@ -25,8 +25,6 @@ mod session;
 mod statuses;
 mod task_aliases;
 
-pub use diagnostics::Diagnose;
-pub use draining::Left;
 pub use leader::Timing;
 
 use crate::{
@@ -36,7 +34,6 @@ use crate::{
 };
 use axum::{body::Body, response::Response};
 use leader_probe::WhoLeads;
-use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeSet, HashMap},
     future::Future,
@@ -46,8 +43,11 @@ use std::{
     time::Duration,
 };
 use swarm_pki::NodeIdentity;
-use swarm_protocol::{AttachAnswer, AttachRequest, CloseReason, DetachRequest, FindAnswer, FindRequest, LogCall, StatusReport};
-use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, SessionId, Timestamp};
+use swarm_protocol::{
+    AttachRequest, AttachResponse, CloseReason, ClosedSession, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest,
+    FindNetworkResponse, LeaderMessage, LeaderResponse, LogSubscription,
+};
+use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId, Timestamp};
 use tokio::{
     sync::{Notify, broadcast, mpsc, watch},
     time::Instant,
@@ -69,110 +69,6 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Calls for logs that wait for one agent at most. More are dropped: whoever calls does so again.
 const LOG_CALLS_WAITING_MAX: usize = 64;
 
-/// What a manager hands to the leader about its agents.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum LeaderMessage {
-    /// A node opened a session.
-    Register {
-        /// The node.
-        node_id: NodeId,
-        /// The session.
-        session_id: SessionId,
-        /// What the host says of itself.
-        description: Box<NodeDescription>,
-        /// Its address as the manager sees it.
-        addr: String,
-        /// Where it says that it takes packets of cluster networks.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        data_path_addr: Option<std::net::IpAddr>,
-        /// Its end of the tunnels of encrypted networks.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        tunnel: Option<swarm_types::TunnelEnd>,
-    },
-    /// A host's description changed.
-    Description {
-        /// The node.
-        node_id: NodeId,
-        /// What the host says of itself.
-        description: Box<NodeDescription>,
-    },
-    /// What a host cannot have changed.
-    Problems {
-        /// The node.
-        node_id: NodeId,
-        /// For operators; empty when all is well.
-        problems: Vec<String>,
-    },
-    /// Task statuses of one node.
-    Statuses {
-        /// The node; only its own tasks count.
-        node_id: NodeId,
-        /// The statuses.
-        reports: Vec<StatusReport>,
-    },
-    /// Who is connected to the manager, and which sessions ended since its last digest.
-    Digest {
-        /// All sessions.
-        connected: Vec<(NodeId, SessionId)>,
-        /// Sessions that ended.
-        closed: Vec<Closed>,
-    },
-    /// A container of a node is to be on a network.
-    Attach {
-        /// The node.
-        node_id: NodeId,
-        /// The container and the network.
-        request: AttachRequest,
-    },
-    /// Containers of a node are on networks no more.
-    Detach {
-        /// The node.
-        node_id: NodeId,
-        /// Which.
-        request: DetachRequest,
-    },
-    /// A node left by itself.
-    Left {
-        /// The node.
-        node_id: NodeId,
-    },
-}
-
-/// What a manager hands to the others when nodes are to bring it logs.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct CallForLogs {
-    /// The nodes.
-    pub nodes: Vec<NodeId>,
-    /// What they are told.
-    pub call: LogCall,
-}
-
-/// A session that ended.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Closed {
-    /// The node.
-    pub node_id: NodeId,
-    /// The session.
-    pub session_id: SessionId,
-    /// Whether the agent said that it ends on purpose (a restart, or moving to another manager).
-    pub announced: bool,
-}
-
-/// What the leader answers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum LeaderAnswer {
-    /// Done; what had to be written is in the replicated state.
-    Done,
-    /// What became of a container that was to be on a network.
-    Attached(Box<AttachAnswer>),
-    /// The session must end for this reason.
-    Refused(CloseReason),
-    /// The manager that was asked does not lead.
-    NotLeader,
-    /// It could not be written; try again.
-    Failed(String),
-}
-
 /// Why a message did not get to the leader.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LinkError {
@@ -190,10 +86,10 @@ pub type LinkFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The way to the leader, over the network or back into this dispatcher, and to the hosts of other managers.
 pub trait LeaderLink: Send + Sync {
     /// Sends one message.
-    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderAnswer, LinkError>>;
+    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>>;
 
     /// Whether another manager takes a connection; `false` when it is refused, or nothing is heard for some seconds.
-    fn takes_connections<'a>(&'a self, addr: &'a str) -> LinkFuture<'a, bool>;
+    fn accepts_connections<'a>(&'a self, addr: &'a str) -> LinkFuture<'a, bool>;
 
     /// Whether nobody leads, this manager included, as a majority of the managers says. `false` also when too few answer.
     fn nobody_leads(&self) -> LinkFuture<'_, bool> {
@@ -206,7 +102,7 @@ pub trait LeaderLink: Send + Sync {
     }
 
     /// Ends when the nodes with sessions on the other managers know that something left; at once without other managers.
-    fn left_elsewhere<'a>(&'a self, _left: &'a Left) -> LinkFuture<'a, ()> {
+    fn left_elsewhere<'a>(&'a self, _left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
 }
@@ -235,7 +131,7 @@ pub(crate) struct Inner {
     leaving: draining::Leaving,
     /// Questions to nodes about what they hold.
     asked: diagnostics::Asked,
-    closed: Mutex<Vec<Closed>>,
+    closed: Mutex<Vec<ClosedSession>>,
     digest_now: Notify,
     leader: leader::LeaderHandle,
     who_leads: watch::Sender<WhoLeads>,
@@ -252,7 +148,7 @@ struct Reached {
     closing: watch::Receiver<Option<CloseReason>>,
     questions: mpsc::Receiver<(u64, Option<NetworkId>)>,
     /// Managers want to read the node's logs.
-    log_calls: mpsc::Receiver<LogCall>,
+    log_calls: mpsc::Receiver<LogSubscription>,
 }
 
 /// A session that runs here.
@@ -266,7 +162,7 @@ struct Entry {
     /// What the node knows of networks.
     carried: draining::Carried,
     /// What to call the node for.
-    log_calls: mpsc::Sender<LogCall>,
+    log_calls: mpsc::Sender<LogSubscription>,
 }
 
 impl Dispatcher {
@@ -322,33 +218,33 @@ impl Dispatcher {
     }
 
     /// Takes a message for the leader, from this manager or another one.
-    pub async fn take(&self, from: NodeId, message: LeaderMessage) -> LeaderAnswer {
+    pub async fn take(&self, from: NodeId, message: LeaderMessage) -> LeaderResponse {
         tracing::trace!(%from, ?message, "message for the leader");
         self.inner.leader.take(message).await
     }
 
     /// Ends when the nodes with sessions here know that something left names and load balancing, or after some seconds.
-    pub async fn left(&self, left: &Left) {
+    pub async fn left(&self, left: &EndpointsRemoved) {
         // Whoever asks waits no longer either.
         let _ = tokio::time::timeout(draining::DRAIN_MAX, draining::left_here(&self.inner, left)).await;
     }
 
     /// Tells which network is meant that containers may attach to.
-    pub async fn find_network(&self, request: &FindRequest) -> FindAnswer {
+    pub async fn find_network(&self, request: &FindNetworkRequest) -> FindNetworkResponse {
         attachments::find(&self.inner.store, request).await
     }
 
     /// What the nodes with sessions here hold of cluster networks. Those that do not answer in time are left out.
-    pub async fn diagnose(&self, asked: Diagnose) -> Vec<NodeDiagnosis> {
+    pub async fn diagnose(&self, asked: DiagnoseRequest) -> Vec<NodeDiagnosis> {
         diagnostics::diagnose_here(&self.inner, asked).await
     }
 
     /// Attaches a container of a node, wherever the leader is.
-    pub async fn attach(&self, node_id: NodeId, request: AttachRequest) -> AttachAnswer {
+    pub async fn attach(&self, node_id: NodeId, request: AttachRequest) -> AttachResponse {
         match self.inner.link.send(LeaderMessage::Attach { node_id, request }).await {
-            Ok(LeaderAnswer::Attached(answer)) => *answer,
-            Ok(other) => AttachAnswer::Unavailable(format!("the leader did not decide: {other:?}")),
-            Err(error) => AttachAnswer::Unavailable(error.to_string()),
+            Ok(LeaderResponse::Attached(answer)) => *answer,
+            Ok(other) => AttachResponse::Unavailable(format!("the leader did not decide: {other:?}")),
+            Err(error) => AttachResponse::Unavailable(error.to_string()),
         }
     }
 
@@ -358,8 +254,8 @@ impl Dispatcher {
     /// Why it is not noted yet.
     pub async fn detach(&self, node_id: NodeId, request: DetachRequest) -> Result<(), LinkError> {
         match self.inner.link.send(LeaderMessage::Detach { node_id, request }).await? {
-            LeaderAnswer::Done => Ok(()),
-            LeaderAnswer::NotLeader => Err(LinkError::NoLeader),
+            LeaderResponse::Done => Ok(()),
+            LeaderResponse::NotLeader => Err(LinkError::NoLeader),
             other => Err(LinkError::Failed(format!("{other:?}"))),
         }
     }
@@ -367,7 +263,7 @@ impl Dispatcher {
     /// Calls nodes to come to a manager with their logs. Gives those that have no session here. Whether one that has does come
     /// is for the caller to see.
     #[must_use]
-    pub fn call_for_logs(&self, nodes: &[NodeId], call: &LogCall) -> Vec<NodeId> {
+    pub fn call_for_logs(&self, nodes: &[NodeId], call: &LogSubscription) -> Vec<NodeId> {
         let sessions = self.inner.sessions.lock().expect("nothing panics while holding it");
         let mut elsewhere = nodes.to_vec();
         elsewhere.retain(|node| match sessions.get(node) {
@@ -383,7 +279,7 @@ impl Dispatcher {
 
     /// A node said that it leaves the swarm. Best effort: an unreachable leader finds out by the missing session.
     pub async fn node_left(&self, node_id: NodeId) {
-        if let Err(error) = self.inner.link.send(LeaderMessage::Left { node_id }).await {
+        if let Err(error) = self.inner.link.send(LeaderMessage::NodeLeft { node_id }).await {
             tracing::debug!(%node_id, %error, "could not tell the leader that a node left");
         }
     }
@@ -412,7 +308,7 @@ impl Inner {
     }
 
     /// Notes that a session ended, unless a newer one of the node took its place, and tells the leader soon.
-    fn exit(&self, closed: Closed) {
+    fn exit(&self, closed: ClosedSession) {
         let mut sessions = self.sessions.lock().expect("nothing panics while holding it");
         if sessions.get(&closed.node_id).is_some_and(|e| e.session_id == closed.session_id) {
             sessions.remove(&closed.node_id);
@@ -427,7 +323,7 @@ impl Inner {
     fn send_elsewhere(&self, reason: &str) {
         let sessions = self.sessions.lock().expect("nothing panics while holding it");
         for entry in sessions.values() {
-            entry.close.send_replace(Some(CloseReason::Elsewhere(reason.into())));
+            entry.close.send_replace(Some(CloseReason::TryAnotherManager(reason.into())));
         }
     }
 
@@ -541,7 +437,7 @@ async fn send_digests(inner: Arc<Inner>) {
         }
         let sent = async {
             let digest = LeaderMessage::Digest { connected, closed: closed.clone() };
-            led && matches!(inner.link.send(digest).await, Ok(LeaderAnswer::Done))
+            led && matches!(inner.link.send(digest).await, Ok(LeaderResponse::Done))
         };
         // A leader that fell silent must not keep its successor waiting for this digest.
         let sent = tokio::select! {

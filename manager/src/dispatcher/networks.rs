@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use swarm_protocol::{DataPathNode, NetworkEndpoint, NetworkOrders, NetworkService, NodeNetwork, TaskAttachment};
+use swarm_protocol::{DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment};
 use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
 use swarm_types::{
     EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PublishMode, ServiceId, SharedSpec,
@@ -101,17 +101,17 @@ pub(super) fn needed(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
 
 /// Where packets are taken: by every node, or by `node` alone if it needs no network. It then sends to nobody, and in a large
 /// cluster everybody's place is much to tell.
-pub(super) fn everybody(state: &State, node: NodeId, needs_networks: bool) -> NetworkOrders {
+pub(super) fn everybody(state: &State, node: NodeId, needs_networks: bool) -> NetworkDelta {
     let nodes = match needs_networks {
         true => state.nodes().filter_map(|n| data_path(n)).collect(),
         false => state.node(node).and_then(|n| data_path(n)).into_iter().collect(),
     };
-    NetworkOrders { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkOrders::default() }
+    NetworkDelta { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkDelta::default() }
 }
 
 /// The places of these nodes in the data path.
-pub(super) fn places(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkOrders {
-    let mut orders = NetworkOrders::default();
+pub(super) fn places(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkDelta {
+    let mut orders = NetworkDelta::default();
     for id in nodes {
         match state.node(*id).and_then(|n| data_path(n)) {
             Some(node) => orders.nodes.push(node),
@@ -122,8 +122,8 @@ pub(super) fn places(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkOrders {
 }
 
 /// What was touched, by network, as it is now.
-pub(super) fn changed(state: &State, touched: &Touched) -> BTreeMap<NetworkId, NetworkOrders> {
-    let mut changed = BTreeMap::<NetworkId, NetworkOrders>::new();
+pub(super) fn changed(state: &State, touched: &Touched) -> BTreeMap<NetworkId, NetworkDelta> {
+    let mut changed = BTreeMap::<NetworkId, NetworkDelta>::new();
     // Whoever was told of a network that is gone is told that it is gone, and nothing of what was on it.
     let is_there = |id: &&NetworkId| state.network(**id).is_some();
     for id in touched.networks.iter().filter(is_there) {
@@ -162,8 +162,8 @@ pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
 }
 
 /// A network with everything on it.
-pub(super) fn whole(state: &State, id: NetworkId) -> NetworkOrders {
-    let mut orders = NetworkOrders::default();
+pub(super) fn whole(state: &State, id: NetworkId) -> NetworkDelta {
+    let mut orders = NetworkDelta::default();
     let Some(network) = state.network(id) else { return orders };
     orders.networks.push(node_network(network));
     let mut tasks = BTreeSet::new();

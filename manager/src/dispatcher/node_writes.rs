@@ -3,7 +3,7 @@
 //! One write is under way at a time and takes all that waits, so a verdict never overtakes a registration that came after it,
 //! and a thousand nodes that come back at once cost a few commits.
 
-use super::{LeaderAnswer, leader::TRIES_MAX, leader::now, liveness::Liveness};
+use super::{leader::TRIES_MAX, leader::now, liveness::Liveness};
 use crate::store::{ProposeError, Store};
 use futures_util::future::BoxFuture;
 use std::{
@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::CloseReason;
+use swarm_protocol::{CloseReason, LeaderResponse};
 use swarm_state::{Change, Node, Object};
 use swarm_types::{Actor, NodeDescription, NodeId, NodeState, Timestamp};
 use tokio::sync::oneshot;
@@ -99,7 +99,7 @@ struct NodeWrite {
     id: NodeId,
     wish: Wish,
     /// Nobody waits for a verdict.
-    answer: Option<oneshot::Sender<LeaderAnswer>>,
+    answer: Option<oneshot::Sender<LeaderResponse>>,
 }
 
 /// Writes that wait, and the one under way. Dropped with leadership; whoever waits for an answer then gets none.
@@ -111,12 +111,12 @@ pub(super) struct NodeWrites {
 
 impl NodeWrites {
     /// Writes what a node asked for; the answer is sent when it is stored.
-    pub(super) fn ask(&mut self, id: NodeId, wish: Wish, answer: oneshot::Sender<LeaderAnswer>) {
+    pub(super) fn ask(&mut self, id: NodeId, wish: Wish, answer: oneshot::Sender<LeaderResponse>) {
         if self.waiting.len() < WRITES_WAITING_MAX {
             self.waiting.push(NodeWrite { id, wish, answer: Some(answer) });
         } else {
             // The asker may be gone; it asks again anyway.
-            drop(answer.send(LeaderAnswer::Failed("too many writes wait".into())));
+            drop(answer.send(LeaderResponse::Failed("too many writes wait".into())));
         }
     }
 
@@ -150,10 +150,10 @@ impl NodeWrites {
 /// Stores all writes in one batch, again when others get in between, and answers those who wait.
 async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
     let (outcome, gone) = propose(&store, &writes).await;
-    let stored = outcome == LeaderAnswer::Done;
+    let stored = outcome == LeaderResponse::Done;
     for NodeWrite { id, answer, .. } in writes {
         let Some(answer) = answer else { continue };
-        let said = if gone.contains(&id) { LeaderAnswer::Refused(CloseReason::Removed) } else { outcome.clone() };
+        let said = if gone.contains(&id) { LeaderResponse::Refused(CloseReason::Removed) } else { outcome.clone() };
         drop(answer.send(said));
     }
     if !stored {
@@ -164,14 +164,14 @@ async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
 }
 
 /// The outcome for nodes that exist, and the nodes that do not.
-async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderAnswer, BTreeSet<NodeId>) {
+async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeSet<NodeId>) {
     let mut gone = BTreeSet::new();
     // A leader that has lost the others does not know it at once, and what it wrote then would be stored when they are back: nodes
     // would be down that had nobody to speak to.
     if writes.iter().any(|write| matches!(write.wish, Wish::Down(_)))
         && let Err(error) = store.linearizable().await
     {
-        return (LeaderAnswer::Failed(error.to_string()), gone);
+        return (LeaderResponse::Failed(error.to_string()), gone);
     }
     for _ in 0..TRIES_MAX {
         let (state, at) = (store.state(), now());
@@ -186,18 +186,18 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderAnswer, BTreeSet
         }
         nodes.retain(|id, node| state.node(*id).is_none_or(|stored| **stored != *node));
         if nodes.is_empty() {
-            return (LeaderAnswer::Done, gone);
+            return (LeaderResponse::Done, gone);
         }
         let update = |mut node: Node| {
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
         match store.propose_in_parts(Actor::Operator, nodes.into_values().map(update).collect()).await {
-            Ok(()) => return (LeaderAnswer::Done, gone),
+            Ok(()) => return (LeaderResponse::Done, gone),
             Err(ProposeError::Conflict(_)) => {}
-            Err(ProposeError::NotLeader(_)) => return (LeaderAnswer::NotLeader, gone),
-            Err(error) => return (LeaderAnswer::Failed(error.to_string()), gone),
+            Err(ProposeError::NotLeader(_)) => return (LeaderResponse::NotLeader, gone),
+            Err(error) => return (LeaderResponse::Failed(error.to_string()), gone),
         }
     }
-    (LeaderAnswer::Failed("the nodes kept changing".into()), gone)
+    (LeaderResponse::Failed("the nodes kept changing".into()), gone)
 }

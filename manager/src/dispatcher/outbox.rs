@@ -1,9 +1,9 @@
 //! What a session has to bring to the leader: statuses, descriptions and problems, each repeated until it is taken.
 
-use super::{Inner, LeaderAnswer, LeaderMessage};
+use super::Inner;
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_protocol::StatusReport;
+use swarm_protocol::{LeaderMessage, LeaderResponse, StatusReport};
 use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus};
 
 /// What the leader did not take is handed to it again after this pause.
@@ -93,7 +93,7 @@ async fn deliver(inner: Arc<Inner>, node_id: NodeId, message: LeaderMessage, seq
         };
         match sent {
             // Of a node that is gone nothing is stored; its session ends by itself.
-            Ok(LeaderAnswer::Done | LeaderAnswer::Refused(_)) => return seq,
+            Ok(LeaderResponse::Done | LeaderResponse::Refused(_)) => return seq,
             Ok(answer) => tracing::debug!(%node_id, ?answer, "the leader did not take a message"),
             Err(error) => tracing::debug!(%node_id, %error, "a message did not reach the leader"),
         }

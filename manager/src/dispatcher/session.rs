@@ -1,6 +1,6 @@
 //! One session on this manager: the hello, the registration with the leader, then orders out and reports in.
 
-use super::{Closed, Inner, LeaderAnswer, LeaderMessage, LinkError, Reached, assignments::Told, draining::drained, outbox::Outbox};
+use super::{Inner, LinkError, Reached, assignments::Told, draining::drained, outbox::Outbox};
 use crate::quota::guard_bytes;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -13,7 +13,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::NodeIdentity;
-use swarm_protocol::{Assign, CloseReason, FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, StatusReport, encode};
+use swarm_protocol::{
+    Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
+    PROTOCOL_VERSION, StatusReport, encode,
+};
 use swarm_state::State;
 use swarm_types::{
     NodeDescription, NodeId, SessionId, TaskId,
@@ -91,7 +94,7 @@ type Frames = futures_util::stream::BoxStream<'static, Result<Bytes, axum::Error
 impl Session {
     async fn run(&mut self, peer: &NodeIdentity, from: SocketAddr, body: Body) -> End {
         let Some(opening) = self.inner.opening.reserve(peer.node_id.clone(), 1) else {
-            return End::Close(CloseReason::Elsewhere("too many sessions of this node are being opened".into()));
+            return End::Close(CloseReason::TryAnotherManager("too many sessions of this node are being opened".into()));
         };
         let mut frames = body.into_data_stream().boxed();
         let mut hello = match tokio::time::timeout(HELLO_TIMEOUT, self.next(&mut frames)).await {
@@ -112,8 +115,8 @@ impl Session {
         drop(opening);
         // A stop that came between the check and the entry would otherwise be missed.
         if *self.inner.stopping.borrow() {
-            self.inner.exit(Closed { node_id, session_id, announced: true });
-            return End::Close(CloseReason::Elsewhere("this manager stops".into()));
+            self.inner.exit(ClosedSession { node_id, session_id, announced: true });
+            return End::Close(CloseReason::TryAnotherManager("this manager stops".into()));
         }
         tracing::info!(%node_id, %session_id, %from, "session opened");
         let valid_for = peer.not_after.duration_since(SystemTime::now()).unwrap_or_default();
@@ -122,13 +125,13 @@ impl Session {
             () = tokio::time::sleep(valid_for) => None,
         };
         // Requests are checked when they begin; this one may outlive the certificate it began with.
-        let end = end.unwrap_or_else(|| End::Close(CloseReason::Elsewhere("the certificate of this session has expired".into())));
+        let end = end.unwrap_or_else(|| End::Close(CloseReason::TryAnotherManager("the certificate of this session has expired".into())));
         // One that does not read is as good as lost.
         let announced = !matches!(end, End::Lost(_) | End::Close(CloseReason::TooSlow));
         if let End::Lost(reason) = &end {
             tracing::info!(%node_id, %session_id, %reason, "session lost");
         }
-        self.inner.exit(Closed { node_id, session_id, announced });
+        self.inner.exit(ClosedSession { node_id, session_id, announced });
         end
     }
 
@@ -136,14 +139,14 @@ impl Session {
     /// least what the agent knows. Its generation becomes the log index up to which it knows this cluster.
     async fn check_hello(&mut self, hello: &mut Hello, peer: &NodeIdentity) -> Result<(), End> {
         let refused = |text: String| Err(End::Close(CloseReason::Refused(text)));
-        if hello.protocol != PROTOCOL {
-            return refused(format!("this manager speaks protocol {PROTOCOL}, not {}", hello.protocol));
+        if hello.protocol != PROTOCOL_VERSION {
+            return refused(format!("this manager speaks protocol {PROTOCOL_VERSION}, not {}", hello.protocol));
         }
         if hello.node_id.as_str() != peer.node_id {
             return refused("a node may only speak for itself".into());
         }
         check_description(&hello.description)?;
-        let elsewhere = |reason: &str| End::Close(CloseReason::Elsewhere(reason.into()));
+        let elsewhere = |reason: &str| End::Close(CloseReason::TryAnotherManager(reason.into()));
         let known = async {
             let newest = self.inner.store.linearizable().await.map_err(|e| elsewhere(&e.to_string()))?;
             let mut states = self.inner.store.watch_state();
@@ -179,11 +182,11 @@ impl Session {
             tunnel: hello.tunnel,
         };
         match self.inner.link.send(message).await {
-            Ok(LeaderAnswer::Done | LeaderAnswer::Attached(_)) => Ok(()),
-            Ok(LeaderAnswer::Refused(reason)) => Err(End::Close(reason)),
-            Ok(LeaderAnswer::NotLeader) => Err(End::Close(CloseReason::Elsewhere("the leader is changing".into()))),
-            Ok(LeaderAnswer::Failed(reason)) | Err(LinkError::Failed(reason)) => Err(End::Close(CloseReason::Elsewhere(reason))),
-            Err(error @ LinkError::NoLeader) => Err(End::Close(CloseReason::Elsewhere(error.to_string()))),
+            Ok(LeaderResponse::Done | LeaderResponse::Attached(_)) => Ok(()),
+            Ok(LeaderResponse::Refused(reason)) => Err(End::Close(reason)),
+            Ok(LeaderResponse::NotLeader) => Err(End::Close(CloseReason::TryAnotherManager("the leader is changing".into()))),
+            Ok(LeaderResponse::Failed(reason)) | Err(LinkError::Failed(reason)) => Err(End::Close(CloseReason::TryAnotherManager(reason))),
+            Err(error @ LinkError::NoLeader) => Err(End::Close(CloseReason::TryAnotherManager(error.to_string()))),
         }
     }
 
@@ -220,7 +223,7 @@ impl Session {
                                 let index = if generation.epoch == self.epoch { generation.index } else { 0 };
                                 self.inner.note_applied(node_id, session_id, index);
                             }
-                            FromAgent::Diagnosis { question, diagnosis } => self.inner.asked.answer(question, node_id, *diagnosis),
+                            FromAgent::Diagnosis { request_id: question, diagnosis } => self.inner.asked.answer(question, node_id, *diagnosis),
                             message => {
                                 if let Err(end) = take(node_id, message, &mut outbox) {
                                     return end;
@@ -230,7 +233,7 @@ impl Session {
                     }
                 },
                 Some((question, network)) = questions.recv() => {
-                    if let Err(end) = self.send(&FromManager::Diagnose { question, network }).await {
+                    if let Err(end) = self.send(&FromManager::Diagnose { request_id: question, network }).await {
                         return end;
                     }
                 }
@@ -259,7 +262,7 @@ impl Session {
                     }
                 }
                 taken = outbox.next_taken() => {
-                    if let Err(end) = self.send(&FromManager::StatusesTaken { seq: taken }).await {
+                    if let Err(end) = self.send(&FromManager::StatusesAcked { seq: taken }).await {
                         return end;
                     }
                 }
@@ -295,7 +298,7 @@ impl Session {
         }
         if epoch(&state) != self.epoch {
             // It began before the new cluster was complete, and what it is told would count for older than what it knows.
-            return Err(End::Close(CloseReason::Elsewhere("the cluster was made anew".into())));
+            return Err(End::Close(CloseReason::TryAnotherManager("the cluster was made anew".into())));
         }
         if !news.only_networks
             && let Some(mut orders) = told.node_orders(&state, node_id)
@@ -315,7 +318,7 @@ impl Session {
             let (generation, rest) = (assign.generation, assign.payloads.split_off(PAYLOAD_BYTES_AT_ONCE));
             self.send(&FromManager::Assign(Box::new(assign))).await?;
             for payloads in rest {
-                let more = Assign { payloads, ..Assign::nothing(Some(generation), generation) };
+                let more = Assignment { payloads, ..Assignment::empty(Some(generation), generation) };
                 self.send(&FromManager::Assign(Box::new(more))).await?;
             }
         }

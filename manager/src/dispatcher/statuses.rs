@@ -3,10 +3,10 @@
 //! One commit is under way at a time, so what a node said earlier never overtakes what it said later, whichever managers
 //! brought it.
 
-use super::{LeaderAnswer, leader::TRIES_MAX, leader::now};
+use super::{leader::TRIES_MAX, leader::now};
 use crate::store::{ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
-use swarm_protocol::StatusReport;
+use swarm_protocol::{LeaderResponse, StatusReport};
 use swarm_state::Conflict;
 use swarm_types::{Actor, NodeId, TaskId, TaskStatus};
 use tokio::sync::{mpsc, oneshot};
@@ -23,7 +23,7 @@ pub(super) struct StatusRequest {
     /// The reports.
     pub(super) reports: Vec<StatusReport>,
     /// Told when they are stored, or why not.
-    pub(super) answer: oneshot::Sender<LeaderAnswer>,
+    pub(super) answer: oneshot::Sender<LeaderResponse>,
 }
 
 /// Packs the reports of all nodes into few commits until the sending end is gone.
@@ -56,7 +56,7 @@ pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<Stat
     }
 }
 
-async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderAnswer {
+async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderResponse {
     // A node may be here twice, as after a change of its session: of each task its last word counts.
     let mut by_node: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     for request in requests {
@@ -74,17 +74,17 @@ async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderAnsw
             changes.extend(recorded.changes);
         }
         if changes.is_empty() {
-            return LeaderAnswer::Done;
+            return LeaderResponse::Done;
         }
         match store.propose_in_parts(Actor::Agent, changes).await {
-            Ok(()) => return LeaderAnswer::Done,
+            Ok(()) => return LeaderResponse::Done,
             Err(ProposeError::Conflict(Conflict::Move { task, from, to })) => {
                 tracing::warn!(%task, %from, %to, "a report asked for a move that is not allowed");
             }
             Err(ProposeError::Conflict(_)) => {}
-            Err(ProposeError::NotLeader(_)) => return LeaderAnswer::NotLeader,
-            Err(error) => return LeaderAnswer::Failed(error.to_string()),
+            Err(ProposeError::NotLeader(_)) => return LeaderResponse::NotLeader,
+            Err(error) => return LeaderResponse::Failed(error.to_string()),
         }
     }
-    LeaderAnswer::Failed("the tasks kept changing".into())
+    LeaderResponse::Failed("the tasks kept changing".into())
 }

@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
 use swarm_protocol::{
-    FrameDecoder, LogNews, LogOrder, encode,
-    logs::{NEWS_BYTES_MAX, cost},
+    FrameDecoder, LogCommand, LogMessage, encode,
+    logs::{LOG_MESSAGE_BYTES_MAX, cost},
 };
 use swarm_types::{NodeId, TaskId};
 use tokio::sync::{Notify, mpsc};
@@ -67,11 +67,11 @@ impl Connection {
     }
 
     async fn serve(&self, mut arrival: Arrival, came: &mut bool) -> End {
-        let mut decoder = FrameDecoder::with_max(NEWS_BYTES_MAX);
+        let mut decoder = FrameDecoder::with_max(LOG_MESSAGE_BYTES_MAX);
         let mut asked: HashMap<TaskId, Arc<LogOfTask>> = HashMap::new();
         let mut all = self.logs.watch();
         all.mark_changed();
-        if let Err(end) = order(&arrival.orders, &LogOrder::More(self.allowance)).await {
+        if let Err(end) = order(&arrival.orders, &LogCommand::Credit(self.allowance)).await {
             return end;
         }
         loop {
@@ -81,7 +81,7 @@ impl Connection {
                     let new = all.borrow_and_update()[asked.len()..].to_vec();
                     let rests = rests(&new);
                     asked.extend(new.into_iter().map(|log| (log.task, log)));
-                    if rests.is_empty() { Ok(()) } else { order(&arrival.orders, &LogOrder::Read(rests)).await }
+                    if rests.is_empty() { Ok(()) } else { order(&arrival.orders, &LogCommand::Read(rests)).await }
                 }
                 news = next(&mut decoder, &mut arrival.news) => match news {
                     Ok(news) => self.take(news, &asked, &arrival.orders, came).await,
@@ -94,9 +94,9 @@ impl Connection {
         }
     }
 
-    async fn take(&self, news: LogNews, asked: &HashMap<TaskId, Arc<LogOfTask>>, orders: &Orders, came: &mut bool) -> Result<(), End> {
+    async fn take(&self, news: LogMessage, asked: &HashMap<TaskId, Arc<LogOfTask>>, orders: &Orders, came: &mut bool) -> Result<(), End> {
         match news {
-            LogNews::Entries { task, entries } => {
+            LogMessage::Entries { task, entries } => {
                 let log = asked.get(&task).ok_or(End::Unasked)?;
                 let mut out = BytesMut::with_capacity(entries.len());
                 let last = self.form.write(&entries, &log.origin, &mut out).map_err(|error| End::Broken(error.to_string()))?;
@@ -105,10 +105,10 @@ impl Connection {
                 log.came_to(last);
                 *came = true;
                 // One that hears nothing any more may have said more before it went.
-                let _ = order(orders, &LogOrder::More(cost(entries.len()))).await;
+                let _ = order(orders, &LogCommand::Credit(cost(entries.len()))).await;
                 Ok(())
             }
-            LogNews::Ended { task, error } => {
+            LogMessage::Ended { task, error } => {
                 if self.logs.end(asked.get(&task).ok_or(End::Unasked)?, error) {
                     self.changed.notify_one();
                 }
@@ -119,12 +119,12 @@ impl Connection {
     }
 }
 
-async fn order(orders: &Orders, order: &LogOrder) -> Result<(), End> {
+async fn order(orders: &Orders, order: &LogCommand) -> Result<(), End> {
     let frame = encode(order).map_err(|error| End::Broken(crate::chain(&error)))?;
     orders.send(Ok(frame)).await.map_err(|_| End::Closed)
 }
 
-async fn next(decoder: &mut FrameDecoder, news: &mut BodyDataStream) -> Result<LogNews, End> {
+async fn next(decoder: &mut FrameDecoder, news: &mut BodyDataStream) -> Result<LogMessage, End> {
     loop {
         if let Some(news) = decoder.next_value().map_err(|error| End::Broken(crate::chain(&error)))? {
             return Ok(news);

@@ -2,7 +2,7 @@
 
 use super::Wish;
 use bytes::{Bytes, BytesMut};
-use swarm_protocol::logs::{Entry, NotAnEntry, put_entry};
+use swarm_protocol::logs::{Entry, InvalidEntry, put_entry};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
 /// Attributes that only managers write.
@@ -50,26 +50,26 @@ impl Form {
 
     /// Writes a node's entries, and gives the time of the last one. They begin with their time; with details follow the log
     /// driver's attributes.
-    pub(super) fn write(self, mut entries: &[u8], origin: &Origin, out: &mut BytesMut) -> Result<Timestamp, NotAnEntry> {
+    pub(super) fn write(self, mut entries: &[u8], origin: &Origin, out: &mut BytesMut) -> Result<Timestamp, InvalidEntry> {
         let mut last: &[u8] = &[];
         while let Some(Entry { output, text }) = Entry::take(&mut entries)? {
-            let (time, text) = until_space(text).filter(|(time, _)| time.len() <= TIME_BYTES_MAX).ok_or(NotAnEntry)?;
+            let (time, text) = until_space(text).filter(|(time, _)| time.len() <= TIME_BYTES_MAX).ok_or(InvalidEntry)?;
             last = time;
             let time: [&[u8]; 2] = if self.timestamps { [time, b" "] } else { [b"", b""] };
             if !self.details {
                 self.put(output, &[time[0], time[1], text], out);
                 continue;
             }
-            let (noted, text) = until_space(text).ok_or(NotAnEntry)?;
+            let (noted, text) = until_space(text).ok_or(InvalidEntry)?;
             if noted.is_empty() {
                 self.put(output, &[time[0], time[1], origin.0.as_bytes(), b" ", text], out);
             } else {
-                let all = origin.with(std::str::from_utf8(noted).map_err(|_| NotAnEntry)?);
+                let all = origin.with(std::str::from_utf8(noted).map_err(|_| InvalidEntry)?);
                 self.put(output, &[time[0], time[1], all.as_bytes(), b" ", text], out);
             }
         }
         let last = std::str::from_utf8(last).ok().and_then(|time| Timestamp::parse(time).ok());
-        last.filter(|time| entries.is_empty() && !time.is_zero()).ok_or(NotAnEntry)
+        last.filter(|time| entries.is_empty() && !time.is_zero()).ok_or(InvalidEntry)
     }
 
     /// A line in the midst of the others, as if a task had written it to its standard error.
@@ -121,7 +121,7 @@ mod tests {
     }
 
     /// What becomes of one entry, with the header where there is one.
-    fn written(timestamps: bool, details: bool, framed: bool, text: &str) -> Result<String, NotAnEntry> {
+    fn written(timestamps: bool, details: bool, framed: bool, text: &str) -> Result<String, InvalidEntry> {
         let (mut entry, mut out) = (BytesMut::new(), BytesMut::new());
         put_entry(1, &[text.as_bytes()], &mut entry);
         Form { timestamps, details, framed }.write(&entry, &origin(), &mut out)?;
@@ -148,13 +148,13 @@ mod tests {
     #[test]
     fn entries_without_a_time_are_none() {
         for text in ["", "a b\n", "nospace", &format!("{} x", "1".repeat(99))] {
-            assert_eq!(written(true, false, true, text), Err(NotAnEntry), "{text:?}");
+            assert_eq!(written(true, false, true, text), Err(InvalidEntry), "{text:?}");
         }
-        assert_eq!(written(true, true, true, &format!("{TIME} a")), Err(NotAnEntry), "no details");
+        assert_eq!(written(true, true, true, &format!("{TIME} a")), Err(InvalidEntry), "no details");
         let mut out = BytesMut::new();
         let form = Form { timestamps: true, details: false, framed: true };
-        assert_eq!(form.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out), Err(NotAnEntry), "cut off");
-        assert_eq!(form.write(&[], &origin(), &mut out), Err(NotAnEntry));
+        assert_eq!(form.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out), Err(InvalidEntry), "cut off");
+        assert_eq!(form.write(&[], &origin(), &mut out), Err(InvalidEntry));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_protocol::{LogOptions, logs::PIECE_BYTES};
+use swarm_protocol::{LogOptions, logs::CHUNK_BYTES};
 use swarm_state::{Event, Key, Object, State, Task};
 use swarm_types::{NodeId, NodeState, ReadingId, TaskId, Timestamp};
 use tokio::{
@@ -31,7 +31,7 @@ const CALL_EVERY: Duration = Duration::from_millis(500);
 /// Bytes that all nodes together may have sent before the client has taken any.
 const ALLOWANCE_BYTES: usize = 8 << 20;
 /// Of that, one node has at most so much; at least a few pieces, lest each is a round trip.
-const ALLOWANCE_OF_NODE: (usize, usize) = (2 * PIECE_BYTES, 16 * PIECE_BYTES);
+const ALLOWANCE_OF_NODE: (usize, usize) = (2 * CHUNK_BYTES, 16 * CHUNK_BYTES);
 
 const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: ";
 

@@ -5,8 +5,8 @@ use crate::store::testing::LocalLog;
 use futures_util::StreamExt as _;
 use std::convert::Infallible;
 use swarm_protocol::{
-    FrameDecoder, LogNews, LogOptions, LogOrder, TaskLog, encode,
-    logs::{Entry, PIECE_BYTES, put_entry},
+    FrameDecoder, LogCommand, LogMessage, LogOptions, TaskLog, encode,
+    logs::{CHUNK_BYTES, Entry, put_entry},
 };
 use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_types::{Actor, ContainerStatus, SpecId, TaskState, TaskStatus};
@@ -129,14 +129,14 @@ impl Agent {
     async fn told(&mut self) -> Option<Vec<TaskLog>> {
         loop {
             match self.decoder.next_value().expect("an order") {
-                Some(LogOrder::Read(logs)) => return Some(logs),
-                Some(LogOrder::More(bytes)) => self.allowed += u64::from(bytes),
+                Some(LogCommand::Read(logs)) => return Some(logs),
+                Some(LogCommand::Credit(bytes)) => self.allowed += u64::from(bytes),
                 None => self.decoder.extend(&self.orders.next().await?.expect("bytes")),
             }
         }
     }
 
-    async fn say(&mut self, news: &LogNews) {
+    async fn say(&mut self, news: &LogMessage) {
         self.news.send(Ok(encode(news).expect("a frame"))).await.expect("the manager listens");
     }
 
@@ -144,11 +144,11 @@ impl Agent {
     async fn line(&mut self, n: u8, second: u8, text: &str) {
         let mut entries = bytes::BytesMut::new();
         put_entry(1, &[format!("2026-01-01T00:00:{second:02}.000000000Z ").as_bytes(), text.as_bytes()], &mut entries);
-        self.say(&LogNews::Entries { task: task(n), entries: entries.to_vec() }).await;
+        self.say(&LogMessage::Entries { task: task(n), entries: entries.to_vec() }).await;
     }
 
     async fn end(&mut self, n: u8, error: &str) {
-        self.say(&LogNews::Ended { task: task(n), error: error.into() }).await;
+        self.say(&LogMessage::Ended { task: task(n), error: error.into() }).await;
     }
 }
 
@@ -273,16 +273,16 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
     }
     // Which of the two was called first is open: both say the same, as far as they may.
     const LINES: usize = 400;
-    let text = format!("{}\n", "x".repeat(PIECE_BYTES - 100));
+    let text = format!("{}\n", "x".repeat(CHUNK_BYTES - 100));
     let writers = agents.into_iter().map(|(_, mut agent)| {
         let text = text.clone();
         tokio::spawn(async move {
             let mut sent = 0;
             while sent < LINES {
-                while agent.allowed < PIECE_BYTES as u64 {
+                while agent.allowed < CHUNK_BYTES as u64 {
                     match agent.decoder.next_value().expect("an order") {
-                        Some(LogOrder::More(bytes)) => agent.allowed += u64::from(bytes),
-                        Some(LogOrder::Read(_)) => {}
+                        Some(LogCommand::Credit(bytes)) => agent.allowed += u64::from(bytes),
+                        Some(LogCommand::Read(_)) => {}
                         None => match agent.orders.next().await {
                             Some(Ok(piece)) => agent.decoder.extend(&piece),
                             _ => return sent,
@@ -290,7 +290,7 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
                     }
                 }
                 agent.line(1, 1, &text).await;
-                agent.allowed -= PIECE_BYTES as u64;
+                agent.allowed -= CHUNK_BYTES as u64;
                 sent += 1;
             }
             agent.end(1, "").await;

@@ -4,14 +4,13 @@
 //! managers contradicts leaves the lead to another one ([`super::step_aside`]). Without such a majority nobody can tell which clock is
 //! wrong, and things stay as they are.
 
-use super::{RaftNode, membership::Hello, network::hello_path};
-use crate::{
-    peer::{PeerError, Peers},
-    store::Store,
-};
+use super::{RaftNode, network::hello_path};
+use crate::{peer::Peers, store::Store};
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use std::time::{Duration, SystemTime};
 use swarm_pki::ClockFault;
+use swarm_protocol::MemberStatus;
+use swarm_rpc::RpcError;
 use tokio::sync::watch;
 
 /// Between two comparisons.
@@ -80,9 +79,9 @@ fn ask_others(store: &Store, peers: &Peers, raft_id: u64) -> impl Stream<Item = 
     let others = store.peers().into_iter().filter(|peer| peer.voter && peer.raft_id != raft_id);
     let asked = others.map(|peer| async move {
         let path = hello_path(peer.raft_id);
-        match tokio::time::timeout(ASK_TIMEOUT, peers.call::<_, Hello>(&peer.addr, &path, &())).await {
+        match tokio::time::timeout(ASK_TIMEOUT, peers.call::<_, MemberStatus>(&peer.addr, &path, &())).await {
             Ok(Ok(hello)) => hello.clock.map(OtherClock::Time),
-            Ok(Err(error @ PeerError::Dial { .. })) => ClockFault::from_connection_error(&error).map(OtherClock::Fault),
+            Ok(Err(RpcError::Clock(fault))) => Some(OtherClock::Fault(fault)),
             Ok(Err(_)) | Err(_) => None,
         }
     });

@@ -4,13 +4,14 @@
 //! election while another manager is fit to lead and has a log that is as long: others cannot be elected. If no manager can take its
 //! place, things stay as they are: a leader without room refuses writes with the reason and still answers reads.
 
-use super::{RaftNode, membership::Hello, network::hello_path};
+use super::{RaftNode, network::hello_path};
 use crate::{
     disk_space::Purpose,
     store::{Leadership, Peer},
 };
 use futures_util::future::join_all;
 use std::{sync::atomic::Ordering, time::Duration};
+use swarm_protocol::MemberStatus;
 use tokio::time::Instant;
 
 /// Between two looks at the disk.
@@ -78,8 +79,8 @@ async fn somebody_can_lead(node: &RaftNode) -> bool {
     let is_other = |peer: &Peer| peer.voter && peer.raft_id != node.raft_id;
     let others: Vec<Peer> = node.store().peers().into_iter().filter(is_other).collect();
     let ask = async |peer: &Peer| {
-        let hello = tokio::time::timeout(ASK_TIMEOUT, node.peers.call::<_, Hello>(&peer.addr, &hello_path(peer.raft_id), &())).await;
-        matches!(hello, Ok(Ok(hello)) if hello.raft_id == peer.raft_id && hello.has_room && !hello.has_clock_fault && hello.log_end >= own_end)
+        let hello = tokio::time::timeout(ASK_TIMEOUT, node.peers.call::<_, MemberStatus>(&peer.addr, &hello_path(peer.raft_id), &())).await;
+        matches!(hello, Ok(Ok(hello)) if hello.raft_id == peer.raft_id && hello.has_disk_space && !hello.has_clock_fault && hello.log_end >= own_end)
     };
     join_all(others.iter().map(ask)).await.contains(&true)
 }

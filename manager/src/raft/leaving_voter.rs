@@ -68,7 +68,7 @@ mod tests {
         log.save_vote(&Vote::new_committed(1, 1)).await.expect("is stored");
         let entries = [entry(0, vec![[1, 2].into()]), entry(1, vec![[1, 2].into(), [2].into()]), entry(2, vec![[2].into()])];
         log.blocking_append(entries).await.expect("are stored");
-        let peers = Arc::new(Peers::over(Arc::new(Slow)));
+        let peers = Arc::new(Peers::with_transport(Arc::new(Slow)));
         let node = RaftNode::open_on(log, dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
         let is_granted = async |index| node.vote(VoteRequest::new(Vote::new(2, 2), Some(log_id(index)))).await.expect("runs").vote_granted;
         assert!(!is_granted(0).await, "the candidate lacks a committed entry");

@@ -11,13 +11,13 @@ use super::{
 };
 use crate::store::{Committed, Peer, ProposeError, Store};
 use openraft::{ChangeMembers, ServerState, error::ClientWriteError, error::RaftError};
-use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, SystemTime},
 };
 use swarm_pki::ClockFault;
+use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
 use swarm_state::{Batch, Change, Event, Key, Node, Object};
 use swarm_types::{Actor, NodeId, RemoteManager, Role, Timestamp, Version};
 use tokio::sync::{Mutex, broadcast};
@@ -36,17 +36,6 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const TELL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Tries at recording a manager's address in its node when other writes get in between.
 const RECORD_TRIES_MAX: usize = 10;
-
-/// Body of `POST /raft/join`: who wants to be a manager, and where it answers.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct JoinRequest {
-    /// Its node: must be the CN of its certificate.
-    pub node_id: NodeId,
-    /// Its new id in Raft.
-    pub raft_id: u64,
-    /// `host:port` of its port 2377; an empty or unspecified host is replaced by the connection's.
-    pub addr: String,
-}
 
 /// Why a manager was not added or taken out.
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +106,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`MembershipError`]; whatever was reached stays, and asking again goes on from there.
-    pub async fn join(&self, request: &JoinRequest, now: Timestamp) -> Result<(), MembershipError> {
+    pub async fn join(&self, request: &RaftJoinRequest, now: Timestamp) -> Result<(), MembershipError> {
         let member = Member { node_id: request.node_id, addr: request.addr.clone() };
         let known = {
             let _turn = self.one_at_a_time.lock().await;
@@ -162,7 +151,7 @@ impl Membership {
     }
 
     /// This member leads, and the node is in the cluster and is to be a manager.
-    fn check_wanted(&self, JoinRequest { node_id, raft_id, .. }: &JoinRequest) -> Result<(), MembershipError> {
+    fn check_wanted(&self, RaftJoinRequest { node_id, raft_id, .. }: &RaftJoinRequest) -> Result<(), MembershipError> {
         self.require_leadership()?;
         let state = self.store.state();
         let node = state.node(*node_id).ok_or(MembershipError::UnknownNode(*node_id))?;
@@ -294,7 +283,7 @@ impl Membership {
     fn tell_taken_out(&self, peer: Peer) {
         let peers = Arc::clone(&self.node.peers);
         tokio::spawn(async move {
-            let told = peers.call::<_, ()>(&peer.addr, "/raft/taken-out", &peer.raft_id);
+            let told = peers.call::<_, ()>(&peer.addr, paths::RAFT_MEMBER_REMOVED, &peer.raft_id);
             match tokio::time::timeout(TELL_TIMEOUT, told).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!(%error, "a manager could not be told that it was taken out"),
@@ -314,9 +303,9 @@ impl Membership {
     }
 
     /// A manager that cannot be reached back must not become a voter.
-    async fn check_answers(&self, request: &JoinRequest) -> Result<(), MembershipError> {
+    async fn check_answers(&self, request: &RaftJoinRequest) -> Result<(), MembershipError> {
         let no_answer = |reason: String| MembershipError::NoAnswer { addr: request.addr.clone(), reason };
-        let answer = self.node.peers.call::<_, Hello>(&request.addr, &hello_path(request.raft_id), &()).await;
+        let answer = self.node.peers.call::<_, MemberStatus>(&request.addr, &hello_path(request.raft_id), &()).await;
         let hello = answer.map_err(|e| no_answer(crate::chain(&e)))?;
         if hello.node_id == request.node_id && hello.raft_id == request.raft_id {
             Ok(())
@@ -326,7 +315,7 @@ impl Membership {
     }
 
     /// A node that lost its Raft state comes back under a new id; the old one can never answer again.
-    async fn forget_former_selves(&self, request: &JoinRequest) -> Result<(), MembershipError> {
+    async fn forget_former_selves(&self, request: &RaftJoinRequest) -> Result<(), MembershipError> {
         let former = |p: &Peer| p.node_id == request.node_id && p.raft_id != request.raft_id;
         let ids: BTreeSet<u64> = self.store.peers().iter().filter(|p| former(p)).map(|p| p.raft_id).collect();
         if ids.is_empty() { Ok(()) } else { self.remove(ids).await }
@@ -403,27 +392,6 @@ fn check_rest(peers: &[Peer], leaving: &BTreeSet<u64>) -> Result<(), MembershipE
         _ if answering < others / 2 + 1 => Err(MembershipError::LosesQuorum),
         _ => Ok(()),
     }
-}
-
-/// Answer of `POST /raft/hello`: who answers here.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Hello {
-    /// Its node.
-    pub node_id: NodeId,
-    /// Its id in Raft.
-    pub raft_id: u64,
-    /// Whether there is room on its disk for more writes.
-    #[serde(default)]
-    pub has_room: bool,
-    /// Where its log ends; `None` if it is empty.
-    #[serde(default)]
-    pub log_end: Option<u64>,
-    /// What its clock says.
-    #[serde(default)]
-    pub clock: Option<SystemTime>,
-    /// Whether its clock is wrong, by the clocks of the other managers.
-    #[serde(default)]
-    pub has_clock_fault: bool,
 }
 
 fn raft_error(error: RaftError<u64, ClientWriteError<u64, Member>>) -> MembershipError {

@@ -30,7 +30,7 @@ mod single_flight;
 pub mod state_machine;
 
 pub(crate) use clock_check::check_clock_for_signing;
-pub use membership::{JoinRequest, MembershipError};
+pub use membership::MembershipError;
 pub use node::{OpenError, RaftNode, Tuning};
 pub use proposal::Proposal;
 

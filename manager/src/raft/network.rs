@@ -7,10 +7,7 @@ use super::{
     pipeline::{Ahead, Appended, Taken},
     runtime::RPC_TIMEOUT_MAX,
 };
-use crate::{
-    blocking,
-    peer::{PeerError, Peers},
-};
+use crate::{blocking, peer::Peers};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -27,6 +24,8 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
+use swarm_protocol::paths;
+use swarm_rpc::RpcError;
 use tokio::sync::mpsc;
 
 /// An unreachable peer is tried again this often: a restarted manager is back in the group within two beats.
@@ -82,24 +81,14 @@ pub struct PeerClient {
     replicates: bool,
 }
 
-/// The member that a message is for, in the query of its path. A node that came back under a new id answers where its former
-/// self did, and must not vote or acknowledge entries in that one's name: it remembers none of what that one promised.
-#[derive(Debug, Deserialize)]
-pub struct Addressee {
-    /// Its id in Raft.
-    pub to: u64,
-}
-
 fn path_to(path: &str, target: u64) -> String {
     format!("{path}?to={target}")
 }
 
 /// Where a member says what it is.
 pub(super) fn hello_path(raft_id: u64) -> String {
-    path_to("/raft/hello", raft_id)
+    path_to(paths::RAFT_STATUS, raft_id)
 }
-
-const APPEND: &str = "/raft/append";
 
 type Rpc<E> = RPCError<u64, Member, E>;
 
@@ -130,7 +119,7 @@ impl PeerClient {
 
     /// Sends an encoded message of entries.
     pub(super) async fn append_encoded(&self, message: Bytes, ttl: Duration) -> Appended {
-        self.call_encoded(RPCTypes::AppendEntries, APPEND, message, ttl).await
+        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, ttl).await
     }
 
     async fn call_encoded<A, E>(&self, kind: RPCTypes, path: &str, message: Bytes, ttl: Duration) -> Result<A, Rpc<RaftError<u64, E>>>
@@ -175,7 +164,7 @@ impl PeerClient {
         tokio::select! {
             biased;
             answer = &mut answer => Some(answer),
-            beaten = self.call(RPCTypes::AppendEntries, APPEND, &beat, ttl) => match beaten {
+            beaten = self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &beat, ttl) => match beaten {
                 Ok(AppendEntriesResponse::Success) => None,
                 Ok(AppendEntriesResponse::HigherVote(_)) => Some(beaten),
                 // It says nothing of the entries.
@@ -196,24 +185,24 @@ fn require_possible<A: NamesVote>(sent: &Vote<u64>, answer: A) -> Result<A, Unre
     }
 }
 
-fn rpc_error<E: std::error::Error>(error: &PeerError) -> Rpc<E> {
+fn rpc_error<E: std::error::Error>(error: &RpcError) -> Rpc<E> {
     if must_back_off(error) { RPCError::Unreachable(Unreachable::new(error)) } else { RPCError::Network(NetworkError::new(error)) }
 }
 
 /// A refused dial must back off, and so must a call to a member that is not there any more, has just started, has no room or does not
 /// take this manager for a member; a broken connection is worth one retry at once.
-fn must_back_off(error: &PeerError) -> bool {
+fn must_back_off(error: &RpcError) -> bool {
     use http::StatusCode;
     const WAIT: [StatusCode; 4] =
         [StatusCode::GONE, StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE, StatusCode::INSUFFICIENT_STORAGE];
-    error.is_unreachable() || matches!(error, PeerError::Status { status, .. } if WAIT.contains(status))
+    error.is_unreachable() || matches!(error, RpcError::Status { status, .. } if WAIT.contains(status))
 }
 
 impl PeerClient {
     async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> Appended {
         let (vote, before) = (rpc.vote, rpc.prev_log_id);
         let (Some(ahead), last) = (self.ahead.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
-            return self.call(RPCTypes::AppendEntries, APPEND, &rpc, ttl).await;
+            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, ttl).await;
         };
         let answer = if let Some(last) = last {
             self.replicates = true;
@@ -226,7 +215,7 @@ impl PeerClient {
         } else if self.replicates && ahead.is_needless(self.target, vote, before).await {
             return Ok(AppendEntriesResponse::Success);
         } else {
-            self.call(RPCTypes::AppendEntries, APPEND, &rpc, ttl).await
+            self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, ttl).await
         };
         ahead.end(self.target, vote, before, last, &answer);
         answer
@@ -247,7 +236,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, Rpc<RaftError<u64>>> {
-        let request = self.call(RPCTypes::Vote, "/raft/vote", &rpc, RPC_TIMEOUT_MAX);
+        let request = self.call(RPCTypes::Vote, paths::RAFT_VOTE, &rpc, RPC_TIMEOUT_MAX);
         let answer = self.vote_requests.observe(&rpc, request).await?;
         require_possible(&rpc.vote, answer).map_err(RPCError::Unreachable)
     }
@@ -260,7 +249,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
         let head = SnapshotHead { vote, meta: snapshot.meta };
-        let path = path_to("/raft/snapshot", self.target);
+        let path = path_to(paths::RAFT_SNAPSHOT, self.target);
         let send = send_snapshot(Arc::clone(&self.peers), self.addr.clone(), path, head, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -284,11 +273,11 @@ async fn send_snapshot(
     path: String,
     head: SnapshotHead,
     snapshot: Box<StateSnapshot>,
-) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, PeerError> {
+) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
     if blocking::is_in_place() {
         let mut bytes = Vec::new();
         let encoded = write_snapshot(&head, &snapshot, &mut bytes);
-        encoded.map_err(|e| PeerError::Codec { addr: addr.clone(), source: Box::new(e) })?;
+        encoded.map_err(|e| RpcError::codec(&addr, e))?;
         return post_snapshot(&peers, &addr, path, Body::from(bytes)).await;
     }
     let (sender, receiver) = mpsc::channel::<Result<Bytes, io::Error>>(PIECES_WAITING_MAX);
@@ -302,26 +291,11 @@ async fn send_snapshot(
     Ok(answer)
 }
 
-async fn post_snapshot(
-    peers: &Peers,
-    addr: &str,
-    path: String,
-    body: Body,
-) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, PeerError> {
-    let codec = |source: Box<dyn std::error::Error + Send + Sync>| PeerError::Codec { addr: addr.to_owned(), source };
-    let request = http::Request::post(path).body(body).map_err(|e| codec(Box::new(e)))?;
+async fn post_snapshot(peers: &Peers, addr: &str, path: String, body: Body) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
+    let request = http::Request::post(path).body(body).map_err(|e| RpcError::codec(addr, e))?;
     let response = peers.send(addr, request).await?;
-    let status = response.status();
-    let bytes = axum::body::to_bytes(response.into_body(), PIECE_BYTES).await.map_err(|e| codec(Box::new(e)))?;
-    if !status.is_success() {
-        return Err(PeerError::Status {
-            addr: addr.to_owned(),
-            status,
-            message: String::from_utf8_lossy(&bytes).into_owned(),
-            leader: None,
-        });
-    }
-    rmp_serde::from_slice(&bytes).map_err(|e| codec(Box::new(e)))
+    let bytes = swarm_rpc::read_response(addr, response, PIECE_BYTES).await?;
+    rmp_serde::from_slice(&bytes).map_err(|e| RpcError::codec(addr, e))
 }
 
 fn encode_snapshot(head: &SnapshotHead, snapshot: &StateSnapshot, sender: mpsc::Sender<Result<Bytes, io::Error>>) -> io::Result<()> {

@@ -14,7 +14,7 @@ use crate::{
     blocking,
     disk_space::{DiskSpace, NoRoom, Purpose},
     loops::Loops,
-    peer::{PeerError, Peers},
+    peer::Peers,
     store::{Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, Store},
 };
 use futures_util::future::BoxFuture;
@@ -25,7 +25,6 @@ use openraft::{
     raft::SnapshotResponse,
     storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
 };
-use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroUsize,
@@ -35,7 +34,9 @@ use std::{
     time::Duration,
 };
 use swarm_pki::ClockFault;
+use swarm_protocol::{ReadIndexRequest, paths};
 use swarm_raftlog::{Keys, LogError, LogStatus, LogUsage, RaftLog, SnapshotError, SnapshotStore, SyncTime};
+use swarm_rpc::RpcError;
 use swarm_state::Batch;
 use swarm_types::Version;
 use tokio::sync::{Notify, watch};
@@ -437,14 +438,6 @@ struct RaftBackedLog {
     reads: Arc<Reads>,
 }
 
-/// Body of `POST /raft/read-index`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct ReadIndexRequest {
-    /// The member that asks. One that is none hears so, since it waits in vain for what it reads.
-    #[serde(default)]
-    pub raft_id: Option<u64>,
-}
-
 impl RaftBackedLog {
     async fn read_index_once(&self) -> Result<u64, ReadError> {
         let own = self.raft.metrics().borrow().current_leader == Some(self.raft_id);
@@ -457,14 +450,14 @@ impl RaftBackedLog {
         let asked = metrics.borrow().current_leader;
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
         let answer = tokio::select! {
-            answer = self.peers.call::<_, u64>(&leader.addr, "/raft/read-index", &request) => answer,
+            answer = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => answer,
             // A leader that fell silent is replaced long before its connection breaks.
             _ = metrics.wait_for(|m| m.current_leader != asked) => return Err(ReadError::NoLeader),
         };
         answer.map_err(|error| {
             tracing::debug!(%error, "the leader gave no read index");
             match error {
-                PeerError::Status { status: StatusCode::GONE, message, .. } => {
+                RpcError::Status { status: StatusCode::GONE, message, .. } => {
                     self.told_out.notify_one();
                     ReadError::Closed(message)
                 }
@@ -549,7 +542,7 @@ impl Log for RaftBackedLog {
             reachable: if *id == self.raft_id {
                 Some(true)
             } else if leads {
-                Some(self.peers.answered(&member.addr).unwrap_or(false))
+                Some(self.peers.is_reachable(&member.addr).unwrap_or(false))
             } else {
                 None
             },

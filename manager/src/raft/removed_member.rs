@@ -6,13 +6,12 @@ use super::{
     Member, RaftNode,
     node::{OpenError, QUORUM_TIMEOUT, is_settled},
 };
-use crate::{
-    peer::PeerError,
-    store::{Leadership, ReadError},
-};
+use crate::store::{Leadership, ReadError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{RaftMetrics, ServerState, StoredMembership};
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
+use swarm_protocol::paths;
+use swarm_rpc::RpcError;
 
 /// A member that has known no leader for this time asks whether it still is one. Longer than an election takes.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
@@ -111,10 +110,10 @@ impl RaftNode {
     }
 
     async fn ask_membership(&self, addr: String) -> Said {
-        let asked = self.peers.call::<_, bool>(&addr, "/raft/is-member", &self.raft_id);
+        let asked = self.peers.call::<_, bool>(&addr, paths::RAFT_IS_MEMBER, &self.raft_id);
         match tokio::time::timeout(QUORUM_TIMEOUT, asked).await {
             Ok(Ok(is_member)) => Said::Member(is_member),
-            Ok(Err(PeerError::Status { leader: Some(leader), .. })) => Said::Led(leader),
+            Ok(Err(RpcError::Status { leader: Some(leader), .. })) => Said::Led(leader),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "a manager does not say whether this one is a member");
                 Said::Nothing
@@ -200,18 +199,19 @@ mod tests {
     struct Others;
 
     impl Transport for Others {
-        fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
-            let asks = request.uri().path() == "/raft/is-member";
+        fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+            let asks = request.uri().path() == paths::RAFT_IS_MEMBER;
             Box::pin(async move {
                 let leader = Some("two:2377".to_owned());
                 Ok(match (addr, asks) {
                     ("two:2377", true) => Msgpack(false).into_response(),
-                    _ => CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: "no leader".into(), leader }.into_response(),
+                    _ => CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: "no leader".into(), leader, code: None }
+                        .into_response(),
                 })
             })
         }
 
-        fn takes_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+        fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
             Box::pin(async { true })
         }
     }
@@ -220,7 +220,9 @@ mod tests {
     async fn a_member_that_was_away_asks_a_leader_that_it_does_not_know() {
         let dir = tempfile::tempdir().expect("a folder");
         let keys = Keys::open(dir.path(), None).expect("keys");
-        let node = RaftNode::open(dir.path(), &keys, 1, Arc::new(Peers::over(Arc::new(Others))), &Tuning::default()).await.expect("opens");
+        let node = RaftNode::open(dir.path(), &keys, 1, Arc::new(Peers::with_transport(Arc::new(Others))), &Tuning::default())
+            .await
+            .expect("opens");
         let member = |n: u8, addr: &str| (u64::from(n), Member { node_id: NodeId::from_random([n; 16]), addr: addr.to_owned() });
         let known = BTreeMap::from([member(1, "own:2377"), member(2, "one:2377")]);
         node.raft.initialize(known).await.expect("a group");

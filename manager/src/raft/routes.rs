@@ -2,11 +2,11 @@
 //! taken from members of the group alone, each in its own name.
 
 use super::{
-    JoinRequest, MembershipError, RaftNode, TypeConfig,
-    membership::{Hello, Membership},
+    MembershipError, RaftNode, TypeConfig,
+    membership::Membership,
     message_check::{ImpossibleMessage, KnownLog},
-    network::{Addressee, receive_snapshot},
-    node::{ReadIndexRequest, is_settled},
+    network::receive_snapshot,
+    node::is_settled,
 };
 use crate::{
     ca,
@@ -27,6 +27,7 @@ use openraft::{
 };
 use std::{net::SocketAddr, time::SystemTime};
 use swarm_pki::{Denied, Peer, RoleInState};
+use swarm_protocol::{ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
 use swarm_types::{NodeId, Timestamp};
 
 /// What the handlers hold.
@@ -40,13 +41,10 @@ pub struct RaftRoutes {
     pub node_id: NodeId,
 }
 
-/// Status of `/raft/join` for a node that is to be a worker.
-pub const NOT_WANTED: StatusCode = StatusCode::CONFLICT;
-
 type Answer<T, E = openraft::error::Infallible> = Result<Msgpack<Result<T, RaftError<u64, E>>>, CallError>;
 
 /// Refuses what is for a member that was here before.
-fn require_raft_id(held: &RaftRoutes, to: &Addressee) -> Result<(), CallError> {
+fn require_raft_id(held: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
     if to.to != held.node.raft_id {
         // The own id is not named: a new manager is reached only by those that it told its id.
         return Err(CallError::new(StatusCode::GONE, format!("member {} is not here", to.to)));
@@ -55,7 +53,7 @@ fn require_raft_id(held: &RaftRoutes, to: &Addressee) -> Result<(), CallError> {
 }
 
 /// Refuses what is for a member that was here before, and everything while this one does not know whether it still is one.
-fn require_addressee(held: &RaftRoutes, to: &Addressee) -> Result<(), CallError> {
+fn require_addressee(held: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
     require_raft_id(held, to)?;
     if held.node.holds_back() {
         return Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "this manager has just started and asks whether it is a member"));
@@ -111,7 +109,7 @@ impl From<ImpossibleMessage> for CallError {
 pub async fn append(
     Held(held): Held<RaftRoutes>,
     Extension(peer): Extension<Peer>,
-    Query(to): Query<Addressee>,
+    Query(to): Query<TargetMember>,
     Msgpack(rpc): Msgpack<AppendEntriesRequest<TypeConfig>>,
 ) -> Answer<AppendEntriesResponse<u64>> {
     require_addressee(&held, &to)?;
@@ -139,7 +137,7 @@ async fn append_without_room(node: &RaftNode, rpc: AppendEntriesRequest<TypeConf
 pub async fn vote(
     Held(held): Held<RaftRoutes>,
     Extension(peer): Extension<Peer>,
-    Query(to): Query<Addressee>,
+    Query(to): Query<TargetMember>,
     Msgpack(rpc): Msgpack<VoteRequest<u64>>,
 ) -> Answer<VoteResponse<u64>> {
     require_addressee(&held, &to)?;
@@ -155,7 +153,7 @@ pub async fn vote(
 pub async fn snapshot(
     Held(held): Held<RaftRoutes>,
     Extension(peer): Extension<Peer>,
-    Query(to): Query<Addressee>,
+    Query(to): Query<TargetMember>,
     body: Body,
 ) -> Result<Msgpack<Result<SnapshotResponse<u64>, Fatal<u64>>>, CallError> {
     require_addressee(&held, &to)?;
@@ -194,19 +192,19 @@ pub async fn read_index(
     index.map(Msgpack).map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
 }
 
-/// `POST /raft/hello`
+/// `POST /raft/status`
 ///
 /// # Errors
 /// 410 when it is for another member than this one.
 pub async fn hello(
     Held(held): Held<RaftRoutes>,
-    Query(to): Query<Addressee>,
+    Query(to): Query<TargetMember>,
     Msgpack(()): Msgpack<()>,
-) -> Result<Msgpack<Hello>, CallError> {
+) -> Result<Msgpack<MemberStatus>, CallError> {
     require_raft_id(&held, &to)?;
-    let (has_room, log_end) = (held.node.room.check(Purpose::Addition, 0).is_ok(), held.node.log_end());
+    let (has_disk_space, log_end) = (held.node.room.check(Purpose::Addition, 0).is_ok(), held.node.log_end());
     let (clock, has_clock_fault) = (Some(SystemTime::now()), held.node.clock_fault().is_some());
-    Ok(Msgpack(Hello { node_id: held.node_id, raft_id: held.node.raft_id, has_room, log_end, clock, has_clock_fault }))
+    Ok(Msgpack(MemberStatus { node_id: held.node_id, raft_id: held.node.raft_id, has_disk_space, log_end, clock, has_clock_fault }))
 }
 
 /// `POST /raft/is-member`: whether the group still has a member of this id. Members that nobody told of their end ask for it.
@@ -221,11 +219,11 @@ pub async fn is_member(Held(held): Held<RaftRoutes>, Msgpack(raft_id): Msgpack<u
             Leadership::Other(leader) => Some(leader.addr.clone()),
             Leadership::Own { .. } | Leadership::None => None,
         };
-        CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: e.to_string(), leader }
+        CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: e.to_string(), leader, code: None }
     })
 }
 
-/// `POST /raft/taken-out`: the member of this id was taken out of the group; if that is this one, it asks whether it is so.
+/// `POST /raft/member-removed`: the member of this id was taken out of the group; if that is this one, it asks whether it is so.
 pub async fn taken_out(Held(held): Held<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Msgpack<()> {
     if raft_id == held.node.raft_id {
         held.node.told_out();
@@ -241,7 +239,7 @@ pub async fn join(
     Held(held): Held<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Extension(PeerAddr(from)): Extension<PeerAddr>,
-    Msgpack(mut request): Msgpack<JoinRequest>,
+    Msgpack(mut request): Msgpack<RaftJoinRequest>,
 ) -> Result<Msgpack<String>, CallError> {
     if peer.identity().is_none_or(|i| i.node_id != request.node_id.as_str()) {
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can join only for itself"));
@@ -280,7 +278,7 @@ fn membership_status(error: MembershipError) -> CallError {
     let status = match &error {
         MembershipError::NotLeader(_) => StatusCode::MISDIRECTED_REQUEST,
         MembershipError::UnknownNode(_) => StatusCode::NOT_FOUND,
-        MembershipError::NotWanted(_) => NOT_WANTED,
+        MembershipError::NotWanted(_) => StatusCode::CONFLICT,
         MembershipError::NoAnswer { .. } | MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,
         MembershipError::Slow
         | MembershipError::Votes(_)
@@ -292,5 +290,11 @@ fn membership_status(error: MembershipError) -> CallError {
         MembershipError::NotLeader(leader) => leader.as_ref().map(|l| l.addr.clone()),
         _ => None,
     };
-    CallError { status, message: crate::chain(&error), leader }
+    let code = match &error {
+        MembershipError::NotWanted(_) => Some(ErrorCode::NodeDemoted),
+        MembershipError::LastManager => Some(ErrorCode::LastManager),
+        MembershipError::LosesQuorum => Some(ErrorCode::QuorumLoss),
+        _ => None,
+    };
+    CallError { status, message: crate::chain(&error), leader, code }
 }

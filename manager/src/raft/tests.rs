@@ -1,9 +1,9 @@
 //! A group of one manager: how it packs writes, how it takes a newcomer that is slow, and what it has after restarts.
 
-use super::{JoinRequest, Member, RaftNode, Tuning, TypeConfig, membership::Hello, membership::Membership};
+use super::{Member, RaftNode, Tuning, TypeConfig, membership::Membership};
 use crate::{
     ca,
-    peer::{PeerError, Peers, Transport},
+    peer::{Peers, Transport},
     server::Msgpack,
     store::{Leadership, ProposeError},
 };
@@ -11,7 +11,9 @@ use axum::{body::Body, response::IntoResponse};
 use futures_util::future::{BoxFuture, join_all};
 use http::{Request, Response};
 use std::{collections::BTreeSet, io::ErrorKind, path::Path, sync::Arc, time::Duration};
+use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
 use swarm_raftlog::{Keys, LogStatus, RaftLog};
+use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Node, Object, State};
 use swarm_types::{Actor, Availability, Config, ConfigId, NodeId, PayloadSpec, Timestamp, Version, limits::ENTRY_BYTES_MAX};
 use tokio::sync::watch;
@@ -25,22 +27,22 @@ const ENTRIES_MAX: usize = 20;
 pub(super) struct Slow;
 
 impl Transport for Slow {
-    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
+    fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async move {
             match request.uri().path() {
-                "/raft/hello" => Ok(Msgpack(hello()).into_response()),
-                _ => Err(PeerError::Dial { addr: addr.to_owned(), source: ErrorKind::ConnectionRefused.into() }),
+                paths::RAFT_STATUS => Ok(Msgpack(hello()).into_response()),
+                _ => Err(RpcError::connect(addr, ErrorKind::ConnectionRefused)),
             }
         })
     }
 
-    fn takes_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+    fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async { true })
     }
 }
 
-fn hello() -> Hello {
-    Hello { node_id: id(2), raft_id: 2, has_room: true, log_end: None, clock: None, has_clock_fault: false }
+fn hello() -> MemberStatus {
+    MemberStatus { node_id: id(2), raft_id: 2, has_disk_space: true, log_end: None, clock: None, has_clock_fault: false }
 }
 
 fn id(n: u8) -> NodeId {
@@ -62,7 +64,7 @@ async fn leader_in(dir: &Path, tuning: &Tuning) -> (RaftNode, watch::Receiver<Lo
     let keys = Keys::open(dir, None).expect("keys");
     let log = RaftLog::<TypeConfig>::open(dir, &keys).await.expect("a log");
     let status = log.status();
-    let node = RaftNode::open_on(log, dir, &keys, 1, Arc::new(Peers::over(Arc::new(Slow))), tuning).await.expect("opens");
+    let node = RaftNode::open_on(log, dir, &keys, 1, Arc::new(Peers::with_transport(Arc::new(Slow))), tuning).await.expect("opens");
     node.initialize(Member { node_id: id(1), addr: "one:2377".into() }).await.expect("a group");
     node.store().leadership().wait_for(Leadership::is_own).await.expect("leads");
     (node, status)
@@ -110,7 +112,7 @@ async fn a_newcomer_that_has_not_caught_up_neither_votes_nor_holds_up_writes() {
     let (_dir, node) = leader().await;
     record(&node, 2).await.expect("recorded");
     let membership = Membership::new(node.clone());
-    let request = JoinRequest { node_id: id(2), raft_id: 2, addr: "two:2377".into() };
+    let request = RaftJoinRequest { node_id: id(2), raft_id: 2, addr: "two:2377".into() };
     let others = async {
         let mut metrics = node.raft.metrics();
         let is_learner = metrics.wait_for(|m| m.membership_config.membership().get_node(&2).is_some());

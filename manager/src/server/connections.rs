@@ -23,6 +23,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::Peer;
+use swarm_rpc::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -52,10 +53,6 @@ const CANCELLED_CALLS_MAX: usize = 1024;
 const PING_EVERY: Duration = Duration::from_secs(5);
 /// A probe without an answer for this long ends the connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of one stream, and of all of a connection, that a manager may send before they are read. Fixed, because hyper's adaptive
-/// windows ask for an answer to a probe with every message.
-pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes of the head of an HTTP/1 request.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 

@@ -17,15 +17,16 @@ use swarm_manager::{
     api, ca,
     dispatcher::{Dispatcher, Timing},
     dispatcher_routes::DispatcherRoutes,
-    links::Links,
+    leader_client::LeaderClient,
     logs::Logs,
-    peer::{PeerError, Peers},
+    peer::Peers,
     raft::{Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
-    server::{self, Rooms},
+    server::{self, Handlers},
     store::{Leadership, Store},
 };
 use swarm_pki::{Allow, Credentials, LiveIdentity, NodeKey, NodeSubject, RootCa};
-use swarm_protocol::{AttachAnswer, AttachRequest};
+use swarm_protocol::{AttachRequest, AttachResponse, paths};
+use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{
     Actor, Availability, ClusterId, Config, ConfigId, JoinTokens, NodeId, PayloadSpec, Role, Swarm, Timestamp, TlsInfo, Version,
@@ -84,24 +85,24 @@ async fn world() -> World {
     ];
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("recorded");
     let membership = Membership::new(node.clone());
-    let links = Arc::new(Links::new(store.clone(), Arc::clone(&peers), id(1), membership.clone()));
-    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&links) as Arc<_>, Timing::default());
-    links.set_dispatcher(dispatcher.clone());
-    let logs = Logs::new(store.clone(), Arc::clone(&links) as Arc<_>);
+    let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), id(1), membership.clone()));
+    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
+    leader_client.set_dispatcher(dispatcher.clone());
+    let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let events = swarm_manager::events::EventLog::default();
-    let rooms = Rooms {
+    let handlers = Handlers {
         raft: RaftRoutes { node, membership, node_id: id(1) },
         ca: ca::Authority { store: store.clone(), peers, raft_id: 1 },
         dispatcher: DispatcherRoutes { dispatcher },
-        api: api::router(api::Context::new(store.clone(), links as Arc<_>, id(1), events, logs.clone())),
+        api: api::router(api::Context::new(store.clone(), leader_client as Arc<_>, id(1), events, logs.clone())),
         logs,
         store,
         cluster_id: cluster_id.to_string(),
         node_id: id(1),
     };
     let tls = Arc::new(RwLock::new(Arc::new(swarm_pki::server_config(live, root.roots()))));
-    tokio::spawn(server::serve(listener, tls, server::router(&rooms)));
-    World { addr, root, cluster_id, routes: server::authority(&rooms), store: rooms.store, _dir: dir }
+    tokio::spawn(server::serve(listener, tls, server::router(&handlers)));
+    World { addr, root, cluster_id, routes: server::route_permissions(&handlers), store: handlers.store, _dir: dir }
 }
 
 fn swarm(id: ClusterId, root: &RootCa, at: Timestamp) -> Swarm {
@@ -180,13 +181,13 @@ async fn every_route_answers_exactly_those_it_is_for() {
     for caller in CALLERS {
         let peers = caller.peers(&world);
         for (path, allow) in &world.routes {
-            let method = if *path == "/ca/root" { Method::GET } else { Method::POST };
+            let method = if *path == paths::CA_ROOT { Method::GET } else { Method::POST };
             // A body that no route takes, so that being let in is all that is seen.
-            let target = if *path == server::FORWARD_PREFIX { "/forward/no-such-thing" } else { path };
+            let target = if *path == paths::FORWARD_PREFIX { format!("{path}/no-such-thing") } else { (*path).to_owned() };
             let request = Request::builder().method(method).uri(target).body(Body::from("\u{1}?")).expect("a request");
             let answer = tokio::time::timeout(Duration::from_secs(20), peers.send(&world.addr.to_string(), request)).await;
             match answer.unwrap_or_else(|_| panic!("{caller:?} at {path}: no answer")) {
-                Err(PeerError::Dial { .. } | PeerError::Http { .. }) => {
+                Err(RpcError::Connect { .. } | RpcError::Tls { .. } | RpcError::Broken { .. }) => {
                     assert!(caller.is_no_peer(), "{caller:?} was not connected for {path}");
                 }
                 Err(other) => panic!("{caller:?} at {path}: {other}"),
@@ -210,8 +211,8 @@ async fn no_raft_message_of_a_node_stops_the_cluster() {
         let last = LogId::new(CommittedLeaderId::new(term, raft_id), index);
         let request = VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(last) };
         // The leader does not vote for others as long as a majority answers it, which here is the leader itself.
-        match caller.peers(&world).call::<_, Answer>(&world.addr.to_string(), "/raft/vote?to=1", &request).await {
-            Err(PeerError::Status { status, message, .. }) => (status, message),
+        match caller.peers(&world).call::<_, Answer>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_VOTE), &request).await {
+            Err(RpcError::Status { status, message, .. }) => (status, message),
             other => panic!("{caller:?} with term {term} was heard: {other:?}"),
         }
     };
@@ -234,14 +235,17 @@ async fn a_former_leader_hears_of_its_successor() {
     let (vote, entries) = (Vote::new_committed(0, 8), vec![]);
     let heartbeat = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries, leader_commit: None };
     type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
-    let answer = Caller::DemotedManager.peers(&world).call::<_, Answer>(&world.addr.to_string(), "/raft/append?to=1", &heartbeat).await;
+    let answer = Caller::DemotedManager
+        .peers(&world)
+        .call::<_, Answer>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_APPEND), &heartbeat)
+        .await;
     assert!(matches!(answer, Ok(Ok(AppendEntriesResponse::HigherVote(_)))), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_demoted_manager_reads_no_secrets_through_other_managers() {
     let world = world().await;
-    for path in ["/forward/swarm/unlockkey", "/forward/secrets"] {
+    for path in &[format!("{}/swarm/unlockkey", paths::FORWARD_PREFIX), format!("{}/secrets", paths::FORWARD_PREFIX)] {
         let get = async |caller: Caller| {
             let request = Request::get(path).body(Body::empty()).expect("a request");
             caller.peers(&world).send(&world.addr.to_string(), request).await.expect("answers").status()
@@ -260,22 +264,22 @@ async fn a_message_for_a_former_member_is_refused() {
     // Recorded members that are not in the group were taken out; this one joins under another id.
     let last = LogId::new(CommittedLeaderId::new(8, 33), 1_000_000);
     let request = VoteRequest { vote: Vote::new(9, 33), last_log_id: Some(last) };
-    let to_former = peers.call::<_, Answer>(&addr, "/raft/vote?to=77", &request).await;
+    let to_former = peers.call::<_, Answer>(&addr, &format!("{}?to=77", paths::RAFT_VOTE), &request).await;
     match to_former.expect_err("the member is another one") {
-        PeerError::Status { status: StatusCode::GONE, message, .. } => {
+        RpcError::Status { status: StatusCode::GONE, message, .. } => {
             assert_eq!(message, "member 77 is not here");
         }
         other => panic!("{other}"),
     }
-    for path in ["/raft/append?to=77", "/raft/snapshot?to=77"] {
+    for path in &[format!("{}?to=77", paths::RAFT_APPEND), format!("{}?to=77", paths::RAFT_SNAPSHOT)] {
         let request = Request::post(path).body(Body::from(rmp_serde::to_vec_named(&()).expect("encodes"))).expect("a request");
         let answer = peers.send(&addr, request).await.expect("answers");
-        let wanted = if path.starts_with("/raft/append") { StatusCode::BAD_REQUEST } else { StatusCode::GONE };
+        let wanted = if path.starts_with(paths::RAFT_APPEND) { StatusCode::BAD_REQUEST } else { StatusCode::GONE };
         assert_eq!(answer.status(), wanted, "{path}: what cannot be read is refused first");
     }
-    let unnamed = peers.call::<_, Answer>(&addr, "/raft/vote", &request).await;
-    assert!(matches!(unnamed, Err(PeerError::Status { status: StatusCode::BAD_REQUEST, .. })), "a message must name its member");
-    let to_self = peers.call::<_, Answer>(&addr, "/raft/vote?to=1", &request).await;
+    let unnamed = peers.call::<_, Answer>(&addr, paths::RAFT_VOTE, &request).await;
+    assert!(matches!(unnamed, Err(RpcError::Status { status: StatusCode::BAD_REQUEST, .. })), "a message must name its member");
+    let to_self = peers.call::<_, Answer>(&addr, &format!("{}?to=1", paths::RAFT_VOTE), &request).await;
     let answer = to_self.expect("answers").expect("consensus runs");
     assert!(answer.vote.leader_id.term <= 9, "it was asked: {answer:?}");
 }
@@ -302,11 +306,11 @@ async fn managers_take_the_largest_entry_of_a_log_and_no_such_message_of_a_worke
     let request: AppendEntriesRequest<TypeConfig> =
         AppendEntriesRequest { vote: Vote::new_committed(0, 3), prev_log_id: None, entries: vec![entry], leader_commit: None };
     type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64, Infallible>>;
-    let answer = Caller::Manager.peers(&world).call::<_, Answer>(&addr, "/raft/append?to=1", &request).await;
+    let answer = Caller::Manager.peers(&world).call::<_, Answer>(&addr, &format!("{}?to=1", paths::RAFT_APPEND), &request).await;
     let answer = answer.expect("is read").expect("consensus runs");
     assert!(matches!(answer, AppendEntriesResponse::HigherVote(_)), "{answer:?}");
     let name = "x".repeat(NODE_MESSAGE_BYTES_MAX);
     let attach = AttachRequest { container: "c".into(), name, network: "n".into(), addresses: vec![], aliases: vec![] };
-    let refused = Caller::Worker.peers(&world).call::<_, AttachAnswer>(&addr, "/networks/attach", &attach).await;
-    assert!(matches!(refused, Err(PeerError::Status { status: StatusCode::PAYLOAD_TOO_LARGE, .. })), "{refused:?}");
+    let refused = Caller::Worker.peers(&world).call::<_, AttachResponse>(&addr, paths::NETWORKS_ATTACH, &attach).await;
+    assert!(matches!(refused, Err(RpcError::Status { status: StatusCode::PAYLOAD_TOO_LARGE, .. })), "{refused:?}");
 }

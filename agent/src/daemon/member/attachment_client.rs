@@ -1,17 +1,15 @@
 //! Asking managers about containers that are no tasks, over port 2377.
 
 use crate::{
-    cluster_port::{CallError, ClusterPort},
     network::{Managers, Unheard},
     session::SessionState,
 };
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http_body_util::Full;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse, paths};
+use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::RemoteManager;
 use tokio::{
     sync::watch,
@@ -35,10 +33,10 @@ pub(super) struct AttachmentClient {
 }
 
 impl AttachmentClient {
-    async fn call<T: Serialize, R: DeserializeOwned>(&self, addr: &str, path: &str, request: &T) -> Result<R, CallError> {
+    async fn call<T: Serialize, R: DeserializeOwned>(&self, addr: &str, path: &str, request: &T) -> Result<R, RpcError> {
         let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-        let mut port = ClusterPort::<Full<Bytes>>::connect(addr, config, swarm_pki::manager_server_name()).await?;
-        port.ask_msgpack(path, request).await
+        let mut connection = Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await?;
+        connection.call_msgpack(path, request).await
     }
 
     /// Asks one manager after the other until one gives an answer that is `check`, in rounds.
@@ -55,13 +53,13 @@ impl AttachmentClient {
             for addr in self.manager_addresses() {
                 let response = match timeout_at(deadline, self.call::<T, R>(&addr, path, request)).await {
                     Ok(response) => response,
-                    Err(_) => Err(CallError::Timeout { addr }),
+                    Err(_) => Err(RpcError::Timeout { addr }),
                 };
                 match response.map(|response| (check(&response), response)) {
                     Ok((Ok(()), response)) => return Ok(response),
                     Ok((Err(why), _)) => failure = Unheard { why, is_doubtful: true },
                     Err(error) => {
-                        let is_doubtful = failure.is_doubtful || !matches!(error, CallError::Connect { .. } | CallError::Tls { .. });
+                        let is_doubtful = failure.is_doubtful || !matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
                         failure = Unheard { why: error.to_string(), is_doubtful };
                     }
                 }
@@ -82,27 +80,27 @@ impl AttachmentClient {
 }
 
 impl Managers for AttachmentClient {
-    fn find(&self, network: String) -> BoxFuture<'_, Result<FindAnswer, Unheard>> {
+    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, Unheard>> {
         Box::pin(async move {
-            let check = |response: &FindAnswer| match response {
-                FindAnswer::Unavailable(why) => Err(why.clone()),
+            let check = |response: &FindNetworkResponse| match response {
+                FindNetworkResponse::Unavailable(why) => Err(why.clone()),
                 _ => Ok(()),
             };
-            self.call_any(REQUEST_TIMEOUT, "/networks/find", &FindRequest { network }, check).await
+            self.call_any(REQUEST_TIMEOUT, paths::NETWORKS_FIND, &FindNetworkRequest { network }, check).await
         })
     }
 
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachAnswer, Unheard>> {
+    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, Unheard>> {
         Box::pin(async move {
-            let check = |response: &AttachAnswer| match response {
-                AttachAnswer::Unavailable(why) => Err(why.clone()),
+            let check = |response: &AttachResponse| match response {
+                AttachResponse::Unavailable(why) => Err(why.clone()),
                 _ => Ok(()),
             };
-            self.call_any(REQUEST_TIMEOUT, "/networks/attach", &request, check).await
+            self.call_any(REQUEST_TIMEOUT, paths::NETWORKS_ATTACH, &request, check).await
         })
     }
 
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), Unheard>> {
-        Box::pin(async move { self.call_any(DETACH_TIMEOUT, "/networks/detach", &request, |()| Ok(())).await })
+        Box::pin(async move { self.call_any(DETACH_TIMEOUT, paths::NETWORKS_DETACH, &request, |()| Ok(())).await })
     }
 }

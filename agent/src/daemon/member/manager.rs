@@ -74,8 +74,8 @@ pub(crate) async fn stop_orphaned_manager(host: &HostContext) {
         advertise_addr: String::new(),
         data_path_addr: String::new(),
         managers: vec![],
-        stand_ins: vec![],
-        orders_generation: Generation::default(),
+        fallback_addrs: vec![],
+        config_generation: Generation::default(),
     };
     supervisor::stop_orphan(&manager_command(host, &record, StartMode::Join(vec![]))).await;
 }
@@ -143,8 +143,8 @@ mod tests {
             advertise_addr: advertise.into(),
             data_path_addr: String::new(),
             managers: vec![],
-            stand_ins: vec![],
-            orders_generation: Generation::default(),
+            fallback_addrs: vec![],
+            config_generation: Generation::default(),
         }
     }
 

@@ -36,7 +36,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, LiveIdentity, RootBundle, Stored};
-use swarm_protocol::NodeOrders;
+use swarm_protocol::NodeConfig;
 use swarm_types::{LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults, TlsInfo};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -57,7 +57,7 @@ pub(crate) struct Member {
     own: watch::Sender<Vec<String>>,
     /// What managers are told of this host.
     description: watch::Sender<Option<NodeDescription>>,
-    orders: Arc<watch::Sender<Option<NodeOrders>>>,
+    orders: Arc<watch::Sender<Option<NodeConfig>>>,
     session_state: Arc<watch::Sender<SessionState>>,
     renewal_state: Arc<watch::Sender<RenewalState>>,
     wish: watch::Sender<Wish>,
@@ -82,7 +82,7 @@ pub(crate) struct LoopExit(&'static str);
 
 /// Receivers of what the loops publish.
 struct Subscriptions {
-    orders: watch::Receiver<Option<NodeOrders>>,
+    orders: watch::Receiver<Option<NodeConfig>>,
     session: watch::Receiver<SessionState>,
     renewal: watch::Receiver<RenewalState>,
     worker: watch::Receiver<Option<WorkerHandle>>,
@@ -354,11 +354,11 @@ impl Member {
         let Some(orders) = self.subscriptions.orders.borrow_and_update().clone() else {
             return;
         };
-        let is_new = orders.generation != self.record.orders_generation || orders.managers != self.record.managers;
+        let is_new = orders.generation != self.record.config_generation || orders.managers != self.record.managers;
         if is_new && !orders.managers.is_empty() {
             self.record.managers.clone_from(&orders.managers);
-            self.record.stand_ins.clone_from(&orders.stand_ins);
-            self.record.orders_generation = orders.generation;
+            self.record.fallback_addrs.clone_from(&orders.fallback_addrs);
+            self.record.config_generation = orders.generation;
             if let Err(error) = self.file.save(&self.record) {
                 tracing::error!(error = %chain(&error), "the list of managers could not be saved");
             }
@@ -525,8 +525,8 @@ impl Member {
             own: self.own.subscribe(),
             description: self.description.subscribe(),
             orders: Arc::clone(&self.orders),
-            stand_ins_known: self.record.stand_ins.clone(),
-            orders_known: self.record.orders_generation,
+            stand_ins_known: self.record.fallback_addrs.clone(),
+            orders_known: self.record.config_generation,
             state: Arc::clone(&self.session_state),
             worker: Arc::clone(&self.worker),
             stop: stop.clone(),

@@ -6,12 +6,12 @@ use crate::{
     daemon::host::HostContext,
     logs::LogReader,
     network::{Managers, Networks},
-    session::{OverTls, Session, SessionState},
+    session::{Session, SessionState, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{Generation, NodeOrders};
+use swarm_protocol::{Generation, NodeConfig};
 use swarm_types::{Backoff, NodeDescription, NodeId, RemoteManager};
 use tokio::{
     sync::{mpsc, watch},
@@ -36,7 +36,7 @@ pub(crate) struct SessionRunner {
     pub(crate) stand_ins_known: Vec<String>,
     pub(crate) own: watch::Receiver<Vec<String>>,
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
-    pub(crate) orders: Arc<watch::Sender<Option<NodeOrders>>>,
+    pub(crate) orders: Arc<watch::Sender<Option<NodeConfig>>>,
     pub(crate) orders_known: Generation,
     pub(crate) state: Arc<watch::Sender<SessionState>>,
     pub(crate) worker: Arc<watch::Sender<Option<WorkerHandle>>>,
@@ -74,7 +74,7 @@ impl SessionRunner {
             holdings: Some(Arc::new(self.host.networks.clone())),
             tasks: worker,
             log_calls: Some(log_calls),
-            dial: Arc::new(OverTls { identity: self.identity, roots: self.roots }),
+            dial: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
             managers: self.managers,
             stand_ins_known: self.stand_ins_known,
             own: self.own,

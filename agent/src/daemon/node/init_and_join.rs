@@ -17,13 +17,12 @@ use crate::{
         record::{NodeRecord, Phase, RecordFile},
         request::{InitPlan, plan_init, plan_join},
     },
-    membership::{InitError, JoinError, ManagerStatus},
+    membership::{InitError, JoinError},
     supervisor::{StartMode, StopMode},
 };
-use serde::Serialize;
 use std::time::Duration;
 use swarm_pki::{CertStore, Stored};
-use swarm_protocol::Generation;
+use swarm_protocol::{Generation, InitFile, ManagerStatus};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{sync::oneshot, time::Instant};
 
@@ -31,14 +30,6 @@ use tokio::{sync::oneshot, time::Instant};
 const INIT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a join is waited for. Docker's number.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// What a first manager is told.
-#[derive(Serialize)]
-struct InitFile<'a> {
-    node_id: NodeId,
-    request: &'a InitRequest,
-    hostname: &'a str,
-}
 
 impl NodeLoop {
     pub(crate) fn init(&mut self, request: InitRequest, reply: oneshot::Sender<Result<NodeId, InitError>>) {
@@ -82,12 +73,12 @@ impl NodeLoop {
             advertise_addr: advertise.to_string(),
             data_path_addr: request.data_path_addr.clone(),
             managers: vec![],
-            stand_ins: vec![],
-            orders_generation: Generation::default(),
+            fallback_addrs: vec![],
+            config_generation: Generation::default(),
         };
         wipe(paths).map_err(InitError::State)?;
         RecordFile::new(&paths.state_dir).save(&record).map_err(|error| InitError::State(chain(&error)))?;
-        let file = InitFile { node_id, request: &request, hostname: &self.host.config.hostname };
+        let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone() };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
         let command = manager_command(&self.host, &record, StartMode::Init(paths.init.clone()));

@@ -13,11 +13,12 @@ pub use restore::NodeStartError;
 
 use super::{host::HostContext, paths::Paths};
 use crate::{
-    membership::{InitError, JoinError, LeaveError, ManagerStatus, ManagerView, Membership, MembershipFuture, NodeView, UnlockError},
+    membership::{InitError, JoinError, LeaveError, ManagerView, Membership, MembershipFuture, NodeView, UnlockError},
     supervisor,
 };
 use node_loop::{Command, NodeLoop, STOPPING};
 use std::time::Duration;
+use swarm_protocol::ManagerStatus;
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},

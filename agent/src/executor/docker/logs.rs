@@ -21,7 +21,7 @@ use std::{
 };
 use swarm_protocol::{
     LogOptions,
-    logs::{ENTRY_BYTES_MAX, Entry, PIECE_BYTES, put_entry},
+    logs::{CHUNK_BYTES, ENTRY_BYTES_MAX, Entry, put_entry},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -157,8 +157,8 @@ impl LogStream {
             if self.is_eof {
                 return self.check_end().await.map(|()| None);
             }
-            self.raw.reserve(PIECE_BYTES);
-            let mut spare = (&mut self.raw).limit(PIECE_BYTES);
+            self.raw.reserve(CHUNK_BYTES);
+            let mut spare = (&mut self.raw).limit(CHUNK_BYTES);
             let read = self.socket.read_buf(&mut spare);
             let read = if self.chunk.is_empty() {
                 read.await
@@ -187,7 +187,7 @@ impl LogStream {
                 let text = String::from_utf8_lossy(&self.raw[text]);
                 return Err(ExecutorError::Rejected(text.trim_start_matches(ENGINE_ERROR_PREFIX).trim_end().to_owned()));
             }
-            if !self.chunk.is_empty() && self.chunk.len() + text.end > PIECE_BYTES {
+            if !self.chunk.is_empty() && self.chunk.len() + text.end > CHUNK_BYTES {
                 return Ok(true);
             }
             let end = text.end;
@@ -306,7 +306,7 @@ mod tests {
         engine.write_all(&second[5..]).await.unwrap();
         engine.write_all(&first).await.unwrap();
         assert_eq!(log.next().await.unwrap().unwrap(), [&second[..], &first[..]].concat());
-        let long = entry(1, &"x".repeat(3 * PIECE_BYTES));
+        let long = entry(1, &"x".repeat(3 * CHUNK_BYTES));
         engine.write_all(&[&first[..], &long[..], &first[..]].concat()).await.unwrap();
         for chunk in [&first, &long, &first] {
             assert_eq!(log.next().await.unwrap().unwrap().len(), chunk.len());

@@ -34,10 +34,10 @@ fn build_files(secret: FileTarget, config: FileTarget, text: &str, golang: bool)
         ..ContainerSpec::default()
     };
     let shared = SharedSpec { service_id: Some(ServiceId::from_random([3; 16])), ..swarm_fixtures::spec(SpecId::from_random([2; 16])) };
-    let received = HeldPayloads {
+    let received = PayloadCache {
         secrets: [(secret_id, payload(secret_id, b"hidden", false))].into(),
         configs: [(config_id, payload(config_id, text.as_bytes(), golang))].into(),
-        ..HeldPayloads::default()
+        ..PayloadCache::default()
     };
     task_files(&task(), &shared, &spec, (NodeId::from_random([4; 16]), &NodeContext::default()), &received)
 }
@@ -75,7 +75,7 @@ fn faults_are_told_apart_from_what_has_not_arrived() {
         secrets: vec![SecretReference { secret_id: SecretId::from_random([9; 16]).to_string(), secret_name: "late".into(), file: None }],
         ..ContainerSpec::default()
     };
-    let awaited = references(&spec, &HeldPayloads::default()).err();
+    let awaited = references(&spec, &PayloadCache::default()).err();
     assert_eq!(awaited, Some(FilesError::NotReceived { kind: "secret", name: "late".into() }));
 }
 

@@ -58,11 +58,11 @@ impl Fake {
 }
 
 impl Managers for Fake {
-    fn find(&self, _: String) -> BoxFuture<'_, Result<FindAnswer, Unheard>> {
-        Box::pin(async { Ok(FindAnswer::Found(Box::new(node_network()))) })
+    fn find(&self, _: String) -> BoxFuture<'_, Result<FindNetworkResponse, Unheard>> {
+        Box::pin(async { Ok(FindNetworkResponse::Found(Box::new(node_network()))) })
     }
 
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachAnswer, Unheard>> {
+    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, Unheard>> {
         Box::pin(async move {
             self.away()?;
             let known = self.given.lock().expect("no panic").iter().find(|(_, (c, _))| *c == request.container).map(|(t, (_, a))| (*t, *a));
@@ -75,7 +75,7 @@ impl Managers for Fake {
             self.given.lock().expect("no panic").insert(task, (request.container, address));
             self.tell();
             let attachment = TaskAttachment { network: network(), addresses: vec![address], aliases: vec![], driver_opts: BTreeMap::new() };
-            Ok(AttachAnswer::Attached { task, attachment, network: Box::new(node_network()) })
+            Ok(AttachResponse::Attached { task, attachment, network: Box::new(node_network()) })
         })
     }
 

@@ -4,7 +4,7 @@ use super::Reconciler;
 use crate::network::Told;
 use crate::worker::{WorkerError, step::Observation};
 use std::time::Duration;
-use swarm_protocol::{AgentView, Generation, HeldPayloads};
+use swarm_protocol::{AgentView, Generation, PayloadCache};
 use tokio::time::Instant;
 
 /// Longest wait for actors that are to halt. Making or starting a container is not cut short before.
@@ -53,7 +53,7 @@ impl Reconciler {
         }
         self.tasks.clear();
         self.view = AgentView::default();
-        self.payloads.send_replace(HeldPayloads::default());
+        self.payloads.send_replace(PayloadCache::default());
         self.has_full_assignment = false;
         self.generation.send_replace(Generation::default());
         self.networks.send_replace(Told::Outside);

@@ -1,5 +1,5 @@
 use super::*;
-use swarm_protocol::{Assign, PayloadOrders};
+use swarm_protocol::{Assignment, PayloadDelta};
 
 fn owner() -> NodeId {
     NodeId::from_random([9; 16])
@@ -13,16 +13,16 @@ fn spec() -> SharedSpec {
     swarm_fixtures::spec(SpecId::from_random([1; 16]))
 }
 
-fn complete(generation: u64, tasks: Vec<AssignedTask>) -> Assign {
-    Assign {
+fn complete(generation: u64, tasks: Vec<AssignedTask>) -> Assignment {
+    Assignment {
         from: None,
         generation: Generation::of(generation),
         specs: vec![spec()],
         tasks,
         removed: vec![],
         specs_removed: vec![],
-        networks: swarm_protocol::NetworkOrders::default(),
-        payloads: PayloadOrders::default(),
+        networks: swarm_protocol::NetworkDelta::default(),
+        payloads: PayloadDelta::default(),
     }
 }
 

@@ -33,7 +33,7 @@ async fn a_private_image_waits_for_the_credentials_that_a_restart_took() {
     let waiting = fixture.reaches(task(1).id, TaskState::Preparing).await;
     assert!(waiting.err.starts_with("No such image: busybox (waiting for a manager"), "{}", waiting.err);
     let auth = RegistryAuth::parse("eyJ1c2VybmFtZSI6ImEifQ==").expect("is JSON").expect("has a name");
-    let payloads = PayloadOrders { registry_auths: vec![(task(1).spec, Arc::new(auth))], ..PayloadOrders::default() };
+    let payloads = PayloadDelta { registry_auths: vec![(task(1).spec, Arc::new(auth))], ..PayloadDelta::default() };
     fixture.assign_with(&[task(1)], payloads).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
 }
@@ -51,7 +51,7 @@ async fn a_prepared_container_gets_the_files_back_that_a_reboot_took() {
     for reboots in [false, true] {
         let mut fixture = Fixture::new().await;
         let with_secret = AssignedTask { spec: spec_with_secret().id, ..task(1) };
-        let payloads = PayloadOrders { secrets: vec![secret()], ..PayloadOrders::default() };
+        let payloads = PayloadDelta { secrets: vec![secret()], ..PayloadDelta::default() };
         fixture.assign_with(&[desired(TaskState::Ready, &with_secret)], payloads.clone()).await;
         fixture.reaches(task(1).id, TaskState::Ready).await;
         fixture.restart(true).await;

@@ -18,6 +18,7 @@ use std::{
     time::SystemTime,
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, NodeSubject, Role, RootCa};
+use swarm_protocol::paths;
 use swarm_types::{ClusterId, NodeId};
 
 /// Name of the ignored test that is the manager process.
@@ -281,7 +282,7 @@ async fn serve_status(socket: &Path, status: serde_json::Value) {
         tokio::spawn(async move {
             let service = service_fn(|request: Request<Incoming>| {
                 let body = match request.uri().path() {
-                    "/internal/status" => status.clone(),
+                    paths::INTERNAL_STATUS => status.clone(),
                     "/nodes" => nodes.clone(),
                     _ => "{}".to_owned(),
                 };

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{Credentials, JoinToken, LiveIdentity, NodeKey, NodeSubject, Peer, Role, RootCa};
-use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, NodeOrders, encode};
+use swarm_protocol::{ErrorCode, FrameDecoder, FromAgent, FromManager, Generation, NodeConfig, encode, headers, paths};
 use swarm_types::{ClusterId, NodeId, RemoteManager, SessionId, TaskDefaults, Timestamp};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_rustls::TlsAcceptor;
@@ -46,7 +46,7 @@ pub(crate) struct ServerState {
     /// Role that renewals give.
     pub(crate) renew_as: Mutex<Role>,
     /// Answers certificate requests with this refusal, if there is one.
-    pub(crate) refusal: Mutex<Option<(StatusCode, String)>>,
+    pub(crate) refusal: Mutex<Option<(StatusCode, String, Option<ErrorCode>)>>,
     /// How far the manager's clock is behind that of this host.
     pub(crate) behind: Mutex<Duration>,
     requests: Mutex<Vec<String>>,
@@ -148,19 +148,19 @@ impl FakeCluster {
                 peer.send(&FromManager::Node(orders)).await;
                 while let Some(message) = peer.messages_rx.recv().await {
                     if let FromAgent::Statuses { seq, .. } = message {
-                        peer.send(&FromManager::StatusesTaken { seq }).await;
+                        peer.send(&FromManager::StatusesAcked { seq }).await;
                     }
                 }
             });
         }
     }
 
-    pub(crate) fn orders(&self, generation: u64, role: swarm_types::Role) -> NodeOrders {
-        NodeOrders {
+    pub(crate) fn orders(&self, generation: u64, role: swarm_types::Role) -> NodeConfig {
+        NodeConfig {
             generation: Generation::of(generation),
             role,
             managers: vec![self.remote()],
-            stand_ins: vec![],
+            fallback_addrs: vec![],
             root_ca: self.shared.ca.cert_pem().to_owned(),
             issuer: String::new(),
             task_defaults: TaskDefaults::default(),
@@ -214,18 +214,22 @@ impl ServerState {
         let caller = peer.identity().map_or("nobody".to_owned(), |identity| format!("{} {}", identity.role, identity.node_id));
         self.requests.lock().expect("not poisoned").push(format!("{} {path} by {caller}", request.method()));
         match path.as_str() {
-            "/ca/root" => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),
-            "/ca/issue" => self.issue(request, addr).await,
-            "/ca/renew" => self.renew(request, peer).await,
-            "/session" => self.session(request),
-            "/leave" => reply(StatusCode::OK, ""),
+            paths::CA_ROOT => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),
+            paths::CA_ISSUE => self.issue(request, addr).await,
+            paths::CA_RENEW => self.renew(request, peer).await,
+            paths::SESSION => self.session(request),
+            paths::LEAVE => reply(StatusCode::OK, ""),
             _ => reply(StatusCode::NOT_FOUND, r#"{"message":"no such route"}"#),
         }
     }
 
     fn refused(&self) -> Option<Response<Body>> {
-        let (status, message) = self.refusal.lock().expect("not poisoned").clone()?;
-        Some(reply(status, serde_json::json!({ "message": message }).to_string()))
+        let (status, message, code) = self.refusal.lock().expect("not poisoned").clone()?;
+        let mut response = reply(status, serde_json::json!({ "message": message }).to_string());
+        if let Some(code) = code {
+            response.headers_mut().insert(headers::ERROR_CODE, http::HeaderValue::from_static(code.as_str()));
+        }
+        Some(response)
     }
 
     async fn issue(&self, request: Request<Incoming>, addr: SocketAddr) -> Response<Body> {

@@ -13,8 +13,9 @@ use std::{
 use swarm_agent::{
     Endpoint,
     gateway::{Engine, Gateway, Listener},
-    membership::{InitError, JoinError, LeaveError, ManagerStatus, Membership, MembershipFuture, NodeView, UnlockError},
+    membership::{InitError, JoinError, LeaveError, Membership, MembershipFuture, NodeView, UnlockError},
 };
+use swarm_protocol::{ManagerStatus, headers};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -187,7 +188,7 @@ impl CountingManager {
 
 pub(crate) async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("-").to_owned();
-    let (version, auth) = (header("x-swarm-api-version"), header("x-registry-auth"));
+    let (version, auth) = (header(headers::API_VERSION), header("x-registry-auth"));
     let line = format!("{} {} {version} {auth}", request.method(), request.uri());
     let length = request.into_body().collect().await.map_or(0, |body| body.to_bytes().len());
     log.lock().expect("not poisoned").push(format!("{line} {length}"));

@@ -16,7 +16,7 @@ use swarm_agent::{
     executor::DockerExecutor,
     worker::{WorkerConfig, WorkerHandle},
 };
-use swarm_protocol::{Assign, AssignedTask, Generation, PayloadOrders, SharedSpec};
+use swarm_protocol::{AssignedTask, Assignment, Generation, PayloadDelta, SharedSpec};
 use swarm_types::{ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
 
 /// Longest wait for anything; a loaded two-core machine has needed a tenth of it.
@@ -80,15 +80,15 @@ impl Fixture {
 
     pub(crate) async fn assign(&mut self, specs: Vec<SharedSpec>, tasks: Vec<AssignedTask>) {
         self.generation += 1;
-        let assign = Assign {
+        let assign = Assignment {
             from: None,
             generation: Generation::of(self.generation),
             specs,
             tasks,
             removed: vec![],
             specs_removed: vec![],
-            networks: swarm_protocol::NetworkOrders::default(),
-            payloads: PayloadOrders::default(),
+            networks: swarm_protocol::NetworkDelta::default(),
+            payloads: PayloadDelta::default(),
         };
         self.worker.assign(assign).await.expect("taken");
     }

@@ -4,6 +4,7 @@ use super::*;
 use crate::api::Forwarded;
 use std::sync::Mutex;
 use std::time::Duration;
+use swarm_protocol::{NO_LEADER, headers};
 use tokio::time::Instant;
 
 /// Another manager that records what it is sent and answers from a list, then with "forwarded".
@@ -22,7 +23,7 @@ impl Forward for Other {
             match self.answers.lock().unwrap().pop() {
                 Some(Err(sent)) => Err(ForwardError { to: to.clone(), reason: "broken".into(), sent }),
                 Some(Ok(status)) => {
-                    let response = Response::builder().status(status).header("x-swarm-not-leading", "1");
+                    let response = Response::builder().status(status).header(headers::NOT_LEADER, "1");
                     Ok(response.body(Body::empty()).unwrap())
                 }
                 None => Ok(Response::builder().status(StatusCode::ACCEPTED).body(Body::from("\"forwarded\"")).unwrap()),
@@ -59,10 +60,10 @@ async fn nothing_is_forwarded_twice() {
     let mut request = Request::delete("/services/web").body(Body::empty()).unwrap();
     request.extensions_mut().insert(Forwarded);
     let response = world.send(request).await;
-    assert!(response.headers().contains_key("x-swarm-not-leading"));
+    assert!(response.headers().contains_key(headers::NOT_LEADER));
     let (status, body) = read(response).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
-    assert_eq!(message(&body), crate::NO_LEADER);
+    assert_eq!(message(&body), NO_LEADER);
     assert!(other.seen.lock().unwrap().is_empty());
 }
 
@@ -92,7 +93,7 @@ async fn without_a_leader_a_write_waits_for_one_and_then_fails() {
     let start = Instant::now();
     let (status, body) = world.post("/services/create", &spec("web")).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
-    assert_eq!(message(&body), crate::NO_LEADER);
+    assert_eq!(message(&body), NO_LEADER);
     assert!(start.elapsed() >= Duration::from_secs(10) && start.elapsed() < Duration::from_secs(11), "{:?}", start.elapsed());
 
     let world = Arc::new(World::new());

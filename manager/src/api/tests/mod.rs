@@ -25,6 +25,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_pki::RootCa;
+use swarm_protocol::paths;
 use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State};
 use swarm_types::{
     Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, ReadingId, RemoteManager, Role, ServiceId, Swarm, TaskId, TaskState,
@@ -230,10 +231,11 @@ async fn unknown_paths_and_methods_are_not_found() {
 #[tokio::test]
 async fn the_router_lives_in_others() {
     let world = World::new();
-    let own = Router::new().route("/internal/status", axum::routing::get(|| async { "status" }));
+    let own = Router::new().route(paths::INTERNAL_STATUS, axum::routing::get(|| async { "status" }));
     let merged = own.clone().merge(world.router.clone());
-    let nested = Router::new().route("/ca/root", axum::routing::get(|| async { "root" })).nest("/forward", world.router.clone());
-    for (router, path) in [(merged, "/v1.41/services"), (nested, "/forward/services")] {
+    let nested =
+        Router::new().route(paths::CA_ROOT, axum::routing::get(|| async { "root" })).nest(paths::FORWARD_PREFIX, world.router.clone());
+    for (router, path) in [(merged, "/v1.41/services"), (nested, format!("{}/services", paths::FORWARD_PREFIX).as_str())] {
         let response = router.oneshot(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(read(response).await, (StatusCode::OK, json!([])), "{path}");
     }

@@ -1,4 +1,5 @@
 use super::*;
+use swarm_protocol::headers;
 use swarm_types::{UpdateState, UpdateStatus};
 
 #[tokio::test]
@@ -297,7 +298,7 @@ async fn credentials_are_kept_and_never_shown() {
 async fn old_clients_send_less() {
     let world = World::new();
     let body = with(spec("old"), "/TaskTemplate/ContainerSpec/CapabilityAdd", json!(["CAP_NET_ADMIN"]));
-    let request = Request::post("/services/create").header("x-swarm-api-version", "1.40").body(Body::from(body.to_string()));
+    let request = Request::post("/services/create").header(headers::API_VERSION, "1.40").body(Body::from(body.to_string()));
     assert_eq!(world.send(request.unwrap()).await.status(), StatusCode::CREATED);
     world.post("/v1.41/services/create", &with(body, "/Name", json!("new"))).await;
     let caps = async |name: &str| {

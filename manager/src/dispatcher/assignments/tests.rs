@@ -107,10 +107,10 @@ fn some_nodes_that_are_no_managers_are_named_as_stand_ins() {
         Object::Node(Arc::new(node))
     });
     world.put(Actor::Operator, nodes.collect());
-    let stand_ins = stand_ins(&world.state, node(2));
+    let fallback_addrs = fallback_addrs(&world.state, node(2));
     // Neither the manager nor the one that is told, and not all.
-    assert_eq!(stand_ins.len(), STAND_INS_MAX);
-    assert!(stand_ins.contains(&"[fd00::3]:4242".to_owned()), "{stand_ins:?}");
-    assert!(stand_ins.contains(&"10.0.0.4:4242".to_owned()), "{stand_ins:?}");
-    assert!(!stand_ins.iter().any(|addr| addr.starts_with("10.0.0.1:") || addr.starts_with("10.0.0.2:")), "{stand_ins:?}");
+    assert_eq!(fallback_addrs.len(), STAND_INS_MAX);
+    assert!(fallback_addrs.contains(&"[fd00::3]:4242".to_owned()), "{fallback_addrs:?}");
+    assert!(fallback_addrs.contains(&"10.0.0.4:4242".to_owned()), "{fallback_addrs:?}");
+    assert!(!fallback_addrs.iter().any(|addr| addr.starts_with("10.0.0.1:") || addr.starts_with("10.0.0.2:")), "{fallback_addrs:?}");
 }

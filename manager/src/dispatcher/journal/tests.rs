@@ -1,7 +1,7 @@
 use super::*;
 use crate::ca::first_node;
 use std::sync::Arc;
-use swarm_protocol::{AgentView, Assign, Generation, NetworkView, PayloadOrders};
+use swarm_protocol::{AgentView, Assignment, Generation, NetworkView, PayloadDelta};
 use swarm_state::{Attachment, Batch, Change, Event, Network, Object};
 use swarm_types::{Actor, Availability, SpecId, TaskId, TaskState};
 
@@ -76,7 +76,7 @@ impl Listener {
         self.things = news.orders.parts().map(|part| part.endpoints.len() + part.endpoints_removed.len()).sum();
         // What many are told is the same bytes for all, so it has to survive being written.
         let written = rmp_serde::to_vec_named(&news.orders).expect("encodes");
-        let assign = Assign {
+        let assign = Assignment {
             from: (!news.complete).then_some(self.view.generation),
             generation: Generation::of(world.state.applied()),
             specs: vec![],
@@ -84,7 +84,7 @@ impl Listener {
             removed: vec![],
             specs_removed: vec![],
             networks: rmp_serde::from_slice(&written).expect("decodes"),
-            payloads: PayloadOrders::default(),
+            payloads: PayloadDelta::default(),
         };
         self.view.apply(assign).expect("fits");
         self.heard = Some(news.heard);

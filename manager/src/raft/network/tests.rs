@@ -5,6 +5,7 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use openraft::{CommittedLeaderId, Entry, EntryPayload};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Key};
 use swarm_types::{Actor, SpecId, Version};
 
@@ -20,7 +21,7 @@ struct Busy {
 }
 
 impl Transport for Busy {
-    fn send<'a>(&'a self, _addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
+    fn send<'a>(&'a self, _addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async {
             let body = axum::body::to_bytes(request.into_body(), usize::MAX).await.expect("is whole");
             let message: AppendEntriesRequest<TypeConfig> = rmp_serde::from_slice(&body).expect("is Raft's");
@@ -34,7 +35,7 @@ impl Transport for Busy {
         })
     }
 
-    fn takes_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+    fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async { true })
     }
 }
@@ -54,7 +55,7 @@ fn large_entry(index: u64) -> Entry<TypeConfig> {
 #[tokio::test(start_paused = true)]
 async fn large_entries_are_sent_once_however_long_they_take_and_heartbeats_beside_them() {
     let follower = Arc::new(Busy::default());
-    let peers = Arc::new(Peers::over(Arc::clone(&follower) as Arc<_>));
+    let peers = Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>));
     let mut network = Network { raft_id: 1, peers, ahead: Ahead::new(HEARTBEAT), vote_requests: VoteRequests::default() };
     let mut client = network.new_client(2, &Member::default()).await;
     let entry = large_entry(5);

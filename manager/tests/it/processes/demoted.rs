@@ -8,6 +8,7 @@ use serde_json::json;
 use std::sync::Arc;
 use swarm_manager::{member::MemberFile, peer::Peers};
 use swarm_pki::{CertStore, LiveIdentity};
+use swarm_protocol::paths;
 
 /// The program ends with this code when its node is no manager any more.
 const NO_MEMBER: Option<i32> = Some(3);
@@ -32,7 +33,7 @@ fn demote(by: &Manager, node_id: &str) {
 /// The node is recorded as a worker after it was taken out of the managers.
 async fn until_refused(peers: &Peers, addr: &str) {
     loop {
-        let request = Request::get("/forward/swarm/unlockkey").body(Body::empty()).unwrap();
+        let request = Request::get(format!("{}/swarm/unlockkey", paths::FORWARD_PREFIX)).body(Body::empty()).unwrap();
         if peers.send(addr, request).await.unwrap().status() == StatusCode::FORBIDDEN {
             return;
         }
@@ -56,7 +57,7 @@ async fn a_demoted_manager_can_neither_read_keys_nor_stop_the_cluster() {
         let to = MemberFile::load(&world.managers[other].state()).unwrap().unwrap().raft_id;
         let last = LogId::new(CommittedLeaderId::new(u64::MAX, own), u64::MAX);
         let message = rmp_serde::to_vec_named(&VoteRequest { vote: Vote::new(u64::MAX, own), last_log_id: Some(last) }).unwrap();
-        let request = Request::post(format!("/raft/vote?to={to}")).body(Body::from(message)).unwrap();
+        let request = Request::post(format!("{}?to={to}", paths::RAFT_VOTE)).body(Body::from(message)).unwrap();
         assert_eq!(peers.send(addr, request).await.unwrap().status(), StatusCode::FORBIDDEN);
     }
     // One of the two has to be elected again.

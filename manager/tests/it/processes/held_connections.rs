@@ -16,6 +16,7 @@ use std::{
     },
 };
 use swarm_pki::{CertStore, LiveIdentity};
+use swarm_protocol::paths;
 use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::ClientConfig};
@@ -84,7 +85,7 @@ async fn a_manager_outlives_peers_that_hold_what_they_can() {
     let (before, taken) = (manager.memory().0, Arc::default());
     for host in 1..=6 {
         let stream = connect(&manager.addr, &anonymous, host).await.expect("a few connections are taken");
-        begin_requests(stream, "/ca/issue", 1000, 64 << 10, &taken).await;
+        begin_requests(stream, paths::CA_ISSUE, 1000, 64 << 10, &taken).await;
     }
     assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
 
@@ -94,10 +95,10 @@ async fn a_manager_outlives_peers_that_hold_what_they_can() {
     let worker = Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(worker)), &roots));
     let (before, taken) = (manager.memory().0, Arc::default());
     let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
-    begin_requests(stream, "/networks/attach", 20, 60 << 20, &taken).await;
+    begin_requests(stream, paths::NETWORKS_ATTACH, 20, 60 << 20, &taken).await;
     for _ in 0..3 {
         let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
-        begin_requests(stream, "/networks/attach", 60, NODE_MESSAGE_BYTES_MAX, &taken).await;
+        begin_requests(stream, paths::NETWORKS_ATTACH, 60, NODE_MESSAGE_BYTES_MAX, &taken).await;
     }
     assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
 

@@ -5,7 +5,7 @@ use serde_json::json;
 use std::sync::Arc;
 use swarm_manager::peer::Peers;
 use swarm_pki::{CertStore, LiveIdentity};
-use swarm_protocol::{AttachAnswer, AttachRequest};
+use swarm_protocol::{AttachRequest, AttachResponse, paths};
 
 /// Below what managers took in one message before, and stored twice it is more than a log entry holds.
 const NAME_BYTES: usize = 60 << 20;
@@ -23,8 +23,8 @@ async fn a_worker_stores_nothing_that_no_log_entry_holds() {
     let peers = Peers::new(Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(node.credentials)), &node.roots)));
     let name = "x".repeat(NAME_BYTES);
     let attach = AttachRequest { container: "c".into(), name, network: "open".into(), addresses: vec![], aliases: vec![] };
-    let answer = peers.call::<_, AttachAnswer>(&manager.addr, "/networks/attach", &attach).await;
-    assert!(!matches!(answer, Ok(AttachAnswer::Attached { .. })), "a name of {NAME_BYTES} bytes was stored");
+    let answer = peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await;
+    assert!(!matches!(answer, Ok(AttachResponse::Attached { .. })), "a name of {NAME_BYTES} bytes was stored");
     // Names that are short enough one by one. The subnet has addresses for all of them.
     let mut answers = Vec::new();
     for n in 0..200 {
@@ -35,10 +35,10 @@ async fn a_worker_stores_nothing_that_no_log_entry_holds() {
             addresses: vec![],
             aliases: vec![],
         };
-        answers.push(peers.call::<_, AttachAnswer>(&manager.addr, "/networks/attach", &attach).await.unwrap());
+        answers.push(peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await.unwrap());
     }
     assert!(
-        matches!(&answers[..], [AttachAnswer::Attached { .. }, .., AttachAnswer::Refused(text)] if text.contains("too many containers"))
+        matches!(&answers[..], [AttachResponse::Attached { .. }, .., AttachResponse::Refused(text)] if text.contains("too many containers"))
     );
     let (status, answer) = manager.try_write("after", b"content").expect("the manager still answers");
     assert_eq!(status, 201, "{answer}");

@@ -14,8 +14,9 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_manager::{ca::Issued, peer::Peers};
+use swarm_manager::peer::Peers;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
+use swarm_protocol::{IssueResponse, paths};
 use swarm_testkit::FaultInjector;
 use swarm_types::NodeId;
 
@@ -184,7 +185,7 @@ impl Manager {
     }
 
     pub(crate) fn status(&self) -> Option<Value> {
-        self.try_ask("GET", "/internal/status", None).map(|(_, status)| status)
+        self.try_ask("GET", paths::INTERNAL_STATUS, None).map(|(_, status)| status)
     }
 
     /// Waits until it is a member that answers.
@@ -314,12 +315,12 @@ pub(crate) async fn certify(by: &Manager, folder: &Path, role: &str) {
     let key = NodeKey::generate().unwrap();
     let peers = Peers::new(Arc::new(swarm_pki::client_config_ca(&roots)));
     let body = json!({"csr": key.csr_pem().unwrap().to_string(), "token": token}).to_string();
-    let request = Request::post("/ca/issue").header(header::CONTENT_TYPE, "application/json").body(Body::from(body)).unwrap();
+    let request = Request::post(paths::CA_ISSUE).header(header::CONTENT_TYPE, "application/json").body(Body::from(body)).unwrap();
     let answer = peers.send(&by.addr, request).await.unwrap();
     let status = answer.status();
     let bytes = answer.into_body().collect().await.unwrap().to_bytes();
     assert!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&bytes));
-    let issued: Issued = serde_json::from_slice(&bytes).unwrap();
+    let issued: IssueResponse = serde_json::from_slice(&bytes).unwrap();
     fs::create_dir_all(folder).unwrap();
     let store = CertStore::new(folder);
     store.save_roots(&RootBundle::from_pem(&issued.root_ca).unwrap()).unwrap();

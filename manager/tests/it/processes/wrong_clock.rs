@@ -1,6 +1,7 @@
 //! One manager has a wrong clock. The others go on, and it says what is wrong.
 
 use super::world::{World, until};
+use swarm_protocol::paths;
 use swarm_testkit::FaultInjector;
 
 const HOUR: i64 = 3600;
@@ -83,7 +84,7 @@ async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
     world.managers[2].kill();
     world.managers[1].set_clock(-60 * 24 * HOUR);
     let request = serde_json::json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
-    let renew = |n: usize| world.managers[n].try_ask("POST", "/internal/renew", Some(&request));
+    let renew = |n: usize| world.managers[n].try_ask("POST", paths::INTERNAL_RENEW, Some(&request));
     until("the other manager signs", || renew(0).filter(|(status, _)| *status == 200));
     until("it names its clock", || renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(()));
 }

@@ -44,7 +44,7 @@ async fn a_manager_without_a_leader_sends_its_agents_elsewhere() {
     world.leadership.send_replace(Leadership::None);
     assert_eq!(closed_within(&mut agent, Duration::from_secs(3)).await, None, "the leader may come to be known");
     let closed = closed_within(&mut agent, Duration::from_secs(4)).await;
-    assert!(matches!(&closed, Some(CloseReason::Elsewhere(why)) if why.contains("no leader")), "{closed:?}");
+    assert!(matches!(&closed, Some(CloseReason::TryAnotherManager(why)) if why.contains("no leader")), "{closed:?}");
 }
 
 /// The leader hears of sessions through digests, which have to come more often than nodes are given up.
@@ -83,7 +83,7 @@ async fn agents_do_not_notice_an_election_however_long() {
     assert_eq!(closed_within(&mut agent, Duration::from_secs(30)).await, None);
     world.link.let_nobody_lead(false);
     let closed = closed_within(&mut agent, Duration::from_secs(7)).await;
-    assert!(matches!(closed, Some(CloseReason::Elsewhere(_))), "{closed:?}");
+    assert!(matches!(closed, Some(CloseReason::TryAnotherManager(_))), "{closed:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +98,7 @@ async fn agents_do_not_notice_leaders_that_fall_one_after_the_other() {
         assert_eq!(closed_within(&mut agent, Duration::from_secs(2)).await, None);
     }
     let closed = closed_within(&mut agent, Duration::from_secs(6)).await;
-    assert!(matches!(closed, Some(CloseReason::Elsewhere(_))), "one that stays and cannot be reached: {closed:?}");
+    assert!(matches!(closed, Some(CloseReason::TryAnotherManager(_))), "one that stays and cannot be reached: {closed:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,7 +121,7 @@ async fn a_manager_without_a_leader_keeps_nobody_waiting() {
         let begun = tokio::time::Instant::now();
         let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
         let answer = agent.hear().await;
-        assert!(matches!(answer, FromManager::Close(CloseReason::Elsewhere(_))), "{answer:?}");
+        assert!(matches!(answer, FromManager::Close(CloseReason::TryAnotherManager(_))), "{answer:?}");
         begun.elapsed()
     };
     // An election may be under way.

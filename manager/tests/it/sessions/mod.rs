@@ -7,8 +7,9 @@ mod world;
 use axum::body::Bytes;
 use futures_util::StreamExt;
 use std::{sync::Arc, time::Duration};
-use swarm_manager::dispatcher::{LeaderAnswer, LeaderMessage};
-use swarm_protocol::{CloseReason, FromAgent, FromManager, Generation, LogCall, StatusReport};
+use swarm_protocol::{
+    CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, LeaderMessage, LeaderResponse, LogSubscription, StatusReport,
+};
 use swarm_state::{Batch, Change, Object, State};
 use swarm_types::{Actor, NodeDescription, NodeId, NodeState, ReadingId, RemoteManager, Role, TaskId, TaskState, TaskStatus};
 use world::{Agent, at, node, node_state, put, task, until_state, world};
@@ -38,7 +39,7 @@ async fn a_session_registers_orders_changes_and_records_reports() {
     agent.say(FromAgent::Statuses { seq: 1, reports: vec![report(1), report(2)] }).await;
     loop {
         match agent.hear().await {
-            FromManager::StatusesTaken { seq } => break assert_eq!(seq, 1),
+            FromManager::StatusesAcked { seq } => break assert_eq!(seq, 1),
             FromManager::Assign(echo) => panic!("its own report came back as an order: {echo:?}"),
             _ => {}
         }
@@ -122,7 +123,7 @@ async fn a_node_is_called_for_its_logs_by_whoever_has_its_session() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.hear_assignment().await;
     let manager = RemoteManager { node_id: node(100), addr: "10.0.0.100:2377".into() };
-    let call = LogCall { reading: ReadingId::from_random([5; 16]), manager };
+    let call = LogSubscription { reading: ReadingId::from_random([5; 16]), manager };
     assert_eq!(world.dispatcher.call_for_logs(&[node(1), node(2)], &call), [node(2)]);
     assert_eq!(agent.hear().await, FromManager::ReadLogs(call));
 }
@@ -142,7 +143,7 @@ async fn a_newer_session_replaces_the_older_one() {
 async fn a_manager_that_knows_less_than_the_agent_sends_it_elsewhere() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 1_000_000).await;
-    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::Elsewhere(_))));
+    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,7 +161,7 @@ async fn nodes_follow_a_cluster_that_was_made_anew_and_no_older_one() {
     let delta = agent.hear_assignment().await;
     assert_eq!((delta.from, delta.generation.epoch), (Some(assign.generation), 1));
     let mut agent = Agent::knowing(&world, node(2), node(2), Generation { epoch: 2, index: 1 }).await;
-    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::Elsewhere(_))));
+    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
 }
 
 fn statuses_of(n: u8, seq: u64, state: TaskState, message: &str) -> FromAgent {
@@ -179,7 +180,7 @@ async fn of_two_reports_of_one_task_in_one_commit_the_later_counts() {
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let take = |state, message| world.dispatcher.take(node(100), statuses_for_leader(1, node(1), state, message));
     let (first, second) = tokio::join!(take(TaskState::Preparing, "early"), take(TaskState::Preparing, "late"));
-    assert_eq!((first, second), (LeaderAnswer::Done, LeaderAnswer::Done));
+    assert_eq!((first, second), (LeaderResponse::Done, LeaderResponse::Done));
     let state = world.store.state();
     let status = &state.task(TaskId::from_random([1; 16])).expect("the task").status;
     assert_eq!((status.state, status.message.as_str()), (TaskState::Preparing, "late"));
@@ -249,7 +250,7 @@ async fn a_session_does_not_outlive_its_certificate() {
     agent.hear_assignment().await;
     loop {
         match agent.hear().await {
-            FromManager::Close(CloseReason::Elsewhere(why)) => break assert!(why.contains("expired"), "{why}"),
+            FromManager::Close(CloseReason::TryAnotherManager(why)) => break assert!(why.contains("expired"), "{why}"),
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
         }
@@ -258,20 +259,19 @@ async fn a_session_does_not_outlive_its_certificate() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_tells_what_it_holds_and_what_it_cannot_have() {
-    use swarm_manager::dispatcher::Diagnose;
     use swarm_types::NodeDiagnosis;
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.hear_assignment().await;
     let dispatcher = world.dispatcher.clone();
-    let asked = tokio::spawn(async move { dispatcher.diagnose(Diagnose { network: None }).await });
+    let asked = tokio::spawn(async move { dispatcher.diagnose(DiagnoseRequest { network: None }).await });
     let question = loop {
-        if let FromManager::Diagnose { question, network: None } = agent.hear().await {
+        if let FromManager::Diagnose { request_id: question, network: None } = agent.hear().await {
             break question;
         }
     };
     let answer = NodeDiagnosis { node_id: Some(node(2)), repaired: 3, ..NodeDiagnosis::default() };
-    agent.say(FromAgent::Diagnosis { question, diagnosis: Box::new(answer) }).await;
+    agent.say(FromAgent::Diagnosis { request_id: question, diagnosis: Box::new(answer) }).await;
     let answers = asked.await.expect("ends");
     assert_eq!(answers.iter().map(|a| (a.node_id, a.repaired)).collect::<Vec<_>>(), [(Some(node(1)), 3)], "a node speaks for itself");
 

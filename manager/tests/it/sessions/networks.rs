@@ -28,7 +28,7 @@ async fn two_tasks_on_a_network(world: &World) -> swarm_types::NetworkId {
 }
 
 /// The endpoints that an assignment tells of.
-fn endpoints(assign: &swarm_protocol::Assign) -> Vec<&swarm_protocol::NetworkEndpoint> {
+fn endpoints(assign: &swarm_protocol::Assignment) -> Vec<&swarm_protocol::NetworkEndpoint> {
     assign.networks.parts().flat_map(|part| &part.endpoints).collect()
 }
 
@@ -169,7 +169,7 @@ async fn nodes_that_are_gone_or_never_confirm_do_not_keep_a_task_from_its_end() 
 
 #[tokio::test(start_paused = true)]
 async fn a_container_of_its_own_gets_an_address_until_it_goes() {
-    use swarm_protocol::{AttachAnswer, AttachRequest, DetachRequest, FindAnswer, FindRequest};
+    use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
     let world = world().await;
     let id = two_tasks_on_a_network(&world).await;
     let request = |container: &str, addresses: &[&str]| AttachRequest {
@@ -180,23 +180,23 @@ async fn a_container_of_its_own_gets_an_address_until_it_goes() {
         aliases: vec![],
     };
     let refused = |answer| match answer {
-        AttachAnswer::Refused(text) => text,
+        AttachResponse::Refused(text) => text,
         other => panic!("is refused: {other:?}"),
     };
-    let find = async |text: &str| world.dispatcher.find_network(&FindRequest { network: text.into() }).await;
-    assert_eq!(find("blue").await, FindAnswer::Refused("network blue not manually attachable".into()));
-    assert_eq!(find("red").await, FindAnswer::Missing);
+    let find = async |text: &str| world.dispatcher.find_network(&FindNetworkRequest { network: text.into() }).await;
+    assert_eq!(find("blue").await, FindNetworkResponse::Refused("network blue not manually attachable".into()));
+    assert_eq!(find("red").await, FindNetworkResponse::Missing);
     let denied = world.dispatcher.attach(node(1), request("c1", &[])).await;
     assert_eq!(refused(denied), "network blue not manually attachable");
     let mut blue = (**world.store.state().network(id).expect("is stored")).clone();
     blue.spec.attachable = true;
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(blue))]).await;
 
-    assert!(matches!(find(&id.as_str()[..6]).await, FindAnswer::Found(found) if found.id == id));
+    assert!(matches!(find(&id.as_str()[..6]).await, FindNetworkResponse::Found(found) if found.id == id));
 
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     assert_eq!(agent.hear_assignment().await.tasks.len(), 1);
-    let AttachAnswer::Attached { task, attachment, network } = world.dispatcher.attach(node(1), request("c1", &[])).await else {
+    let AttachResponse::Attached { task, attachment, network } = world.dispatcher.attach(node(1), request("c1", &[])).await else {
         panic!("is attached")
     };
     assert_eq!((network.name.as_str(), attachment.addresses[0].to_string().as_str()), ("blue", "10.0.1.4/24"));
@@ -206,14 +206,14 @@ async fn a_container_of_its_own_gets_an_address_until_it_goes() {
     assert_eq!((endpoint.task, endpoint.name.as_str(), endpoint.in_service), (task, "c1-name", true));
 
     let again = world.dispatcher.attach(node(1), request("c1", &[])).await;
-    assert!(matches!(again, AttachAnswer::Attached { task: same, .. } if same == task));
+    assert!(matches!(again, AttachResponse::Attached { task: same, .. } if same == task));
     assert_eq!(refused(world.dispatcher.attach(node(2), request("c2", &["10.0.1.4"])).await), "Address already in use");
     assert_eq!(
         refused(world.dispatcher.attach(node(2), request("c2", &["10.9.9.9"])).await),
         "address 10.9.9.9 does not belong to network blue"
     );
     let fixed = world.dispatcher.attach(node(2), request("c2", &["10.0.1.77"])).await;
-    assert!(matches!(fixed, AttachAnswer::Attached { .. }), "{fixed:?}");
+    assert!(matches!(fixed, AttachResponse::Attached { .. }), "{fixed:?}");
 
     // A node speaks for its own containers only.
     world.dispatcher.detach(node(2), DetachRequest::One(task)).await.expect("is noted");

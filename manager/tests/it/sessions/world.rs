@@ -11,11 +11,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_manager::{
-    dispatcher::{Dispatcher, LeaderAnswer, LeaderLink, LeaderMessage, LinkError, LinkFuture, Timing},
+    dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture, Timing},
     store::{Leadership, Store, testing::LocalLog},
 };
 use swarm_pki::NodeIdentity;
-use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, Hello, PROTOCOL, encode};
+use swarm_protocol::{
+    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
+};
 use swarm_state::{Batch, Change, Cluster, Object, State, Task};
 use swarm_types::{Actor, ClusterId, NodeDescription, NodeId, NodeState, SpecId, Swarm, TaskId, TaskState, TaskStatus, Timestamp, TlsInfo};
 use tokio::sync::{mpsc, watch};
@@ -38,14 +40,14 @@ impl Loop {
 }
 
 impl LeaderLink for Loop {
-    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderAnswer, LinkError>> {
+    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
         Box::pin(async move {
             let dispatcher = self.dispatcher.get().expect("set before any session");
             Ok(dispatcher.take(node(100), message).await)
         })
     }
 
-    fn takes_connections<'a>(&'a self, _addr: &'a str) -> LinkFuture<'a, bool> {
+    fn accepts_connections<'a>(&'a self, _addr: &'a str) -> LinkFuture<'a, bool> {
         Box::pin(async { true })
     }
 
@@ -53,7 +55,7 @@ impl LeaderLink for Loop {
         Box::pin(async { self.nobody_leads.load(Ordering::Relaxed) })
     }
 
-    fn left_elsewhere<'a>(&'a self, _left: &'a swarm_manager::dispatcher::Left) -> LinkFuture<'a, ()> {
+    fn left_elsewhere<'a>(&'a self, _left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         self.asked_others.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::ready(()))
     }
@@ -147,8 +149,15 @@ impl Agent {
         let response = world.dispatcher.session(identity, "127.0.0.1:1".parse().expect("an address"), body).await;
         let agent = Self { frames: Some(frames), answers: response.into_body().into_data_stream(), decoder: FrameDecoder::default() };
         let description = NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
-        let hello =
-            Hello { protocol: PROTOCOL, node_id: hello, description, generation, data_path_addr: None, tunnel: None, has_logs: true };
+        let hello = Hello {
+            protocol: PROTOCOL_VERSION,
+            node_id: hello,
+            description,
+            generation,
+            data_path_addr: None,
+            tunnel: None,
+            has_logs: true,
+        };
         agent.say(FromAgent::Hello(Box::new(hello))).await;
         agent
     }
@@ -172,7 +181,7 @@ impl Agent {
     }
 
     /// Up to and including the first assignment.
-    pub(crate) async fn hear_assignment(&mut self) -> swarm_protocol::Assign {
+    pub(crate) async fn hear_assignment(&mut self) -> swarm_protocol::Assignment {
         loop {
             if let FromManager::Assign(assign) = self.hear().await {
                 return *assign;

@@ -2,11 +2,10 @@
 
 use crate::{
     api,
-    dispatcher::{CallForLogs, Diagnose, Dispatcher, LeaderAnswer, LeaderLink, LeaderMessage, Left, LinkError, LinkFuture},
+    dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture},
     logs::CallNodes,
-    peer::{PeerError, Peers},
+    peer::Peers,
     raft::membership::{Membership, MembershipError},
-    server::FORWARD_PREFIX,
     store::{Leadership, Store},
 };
 use axum::body::Body;
@@ -16,7 +15,10 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use swarm_protocol::LogCall;
+use swarm_protocol::{
+    DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay, paths,
+};
+use swarm_rpc::RpcError;
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, ReadingId, RemoteManager, Timestamp};
 
 /// A manager that leads no more may answer for so long, to say that it does not; then it counts as gone.
@@ -29,7 +31,7 @@ const IS_LED_TIMEOUT: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connections to the leader, for every room.
-pub struct Links {
+pub struct LeaderClient {
     store: Store,
     peers: Arc<Peers>,
     node_id: NodeId,
@@ -38,7 +40,7 @@ pub struct Links {
     dispatcher: OnceLock<Dispatcher>,
 }
 
-impl Links {
+impl LeaderClient {
     /// Links of this manager.
     #[must_use]
     pub fn new(store: Store, peers: Arc<Peers>, node_id: NodeId, membership: Membership) -> Self {
@@ -64,10 +66,10 @@ impl Links {
                 self.membership.leave(node_id, now).await
             }
             Leadership::Other(leader) => {
-                let answer = self.peers.call::<_, ()>(&leader.addr, "/raft/leave", &node_id).await;
+                let answer = self.peers.call::<_, ()>(&leader.addr, paths::RAFT_LEAVE, &node_id).await;
                 answer.map_err(|error| match error {
-                    PeerError::Status { message, .. } if message.contains("last manager") => MembershipError::LastManager,
-                    PeerError::Status { message, .. } if message.contains("loss of quorum") => MembershipError::LosesQuorum,
+                    RpcError::Status { code: Some(ErrorCode::LastManager), .. } => MembershipError::LastManager,
+                    RpcError::Status { code: Some(ErrorCode::QuorumLoss), .. } => MembershipError::LosesQuorum,
                     error => MembershipError::Raft(crate::chain(&error)),
                 })
             }
@@ -85,7 +87,7 @@ impl Links {
         tokio::time::sleep(DEPOSED_GRACE).await;
     }
 
-    async fn send_to_leader(&self, message: LeaderMessage) -> Result<LeaderAnswer, LinkError> {
+    async fn send_to_leader(&self, message: LeaderMessage) -> Result<LeaderResponse, LinkError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
             Leadership::None => Err(LinkError::NoLeader),
@@ -94,7 +96,7 @@ impl Links {
                 Ok(dispatcher.take(self.node_id, message).await)
             }
             Leadership::Other(leader) => {
-                let call = self.peers.call::<_, LeaderAnswer>(&leader.addr, "/dispatch/take", &message);
+                let call = self.peers.call::<_, LeaderResponse>(&leader.addr, paths::DISPATCH_LEADER_MESSAGE, &message);
                 match tokio::time::timeout(SEND_TIMEOUT, call).await {
                     Ok(Ok(answer)) => Ok(answer),
                     Ok(Err(error)) => Err(LinkError::Failed(crate::chain(&error))),
@@ -124,7 +126,7 @@ impl Links {
 
     /// `None` without an answer.
     async fn ask_is_led(&self, addr: String) -> Option<bool> {
-        let asked = self.peers.call::<_, bool>(&addr, "/dispatch/is-led", &());
+        let asked = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
         match tokio::time::timeout(IS_LED_TIMEOUT, asked).await {
             Ok(Ok(is_led)) => Some(is_led),
             Ok(Err(error)) => {
@@ -136,13 +138,13 @@ impl Links {
     }
 }
 
-impl LeaderLink for Links {
-    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderAnswer, LinkError>> {
+impl LeaderLink for LeaderClient {
+    fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
         Box::pin(self.send_to_leader(message))
     }
 
-    fn takes_connections<'a>(&'a self, addr: &'a str) -> LinkFuture<'a, bool> {
-        Box::pin(self.peers.takes_connections(addr))
+    fn accepts_connections<'a>(&'a self, addr: &'a str) -> LinkFuture<'a, bool> {
+        Box::pin(self.peers.accepts_connections(addr))
     }
 
     fn nobody_leads(&self) -> LinkFuture<'_, bool> {
@@ -153,10 +155,10 @@ impl LeaderLink for Links {
         self.membership.clock_fault().is_none().then(|| Timestamp::from_system(std::time::SystemTime::now()))
     }
 
-    fn left_elsewhere<'a>(&'a self, left: &'a Left) -> LinkFuture<'a, ()> {
+    fn left_elsewhere<'a>(&'a self, left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let asked = others.map(|other| async move {
-            if let Err(error) = self.peers.call::<_, ()>(&other.addr, "/dispatch/left", left).await {
+            if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, left).await {
                 // Its agents are looking for another manager, and cannot be told anything meanwhile.
                 tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not ask what the nodes of another manager know");
             }
@@ -166,19 +168,19 @@ impl LeaderLink for Links {
     }
 }
 
-impl CallNodes for Links {
+impl CallNodes for LeaderClient {
     fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (own, others): (Vec<_>, Vec<_>) = self.store.peers().into_iter().partition(|peer| peer.node_id == self.node_id);
             let (Some(own), Some(dispatcher)) = (own.into_iter().next(), self.dispatcher.get()) else { return };
-            let call = LogCall { reading, manager: RemoteManager { node_id: own.node_id, addr: own.addr } };
+            let call = LogSubscription { reading, manager: RemoteManager { node_id: own.node_id, addr: own.addr } };
             let nodes = dispatcher.call_for_logs(nodes, &call);
             if nodes.is_empty() {
                 return;
             }
-            let message = CallForLogs { nodes, call };
+            let message = LogSubscriptionRelay { nodes, subscription: call };
             let asked = others.iter().map(|other| async {
-                let called = self.peers.call::<_, ()>(&other.addr, "/dispatch/logs", &message);
+                let called = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_LOGS, &message);
                 match tokio::time::timeout(CALL_TIMEOUT, called).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
@@ -192,13 +194,13 @@ impl CallNodes for Links {
     }
 }
 
-impl api::Forward for Links {
+impl api::Forward for LeaderClient {
     fn diagnose(&self, network: Option<NetworkId>) -> api::DiagnosesFuture<'_> {
         Box::pin(async move {
-            let asked = Diagnose { network };
+            let asked = DiagnoseRequest { network };
             let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
             let others = others.map(|other| async move {
-                let answer = self.peers.call::<_, Vec<NodeDiagnosis>>(&other.addr, "/dispatch/diagnose", &asked).await;
+                let answer = self.peers.call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &asked).await;
                 answer.unwrap_or_else(|error| {
                     tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not ask what the nodes of another manager hold");
                     Vec::new()
@@ -219,7 +221,8 @@ impl api::Forward for Links {
         Box::pin(async move {
             let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
             let failed = |reason: String, sent: bool| api::ForwardError { to: to.clone(), reason, sent };
-            let uri = format!("{FORWARD_PREFIX}{path}").parse().map_err(|e: http::uri::InvalidUri| failed(e.to_string(), false))?;
+            let uri =
+                format!("{}{path}", paths::FORWARD_PREFIX).parse().map_err(|e: http::uri::InvalidUri| failed(e.to_string(), false))?;
             *request.uri_mut() = uri;
             *request.version_mut() = http::Version::HTTP_2;
             for hop in [http::header::HOST, http::header::CONNECTION, http::header::TRANSFER_ENCODING, http::header::UPGRADE] {
@@ -253,7 +256,7 @@ mod tests {
     struct Others(Mutex<BTreeMap<String, bool>>);
 
     impl Transport for Others {
-        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, PeerError>> {
+        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
             let said = self.0.lock().expect("no test panics while holding it").get(addr).copied();
             Box::pin(async move {
                 match said {
@@ -263,7 +266,7 @@ mod tests {
             })
         }
 
-        fn takes_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+        fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
             Box::pin(async { true })
         }
     }
@@ -273,7 +276,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let keys = Keys::open(dir.path(), None).expect("keys");
         let others = Arc::new(Others::default());
-        let peers = Arc::new(Peers::over(Arc::clone(&others) as Arc<_>));
+        let peers = Arc::new(Peers::with_transport(Arc::clone(&others) as Arc<_>));
         let node = RaftNode::open(dir.path(), &keys, 1, Arc::clone(&peers), &Tuning::default()).await.expect("opens");
         let (store, log, leadership) = LocalLog::store(swarm_state::State::default());
         let manager = |n: u8| {
@@ -282,11 +285,11 @@ mod tests {
         };
         // The sixth does not vote yet.
         log.set_peers((1..=6).map(manager).collect());
-        let links = Links::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
+        let leader_client = LeaderClient::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
         let nobody_leads = async |answers: &[(u8, bool)]| {
             let said = answers.iter().map(|(n, is_led)| (manager(*n).addr, *is_led)).collect();
             *others.0.lock().expect("no test panics while holding it") = said;
-            links.nobody_leads().await
+            leader_client.nobody_leads().await
         };
         assert!(!nobody_leads(&[(2, false), (3, false)]).await, "this one leads");
         leadership.send_replace(Leadership::None);

@@ -1,0 +1,13 @@
+//! The HTTP headers that agents and managers add to requests and responses.
+
+/// Request: the Engine API version of the client. The agent strips the version from the path.
+pub const API_VERSION: &str = "x-swarm-api-version";
+/// Error response: an [`ErrorCode`](crate::ErrorCode).
+pub const ERROR_CODE: &str = "x-swarm-error-code";
+/// Error response of a follower: the address of the leader.
+pub const LEADER: &str = "x-swarm-leader";
+/// Response to a forwarded request: the receiver is not the leader and did nothing, so the sender may retry.
+pub const NOT_LEADER: &str = "x-swarm-not-leader";
+
+/// The `Content-Type` of MessagePack bodies and of frame streams.
+pub const MSGPACK: &str = "application/msgpack";

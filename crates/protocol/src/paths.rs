@@ -1,0 +1,79 @@
+//! Every path of port 2377 and of the manager's private socket, with its request and response. The method is `POST` unless noted.
+//!
+//! The route table in `manager/src/server.rs` holds the permissions.
+
+// Certificate authority. Bodies are JSON.
+
+/// `GET`: returns the root certificates as PEM.
+pub const CA_ROOT: &str = "/ca/root";
+/// `IssueRequest` → `IssueResponse`: admits a node.
+pub const CA_ISSUE: &str = "/ca/issue";
+/// `RenewRequest` → `RenewResponse`.
+pub const CA_RENEW: &str = "/ca/renew";
+
+// Agent to manager. Bodies are MessagePack.
+
+/// Frames of `FromAgent` → frames of `FromManager`.
+pub const SESSION: &str = "/session";
+/// `LogQuery` and frames of `LogMessage` → frames of `LogCommand`.
+pub const LOGS: &str = "/logs";
+/// No body: the calling node leaves the cluster.
+pub const LEAVE: &str = "/leave";
+/// `FindNetworkRequest` → `FindNetworkResponse`.
+pub const NETWORKS_FIND: &str = "/networks/find";
+/// `AttachRequest` → `AttachResponse`. Idempotent.
+pub const NETWORKS_ATTACH: &str = "/networks/attach";
+/// `DetachRequest` → `()`.
+pub const NETWORKS_DETACH: &str = "/networks/detach";
+
+// Manager to manager. Bodies are MessagePack.
+
+/// `Timestamp` → `()`: the leader records that a certificate is valid until then.
+pub const CA_RECORD_EXPIRY: &str = "/ca/record-expiry";
+/// `LeaderMessage` → `LeaderResponse`.
+pub const DISPATCH_LEADER_MESSAGE: &str = "/dispatch/leader-message";
+/// `()` → `bool`: whether the receiver knows a leader.
+pub const DISPATCH_HAS_LEADER: &str = "/dispatch/has-leader";
+/// `DiagnoseRequest` → `Vec<NodeDiagnosis>`.
+pub const DISPATCH_DIAGNOSE: &str = "/dispatch/diagnose";
+/// `EndpointsRemoved` → `()`, once the receiver's agents have applied the removal.
+pub const DISPATCH_ENDPOINTS_REMOVED: &str = "/dispatch/endpoints-removed";
+/// `LogSubscriptionRelay` → `()`.
+pub const DISPATCH_LOGS: &str = "/dispatch/logs";
+/// The common prefix of all Raft paths.
+pub const RAFT_PREFIX: &str = "/raft/";
+/// `TargetMember` and openraft's `AppendEntriesRequest` → its result.
+pub const RAFT_APPEND: &str = "/raft/append";
+/// `TargetMember` and openraft's `VoteRequest` → its result.
+pub const RAFT_VOTE: &str = "/raft/vote";
+/// `TargetMember` and a snapshot stream → openraft's result.
+pub const RAFT_SNAPSHOT: &str = "/raft/snapshot";
+/// `ReadIndexRequest` → `u64`.
+pub const RAFT_READ_INDEX: &str = "/raft/read-index";
+/// `TargetMember` and `()` → `MemberStatus`.
+pub const RAFT_STATUS: &str = "/raft/status";
+/// Raft id → `bool`.
+pub const RAFT_IS_MEMBER: &str = "/raft/is-member";
+/// Raft id → `()`: the leader notifies a member of its removal.
+pub const RAFT_MEMBER_REMOVED: &str = "/raft/member-removed";
+/// `RaftJoinRequest` → the address that the leader recorded.
+pub const RAFT_JOIN: &str = "/raft/join";
+/// The caller's own `NodeId` → `()`.
+pub const RAFT_LEAVE: &str = "/raft/leave";
+/// Precedes the path of an Engine API request that a follower forwards to the leader.
+pub const FORWARD_PREFIX: &str = "/forward";
+
+// The manager's private socket, which also serves the cluster endpoints of the Engine API. Bodies are JSON.
+
+/// `GET`: returns `ManagerStatus`.
+pub const INTERNAL_STATUS: &str = "/internal/status";
+/// Stops the manager process.
+pub const INTERNAL_STOP: &str = "/internal/stop";
+/// Reloads the certificates from disk.
+pub const INTERNAL_CERTS_CHANGED: &str = "/internal/certs-changed";
+/// `RenewRequest` → `RenewResponse`, for the manager's own node.
+pub const INTERNAL_RENEW: &str = "/internal/renew";
+/// Removes the manager from the Raft membership.
+pub const INTERNAL_LEAVE: &str = "/internal/leave";
+/// `UnlockRequest`. Only a locked manager serves it.
+pub const INTERNAL_UNLOCK: &str = "/internal/unlock";

@@ -1,0 +1,10 @@
+//! The client of port 2377, for agents and managers: HTTP/2 over TLS. `swarm-protocol` defines the paths and messages.
+//!
+//! An agent opens one [`Connection`] per request or stream. A manager shares one per peer (`manager/src/peer.rs`). This crate never
+//! repeats a request.
+
+mod connection;
+mod error;
+
+pub use connection::{CONNECTION_WINDOW_BYTES, ConnectOptions, Connection, STREAM_WINDOW_BYTES, read_response};
+pub use error::RpcError;

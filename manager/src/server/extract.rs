@@ -1,0 +1,103 @@
+//! The request extractors and the error response that all handlers of port 2377 share.
+
+use crate::blocking;
+use axum::{
+    body::Bytes,
+    extract::{FromRequest, Request},
+    response::{IntoResponse, Response},
+};
+use http::{HeaderValue, StatusCode, header};
+use serde::{Serialize, de::DeserializeOwned};
+use std::net::SocketAddr;
+use swarm_pki::{Denied, NodeIdentity, Peer};
+use swarm_protocol::{ErrorBody, ErrorCode, headers};
+use swarm_types::{
+    NodeId,
+    limits::{RAFT_MESSAGE_BYTES_MAX, cut_status_text},
+};
+
+/// A larger message is read on a thread of its own, so that heartbeats do not wait for it.
+const READ_IN_PLACE_BYTES_MAX: usize = 128 << 10;
+
+/// Where a connection comes from.
+#[derive(Debug, Clone, Copy)]
+pub struct PeerAddr(pub SocketAddr);
+
+/// An error answer: a status, Docker's JSON with the message, and the leader where that helps.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct CallError {
+    /// HTTP status.
+    pub status: StatusCode,
+    /// For people.
+    pub message: String,
+    /// Who leads, if the caller should ask there.
+    pub leader: Option<String>,
+    pub code: Option<ErrorCode>,
+}
+
+impl CallError {
+    /// Without a leader.
+    pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: message.into(), leader: None, code: None }
+    }
+}
+
+impl From<Denied> for CallError {
+    fn from(denied: Denied) -> Self {
+        let code = matches!(denied, Denied::Removed { .. }).then_some(ErrorCode::NodeRemoved);
+        Self { code, ..Self::new(StatusCode::FORBIDDEN, denied.to_string()) }
+    }
+}
+
+impl IntoResponse for CallError {
+    fn into_response(mut self) -> Response {
+        // Errors quote the request.
+        cut_status_text(&mut self.message);
+        let mut response = (self.status, axum::Json(ErrorBody { message: self.message })).into_response();
+        if let Some(leader) = self.leader.and_then(|l| HeaderValue::from_str(&l).ok()) {
+            response.headers_mut().insert(headers::LEADER, leader);
+        }
+        if let Some(code) = self.code {
+            response.headers_mut().insert(headers::ERROR_CODE, HeaderValue::from_static(code.as_str()));
+        }
+        response
+    }
+}
+
+/// A MessagePack body, as request or answer.
+pub struct Msgpack<T>(pub T);
+
+impl<T: Serialize> IntoResponse for Msgpack<T> {
+    fn into_response(self) -> Response {
+        match rmp_serde::to_vec_named(&self.0) {
+            Ok(bytes) => ([(header::CONTENT_TYPE, headers::MSGPACK)], bytes).into_response(),
+            Err(error) => CallError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        }
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned + Send + 'static> FromRequest<S> for Msgpack<T> {
+    type Rejection = CallError;
+
+    async fn from_request(request: Request, _state: &S) -> Result<Self, CallError> {
+        let bad = |e: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, e.to_string());
+        let bytes: Bytes = axum::body::to_bytes(request.into_body(), RAFT_MESSAGE_BYTES_MAX).await.map_err(|e| bad(&e))?;
+        let read = if bytes.len() > READ_IN_PLACE_BYTES_MAX {
+            blocking::run(move || rmp_serde::from_slice(&bytes)).await.map_err(|e| bad(&e))?
+        } else {
+            rmp_serde::from_slice(&bytes)
+        };
+        read.map(Self).map_err(|e| bad(&e))
+    }
+}
+
+/// The certificate of a caller.
+pub(crate) fn caller(peer: &Peer) -> Result<&NodeIdentity, CallError> {
+    peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))
+}
+
+/// The node that a certificate is of.
+pub(crate) fn node_of(identity: &NodeIdentity) -> Result<NodeId, CallError> {
+    NodeId::parse(&identity.node_id).map_err(|e| CallError::new(StatusCode::FORBIDDEN, e.to_string()))
+}
