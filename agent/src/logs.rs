@@ -1,8 +1,9 @@
-//! Reads the logs of this host's tasks for managers whose clients want them.
+//! Streams the logs of this host's tasks to the managers that subscribe to them. [`swarm_protocol::logs`] describes the protocol.
 //!
-//! What always holds: each reading has its own connection to the manager that answers the client, and its own to the engine,
-//! so a client that does not read holds up nothing else. Without the connection nothing is read for it any more. Only logs of
-//! tasks that the worker has are read.
+//! Invariants:
+//! - Each subscription has its own connections to the manager and to the engine. A slow client blocks only its own subscription.
+//! - Reading stops when the connection to the manager closes.
+//! - Only the logs of the worker's tasks can be read.
 
 use crate::{
     error_chain::chain,
@@ -25,27 +26,23 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Readings at a time. More calls are not answered until one of them is over; managers go on calling for some seconds.
+/// Further subscriptions are ignored. The manager resends them for a few seconds.
 const READINGS_MAX: usize = 1024;
-/// Logs of one reading that are read at a time, unless they are followed. More would not be faster.
+/// Per subscription; followed logs do not count. More would not be faster.
 const LOGS_AT_ONCE_MAX: usize = 8;
-/// Pieces on their way out at most.
+/// In chunks.
 const SEND_QUEUE: usize = 4;
 
-/// What readings have of their host.
 pub(crate) struct LogReader {
     pub(crate) node_id: NodeId,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) worker: WorkerHandle,
-    /// What connections present.
     pub(crate) identity: Arc<LiveIdentity>,
-    /// What connections trust.
     pub(crate) roots: watch::Receiver<RootBundle>,
-    /// Addresses of this host's own manager, the best first.
+    /// In order of preference.
     pub(crate) own: watch::Receiver<Vec<String>>,
 }
 
-/// Why a reading is over before the manager ended it.
 #[derive(Debug, thiserror::Error)]
 enum ReadingError {
     #[error("no connection to the manager")]
@@ -54,7 +51,7 @@ enum ReadingError {
     Broken(#[from] hyper::Error),
     #[error("the manager's order is not readable")]
     Order(#[from] FrameError),
-    /// The manager asks again, for what has not come yet.
+    /// The manager subscribes again and resumes after the last entry that it received.
     #[error("a log cannot be read now")]
     Engine(#[from] ExecutorError),
     #[error("the loop that reads a log panicked")]
@@ -64,7 +61,7 @@ enum ReadingError {
 type Outgoing = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
 impl LogReader {
-    /// Answers calls until nobody can call any more.
+    /// Serves subscriptions until the channel closes.
     pub(crate) async fn run(self, mut calls: mpsc::Receiver<LogSubscription>) {
         let reader = Arc::new(self);
         let mut readings = JoinSet::new();
@@ -73,7 +70,7 @@ impl LogReader {
             tokio::select! {
                 call = calls.recv() => match call {
                     None => return,
-                    // Managers call until they see the node come.
+                    // The manager resends a subscription until the node has connected.
                     Some(call) if open.values().any(|reading| *reading == call.reading) => {}
                     Some(call) if open.len() >= READINGS_MAX => {
                         tracing::warn!(reading = %call.reading, "too many clients read logs of this node; another one has to wait");
@@ -96,7 +93,7 @@ impl LogReader {
         }
     }
 
-    /// Reads for one client until its manager ends it.
+    /// Serves one subscription until the manager ends it.
     async fn answer(&self, call: &LogSubscription) -> Result<(), ReadingError> {
         let mut connection = self.connect(&call.manager).await?;
         let (news, queue) = mpsc::channel::<Bytes>(SEND_QUEUE);
@@ -107,7 +104,7 @@ impl LogReader {
         let out = Out { news, allowed: Arc::new(Semaphore::new(0)), turns: Arc::new(Semaphore::new(LOGS_AT_ONCE_MAX)) };
         let mut logs: JoinSet<Result<(), ExecutorError>> = JoinSet::new();
         loop {
-            // Both are cancel-safe: what has come in part stays in the decoder.
+            // Both are cancel-safe: a partial frame stays in the decoder.
             let order = tokio::select! {
                 order = next(&mut decoder, &mut orders) => order?,
                 Some(read) = logs.join_next() => {
@@ -146,18 +143,18 @@ impl LogReader {
     }
 }
 
-/// The way out of one reading.
+/// The flow-controlled sender that all logs of one subscription share.
 #[derive(Clone)]
 struct Out {
     news: mpsc::Sender<Bytes>,
-    /// Bytes that the manager takes now.
+    /// One permit per byte that the manager accepts.
     allowed: Arc<Semaphore>,
-    /// Logs that may be read at a time.
+    /// Limits the logs that are read concurrently.
     turns: Arc<Semaphore>,
 }
 
 impl Out {
-    /// Sends a piece when the manager takes it; `false` if it takes nothing any more.
+    /// Waits for credit, then sends the chunk. Returns `false` if the connection has closed.
     async fn entries(&self, task: TaskId, piece: &Bytes) -> bool {
         let Ok(allowed) = self.allowed.acquire_many(cost(piece.len())).await else { return false };
         allowed.forget();
@@ -170,7 +167,7 @@ impl Out {
     }
 }
 
-/// Sends one log. An error is of the engine as a whole, and nothing that the client should see.
+/// Sends the log of one task. Returns temporary engine errors, which the client must not see. Other errors go to the manager.
 async fn copy(executor: Arc<dyn Executor>, log: TaskLog, container: Option<ContainerId>, out: Out) -> Result<(), ExecutorError> {
     let _turn = if log.options.follow { None } else { out.turns.acquire().await.ok() };
     let error = match container {
@@ -179,7 +176,7 @@ async fn copy(executor: Arc<dyn Executor>, log: TaskLog, container: Option<Conta
             Err(error) if error.is_temporary() => return Err(error),
             Err(error) => chain(&error),
         },
-        // It was removed in between.
+        // The container was removed.
         None => String::new(),
     };
     out.say(&LogMessage::Ended { task: log.task, error }).await;
@@ -196,7 +193,7 @@ async fn send_pieces(executor: &dyn Executor, log: &TaskLog, container: &Contain
     Ok(())
 }
 
-/// The next order; `None` when the manager has ended the reading.
+/// Returns `None` when the manager has ended the subscription.
 async fn next(decoder: &mut FrameDecoder, orders: &mut Incoming) -> Result<Option<LogCommand>, ReadingError> {
     loop {
         if let Some(order) = decoder.next_value()? {

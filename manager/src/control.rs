@@ -1,5 +1,4 @@
-//! The private unix socket: the cluster's part of the Docker API for this host's agent, and what the agent asks of the
-//! manager process itself.
+//! The manager's private Unix socket, and the routes on it with which the local agent controls the manager process.
 
 use crate::{
     api,
@@ -28,30 +27,21 @@ pub enum Phase {
     Error(String),
 }
 
-/// What the handlers hold.
+/// The state of the handlers.
 #[derive(Clone)]
 pub struct Control {
-    /// How far the manager is.
     pub phase: watch::Receiver<Phase>,
-    /// Own node.
     pub node_id: NodeId,
-    /// Own cluster.
     pub cluster_id: ClusterId,
-    /// Set once consensus runs.
+    /// `None` until Raft has started.
     pub raft: watch::Receiver<Option<RaftNode>>,
-    /// Asked to stop.
     pub stop: Arc<Notify>,
-    /// The certificates on disk changed.
     pub certs_changed: Arc<Notify>,
-    /// The certificates.
     pub certs: CertStore,
-    /// For this node's own certificate.
     pub authority: Authority,
-    /// For leaving the group.
     pub leader_client: Arc<crate::leader_client::LeaderClient>,
 }
 
-/// The routes of the manager itself.
 pub fn router(control: Control) -> Router {
     Router::new()
         .route(paths::INTERNAL_STATUS, get(status))
@@ -112,13 +102,13 @@ async fn certs_changed(Held(control): Held<Control>) {
     control.certs_changed.notify_one();
 }
 
-/// A new certificate for this manager's own node. Over the network nobody takes one that has expired, which all have after a cluster
-/// was off for long; whoever reaches this socket has the keys of the cluster anyway.
+/// Renews this node's certificate even if it has expired, as all have after a long shutdown of the cluster. The route needs no
+/// authentication: a process with access to this socket can also read the cluster's keys.
 async fn renew(Held(control): Held<Control>, Json(request): Json<RenewRequest>) -> Result<Json<RenewResponse>, CallError> {
     control.authority.renew(control.node_id.as_str(), &request.csr).await.map(Json)
 }
 
-/// Takes this manager out of the group, so that the others are no weaker for its absence. The last one cannot leave so.
+/// Removes this manager from Raft, so that it no longer counts towards the quorum. Fails for the last manager.
 async fn leave(Held(control): Held<Control>) -> Result<(), (StatusCode, String)> {
     let left = control.leader_client.leave_group(control.node_id).await;
     left.map_err(|error| {
@@ -130,10 +120,7 @@ async fn leave(Held(control): Held<Control>) -> Result<(), (StatusCode, String)>
     })
 }
 
-/// Listens on the socket, for root alone. A stale socket of a manager that was killed is replaced.
-///
-/// # Errors
-/// When the path cannot be bound.
+/// Binds the socket with access for the owner only. Replaces the stale socket of a killed manager.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     match fs::remove_file(path) {
         Ok(()) => {}

@@ -1,4 +1,4 @@
-//! The dispatcher's part of port 2377.
+//! The dispatcher's handlers on port 2377. [`swarm_protocol::paths`] describes the requests, and [`crate::server`] authorizes them.
 
 use crate::{
     dispatcher::Dispatcher,
@@ -13,20 +13,14 @@ use swarm_protocol::{
 };
 use swarm_types::NodeDiagnosis;
 
-/// Memory of a decoded request to attach a container. It waits for the leader even when its caller has gone.
+/// Bounds the memory of a decoded attach request, which stays queued for the leader even after its caller disconnects.
 const ATTACH_BYTES_MAX: usize = 64 << 10;
 
-/// What the handlers hold.
 #[derive(Clone)]
 pub struct DispatcherRoutes {
-    /// Sessions of agents.
     pub dispatcher: Dispatcher,
 }
 
-/// `POST /session`: an agent's session, frames both ways.
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn session(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -36,19 +30,12 @@ pub async fn session(
     Ok(held.dispatcher.session(caller(&peer)?.clone(), from, body).await)
 }
 
-/// `POST /leave`: a node leaves by itself; it is down from now on.
-///
-/// # Errors
-/// 403 without a certificate.
+/// Marks the calling node as down.
 pub async fn leave(Held(held): Held<DispatcherRoutes>, Extension(peer): Extension<Peer>) -> Result<(), CallError> {
     held.dispatcher.node_left(node_of(caller(&peer)?)?).await;
     Ok(())
 }
 
-/// `POST /dispatch/leader-message`: what another manager hands to the leader about its agents.
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn take(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -58,15 +45,10 @@ pub async fn take(
     Ok(Msgpack(held.dispatcher.take(from, message).await))
 }
 
-/// `POST /dispatch/has-leader`: whether this manager knows a leader. One that knows none asks before it sends agents elsewhere.
 pub async fn is_led(Held(held): Held<DispatcherRoutes>, Msgpack(()): Msgpack<()>) -> Msgpack<bool> {
     Msgpack(held.dispatcher.is_led())
 }
 
-/// `POST /networks/find`: which network does somebody on the calling node mean?
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn find_network(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -76,10 +58,6 @@ pub async fn find_network(
     Ok(Msgpack(held.dispatcher.find_network(&request).await))
 }
 
-/// `POST /networks/attach`: a container of the calling node is to be on a network.
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn attach(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -96,10 +74,7 @@ pub async fn attach(
     Ok(Msgpack(held.dispatcher.attach(node, request).await))
 }
 
-/// `POST /networks/detach`: containers of the calling node are on networks no more.
-///
-/// # Errors
-/// 403 without a certificate, 503 when it is not noted yet.
+/// Responds with 503 if the change is not committed.
 pub async fn detach(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -109,10 +84,6 @@ pub async fn detach(
     noted.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
-/// `POST /dispatch/endpoints-removed`: answers when the nodes with sessions here know that something left the load balancing.
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn left(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -123,10 +94,6 @@ pub async fn left(
     Ok(Msgpack(()))
 }
 
-/// `POST /dispatch/diagnose`: what the nodes with sessions here hold of cluster networks.
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn diagnose(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
@@ -136,17 +103,13 @@ pub async fn diagnose(
     Ok(Msgpack(held.dispatcher.diagnose(asked).await))
 }
 
-/// `POST /dispatch/logs`: another manager wants nodes with sessions here to bring it logs.
-///
-/// # Errors
-/// 403 without a certificate.
 pub async fn call_for_logs(
     Held(held): Held<DispatcherRoutes>,
     Extension(peer): Extension<Peer>,
     Msgpack(LogSubscriptionRelay { nodes, subscription: call }): Msgpack<LogSubscriptionRelay>,
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
-    // Those without a session here are called by whoever has one.
+    // The sender also contacts the other managers, which hold the remaining sessions.
     let _ = held.dispatcher.call_for_logs(&nodes, &call);
     Ok(Msgpack(()))
 }

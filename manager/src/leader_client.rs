@@ -1,4 +1,5 @@
-//! How the rooms of this manager reach the leader: directly when it is this one, else over port 2377.
+//! Routes the requests of the API, the dispatcher and the log broker to the leader or to all managers. A request to this manager is a
+//! direct call. All others use port 2377.
 
 use crate::{
     api,
@@ -21,43 +22,36 @@ use swarm_protocol::{
 use swarm_rpc::RpcError;
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, ReadingId, RemoteManager, Timestamp};
 
-/// A manager that leads no more may answer for so long, to say that it does not; then it counts as gone.
+/// The time that a former leader has to respond to a forwarded request.
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
-/// A message to the leader takes no longer; the sender tries again.
+/// Callers retry after each of these timeouts.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// A manager that does not tell in this time whether it knows a leader is asked again.
 const IS_LED_TIMEOUT: Duration = Duration::from_secs(1);
-/// Another manager takes no longer to call its nodes for logs; they are called again.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connections to the leader, for every room.
 pub struct LeaderClient {
     store: Store,
     peers: Arc<Peers>,
     node_id: NodeId,
     membership: Membership,
-    /// Set once, right after the dispatcher was made over these links.
+    /// Set after construction, because the dispatcher is created with this client.
     dispatcher: OnceLock<Dispatcher>,
 }
 
 impl LeaderClient {
-    /// Links of this manager.
     #[must_use]
     pub fn new(store: Store, peers: Arc<Peers>, node_id: NodeId, membership: Membership) -> Self {
         Self { store, peers, node_id, membership, dispatcher: OnceLock::new() }
     }
 
-    /// Messages for the leader go here when this manager leads.
+    /// Sets the dispatcher that receives the requests to this manager.
     pub fn set_dispatcher(&self, dispatcher: Dispatcher) {
         if self.dispatcher.set(dispatcher).is_err() {
             tracing::error!("the dispatcher was set twice");
         }
     }
 
-    /// Takes a manager out of the group, wherever the leader is.
-    ///
-    /// # Errors
-    /// [`MembershipError`]
+    /// Removes a manager from the Raft membership through the leader.
     pub async fn leave_group(&self, node_id: NodeId) -> Result<(), MembershipError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
@@ -77,12 +71,11 @@ impl LeaderClient {
         }
     }
 
-    /// Ends some time after the manager has ceased to lead, as far as this one knows: one that fell silent is replaced long
-    /// before its connection breaks.
+    /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership. Raft replaces a hung leader long before its connection fails.
     async fn deposed(&self, leader: &RemoteManager) {
         let mut leadership = self.store.leadership();
         let still = |l: &Leadership| matches!(l, Leadership::Other(other) if other.node_id == leader.node_id);
-        // With consensus gone nobody leads either.
+        // An error means that Raft has stopped, so there is no leader either.
         let _ = leadership.wait_for(|l| !still(l)).await;
         tokio::time::sleep(DEPOSED_GRACE).await;
     }
@@ -106,7 +99,7 @@ impl LeaderClient {
         }
     }
 
-    /// See [`LeaderLink::nobody_leads`]. A leader has a majority behind it, so of any majority somebody would know it.
+    /// Returns whether a quorum of voters knows no leader. Any two quorums overlap, so one of these voters would know an existing leader.
     async fn has_no_leader(&self) -> bool {
         let voters: Vec<_> = self.store.peers().into_iter().filter(|p| p.voter).collect();
         let majority = voters.len() / 2 + 1;
@@ -124,7 +117,7 @@ impl LeaderClient {
         !known
     }
 
-    /// `None` without an answer.
+    /// Returns `None` if the manager does not respond.
     async fn ask_is_led(&self, addr: String) -> Option<bool> {
         let asked = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
         match tokio::time::timeout(IS_LED_TIMEOUT, asked).await {
@@ -159,7 +152,7 @@ impl LeaderLink for LeaderClient {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let asked = others.map(|other| async move {
             if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, left).await {
-                // Its agents are looking for another manager, and cannot be told anything meanwhile.
+                // The agents of that manager are reconnecting, and cannot receive the change anyway.
                 tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not ask what the nodes of another manager know");
             }
         });
@@ -251,7 +244,7 @@ mod tests {
     use std::{collections::BTreeMap, sync::Mutex};
     use swarm_raftlog::Keys;
 
-    /// What other managers say to the question whether they know a leader. Those that are not here do not answer.
+    /// Whether each manager knows a leader. Managers without an entry never respond.
     #[derive(Default)]
     struct Others(Mutex<BTreeMap<String, bool>>);
 
@@ -283,7 +276,7 @@ mod tests {
             let (node_id, addr) = (NodeId::from_random([n; 16]), format!("{n}:2377"));
             Peer { node_id, raft_id: u64::from(n), addr, voter: n < 6, leader: false, reachable: None }
         };
-        // The sixth does not vote yet.
+        // The sixth manager is a learner.
         log.set_peers((1..=6).map(manager).collect());
         let leader_client = LeaderClient::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
         let nobody_leads = async |answers: &[(u8, bool)]| {

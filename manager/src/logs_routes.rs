@@ -1,4 +1,4 @@
-//! The part of port 2377 that logs have.
+//! The handler on port 2377 to which nodes stream their logs.
 
 use crate::{
     logs::Logs,
@@ -15,10 +15,7 @@ use std::time::SystemTime;
 use swarm_pki::Peer;
 use swarm_protocol::LogQuery;
 
-/// `POST /logs?reading=ID`: a node that was called brings logs, frames both ways.
-///
-/// # Errors
-/// 403 without a certificate, 404 if nobody waits for it any more.
+/// Responds with 404 if the subscription has ended.
 pub async fn arrive(
     Held(logs): Held<Logs>,
     Extension(peer): Extension<Peer>,

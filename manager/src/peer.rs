@@ -205,7 +205,7 @@ mod tests {
     async fn a_manager_that_stands_still_takes_connections_and_one_that_is_gone_does_not() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let addr = listener.local_addr().expect("an address").to_string();
-        // Nobody accepts: a manager that stands still.
+        // The listener never calls `accept`, like a hung manager.
         assert!(accepts_connections(&addr).await);
         drop(listener);
         assert!(!accepts_connections(&addr).await, "refused by the host itself");

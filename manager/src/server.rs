@@ -1,5 +1,8 @@
-//! Port 2377: one port, mutual TLS, and one table that says who may call what. The certificate proves which node calls; the replicated
-//! state says what that node is now.
+//! The server of port 2377. One table lists the path, the permission and the handler of each route.
+//!
+//! Mutual TLS proves the caller's node (CN) and cluster (O). The role in the certificate (OU) may be months old, so the replicated state
+//! decides per request whether the node is a manager. `connections` limits connections per host, per node and in total. `request_limits`
+//! limits the bytes and the duration of requests for all callers except managers.
 
 mod connections;
 mod extract;
@@ -35,28 +38,21 @@ use tower::ServiceExt;
 /// The bodies of these routes are streams of frames. Their handlers limit the frames and the number of streams.
 const STREAM_PATHS: [&str; 2] = [paths::SESSION, paths::LOGS];
 
-/// What the routes need.
+/// The modules that serve the routes.
 #[derive(Clone)]
 pub struct Handlers {
-    /// Consensus.
     pub raft: RaftRoutes,
-    /// The certificate authority.
     pub ca: ca::Authority,
-    /// Sessions of agents.
     pub dispatcher: dispatcher_routes::DispatcherRoutes,
-    /// Readings of logs that nodes bring theirs for.
     pub logs: Logs,
     /// The Docker API, for requests that other managers forward.
     pub api: Router,
-    /// The replicated state.
     pub store: Store,
-    /// Own cluster: O of every certificate that may call.
+    /// The O that a caller's certificate must have.
     pub cluster_id: String,
-    /// Own node.
     pub node_id: NodeId,
 }
 
-/// One route: its path, who may call it, and what answers.
 struct Route {
     path: &'static str,
     allow: Allow,
@@ -96,14 +92,14 @@ fn table(handlers: &Handlers) -> Vec<Route> {
     ]
 }
 
-/// Path and right of every route, for the test that walks the authority table. `/forward` stands for all paths below it.
+/// Returns the path and permission of each route, for tests. The forward prefix stands for all paths below it.
 #[must_use]
 pub fn route_permissions(handlers: &Handlers) -> Vec<(&'static str, Allow)> {
     let routes = table(handlers).into_iter().map(|r| (r.path, r.allow));
     routes.chain([(paths::FORWARD_PREFIX, Allow::ManagerOnly)]).collect()
 }
 
-/// The whole port as one router. Requests must carry [`Peer`] and [`PeerAddr`] extensions.
+/// Requests must carry the [`Peer`] and [`PeerAddr`] extensions.
 pub fn router(handlers: &Handlers) -> Router {
     let admission =
         Arc::new(Admission { store: handlers.store.clone(), cluster_id: handlers.cluster_id.clone(), limits: RequestLimits::new() });
@@ -117,13 +113,13 @@ pub fn router(handlers: &Handlers) -> Router {
     for Route { path, allow, handler } in table(handlers) {
         router = router.route(path, handler.layer(admit(allow)));
     }
-    // A route of its own and not a nested router: the check must come before any answer, "not found" included.
+    // A nested router would respond with 404 before the permission check.
     let api = handlers.api.clone();
     let forwarded = any(move |request: Request| forwarded(api.clone(), request));
     router.route(&format!("{}/{{*path}}", paths::FORWARD_PREFIX), forwarded.layer(admit(Allow::ManagerOnly)))
 }
 
-/// Hands a request that another manager forwarded to the API, under the path its client used.
+/// Passes a forwarded request to the API under its original path.
 async fn forwarded(api: Router, mut request: Request) -> Response {
     let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
     match path.strip_prefix(paths::FORWARD_PREFIX).unwrap_or(path).parse() {
@@ -149,7 +145,7 @@ impl Admission {
         let check = |allow| permits(allow, &peer, &self.cluster_id, |identity| ca::role_in_state(&self.store, identity));
         // A manager may call every route.
         if check(Allow::ManagerOnly).is_ok() {
-            // Only Raft has to believe a certificate that is newer than the state: its messages bring the state.
+            // Only Raft must trust a certificate that is newer than the local state, because its messages deliver that state.
             if allow == Allow::ManagerOnly && !request.uri().path().starts_with(paths::RAFT_PREFIX) {
                 self.require_recorded_manager(node_of(caller(&peer)?)?).await?;
             }

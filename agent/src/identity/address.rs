@@ -1,32 +1,24 @@
-//! Which addresses a node listens on and tells to others. Pure: the interfaces are an argument.
+//! Selects the listen, advertise and data path addresses of a node by Docker's rules. The caller passes in the interfaces.
 
 use crate::membership::AddressError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Port of the cluster when none is given.
 pub const CLUSTER_PORT: u16 = 2377;
 
-/// A network interface of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
-    /// Its name.
     pub name: String,
-    /// Whether it is switched on.
     pub is_up: bool,
-    /// Whether it is the loopback.
     pub is_loopback: bool,
-    /// Kind of a made-up interface (`veth`, `bridge` …); `None` for hardware and the loopback.
+    /// The kind of a virtual interface (`veth`, `bridge` …); `None` for physical interfaces and the loopback.
     pub kind: Option<String>,
-    /// Its addresses, in the system's order.
+    /// In the kernel's order.
     pub addresses: Vec<IpAddr>,
 }
 
-/// An address with its port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
-    /// The address.
     pub host: IpAddr,
-    /// The port.
     pub port: u16,
 }
 
@@ -36,10 +28,7 @@ impl std::fmt::Display for HostPort {
     }
 }
 
-/// What is left of an address of a request after Docker's clean-up: missing parts are those of `0.0.0.0:2377`.
-///
-/// # Errors
-/// [`AddressError::Empty`] naming `field`.
+/// Normalizes an address as Docker does: a missing host or port comes from `0.0.0.0:2377`. The error names `field`.
 pub fn complete(field: &'static str, addr: &str) -> Result<String, AddressError> {
     if addr.is_empty() {
         return Err(AddressError::Empty { field });
@@ -53,10 +42,7 @@ pub fn complete(field: &'static str, addr: &str) -> Result<String, AddressError>
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// Where to listen: an interface's address, or an IP address.
-///
-/// # Errors
-/// [`AddressError`] when `addr` (completed) is neither.
+/// Resolves a normalized listen address. Its host is an interface name or an IP address.
 pub fn listen(addr: &str, interfaces: &[Interface]) -> Result<HostPort, AddressError> {
     let (host, port) = split(addr).ok_or_else(|| AddressError::ListenForm(addr.to_owned()))?;
     let port = port.parse().map_err(|_| AddressError::ListenForm(addr.to_owned()))?;
@@ -67,19 +53,14 @@ pub fn listen(addr: &str, interfaces: &[Interface]) -> Result<HostPort, AddressE
     Ok(HostPort { host, port })
 }
 
-/// Where to listen so that others reach what they were told. All addresses of IPv4 mean all addresses there are where an IPv6
-/// address is advertised, as with Docker, whose clients send `0.0.0.0` if nobody says anything.
+/// Widens `0.0.0.0` to `[::]` if the advertised address is IPv6, as Docker does. Docker's clients send `0.0.0.0` by default.
 #[must_use]
 pub fn listen_for(listen: &HostPort, advertised: IpAddr) -> HostPort {
     let is_deaf = listen.host == Ipv4Addr::UNSPECIFIED && advertised.is_ipv6();
     HostPort { host: if is_deaf { Ipv6Addr::UNSPECIFIED.into() } else { listen.host }, port: listen.port }
 }
 
-/// What to tell others: the given address, else the configured one, else the only one this host has. A missing port is
-/// that of listening.
-///
-/// # Errors
-/// [`AddressError`] when there is none, or no single one.
+/// Resolves the advertise address: `addr`, else `configured`, else the only address of this host. The port defaults to `listen_port`.
 pub fn advertise(addr: &str, configured: &str, listen_port: u16, interfaces: &[Interface]) -> Result<HostPort, AddressError> {
     if !addr.is_empty() {
         let (host, port) = match split(addr) {
@@ -98,10 +79,7 @@ pub fn advertise(addr: &str, configured: &str, listen_port: u16, interfaces: &[I
     Ok(HostPort { host, port: listen_port })
 }
 
-/// Where VXLAN traffic comes from; `None` leaves it to the advertised address.
-///
-/// # Errors
-/// [`AddressError`] when `addr` is neither an interface nor an IP address.
+/// Resolves the source address of VXLAN traffic. `None` stands for the advertise address.
 pub fn data_path(addr: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
     if addr.is_empty() {
         return Ok(None);
@@ -109,11 +87,8 @@ pub fn data_path(addr: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>,
     usable(addr, interfaces)?.ok_or(AddressError::DataPath).map(Some)
 }
 
-/// Whether a first manager can tell which of this host's addresses it is: the one it listens on, the advertised one if it
-/// is of this host, or the only one there is.
-///
-/// # Errors
-/// [`AddressError::MustListen`].
+/// Checks that the first manager can identify its local address: a specific listen address, a local advertise address, or the only address
+/// of the host.
 pub fn check_local(listen: &HostPort, advertise: &HostPort, interfaces: &[Interface]) -> Result<(), AddressError> {
     if !listen.host.is_unspecified() || is_local(advertise.host, interfaces) {
         return Ok(());
@@ -121,14 +96,12 @@ pub fn check_local(listen: &HostPort, advertise: &HostPort, interfaces: &[Interf
     of_system(interfaces).map(|_| ()).map_err(|_| AddressError::MustListen)
 }
 
-/// Whether one of the interfaces has this address.
 #[must_use]
 pub fn is_local(ip: IpAddr, interfaces: &[Interface]) -> bool {
     interfaces.iter().flat_map(|i| &i.addresses).any(|own| own.to_canonical() == ip.to_canonical())
 }
 
-/// `HOST:PORT` or `[IPV6]:PORT` without the brackets, also with an empty port; a lone host has none. `None` when there are
-/// several colons and no brackets.
+/// Splits `HOST[:PORT]` or `[IPV6][:PORT]`. A missing port is empty. Returns `None` for several colons without brackets.
 fn split(addr: &str) -> Option<(&str, &str)> {
     if let Some(rest) = addr.strip_prefix('[') {
         let (host, port) = rest.split_once(']')?;
@@ -145,7 +118,7 @@ fn split(addr: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// An address others could use: of the interface with this name, else the text itself.
+/// Resolves an interface name or an IP address. An unspecified address yields `None`.
 fn usable(host: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
     if let Some(ip) = of_interface(host, interfaces)? {
         return Ok(Some(ip));
@@ -153,7 +126,7 @@ fn usable(host: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, Addres
     Ok(host.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified()))
 }
 
-/// The address of the interface with this name: its only IPv4 address, else its only IPv6 address.
+/// Returns the only IPv4 address of the named interface, else its only IPv6 address.
 fn of_interface(name: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
     let Some(interface) = interfaces.iter().find(|i| i.name == name) else {
         return Ok(None);
@@ -175,8 +148,8 @@ fn of_interface(name: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, 
     v4.or(v6).map(Some).ok_or_else(|| AddressError::InterfaceEmpty(name.to_owned()))
 }
 
-/// The single address others can reach this host by. Hardware counts first; a host without any (a container, a network
-/// namespace) has its made-up interfaces looked at, those of Docker's own networks left out.
+/// Returns the only global unicast address of the physical interfaces. A host without one (a container, a network namespace) uses its
+/// virtual interfaces, except Docker's bridges.
 fn of_system(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     let up = || interfaces.iter().filter(|i| i.is_up);
     let has_hardware = up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
@@ -186,7 +159,6 @@ fn of_system(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     single(up().filter(|i| !i.is_loopback && !is_dockers(&i.name)))
 }
 
-/// `docker0`, `docker_gwbridge`, and `br-` with the start of a network's id.
 fn is_dockers(name: &str) -> bool {
     let is_network = |id: &str| id.len() == 12 && id.bytes().all(|b| b.is_ascii_hexdigit());
     name == "docker0" || name == "docker_gwbridge" || name.strip_prefix("br-").is_some_and(is_network)
@@ -207,7 +179,7 @@ fn single<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Result<IpAddr,
     found.map(|(_, ip)| ip).ok_or(AddressError::NotFound)
 }
 
-/// The only IPv4 address others can reach, else the only IPv6 address.
+/// Returns the only global unicast IPv4 address of the interface, else the only such IPv6 address.
 fn favourite(interface: &Interface) -> Result<Option<IpAddr>, AddressError> {
     let only = |is_wanted: fn(&IpAddr) -> bool| {
         let mut wanted = interface.addresses.iter().filter(|ip| is_global_unicast(**ip) && is_wanted(ip));

@@ -1,4 +1,4 @@
-//! Getting a first certificate with a join token.
+//! Obtains and saves the first certificate of a node that joins with a token.
 
 use super::{
     address::{HostPort, listen_for},
@@ -17,31 +17,25 @@ use swarm_protocol::{Generation, IssueRequest, IssueResponse};
 use swarm_rpc::RpcError;
 use swarm_types::Backoff;
 
-/// How often the root is asked for, and the pause between. Docker's numbers.
+/// The number of attempts to fetch the root certificate, and the delay between them, are Docker's.
 const ROOT_ATTEMPTS_MAX: u32 = 5;
 const ROOT_PAUSE: Duration = Duration::from_secs(2);
 
-/// Pauses between requests for a certificate while the cluster has no leader: the first, and the longest.
+/// Applies while the cluster cannot issue a certificate, for example without a leader.
 const ISSUE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 
-/// A checked first certificate, not saved yet.
+/// A verified first certificate that is not saved yet.
 #[derive(Debug)]
 pub struct Joined {
-    /// What the cluster said of the node.
     pub issued: IssueResponse,
-    /// Certificate and key.
     pub credentials: Credentials,
-    /// Roots to trust from now on.
     pub roots: RootBundle,
-    /// This host's address on the way to the manager.
+    /// The local address of the connection to the manager.
     pub local: SocketAddr,
 }
 
-/// Gets a certificate. Ends with success or a final refusal; while the cluster is reachable but cannot answer, it goes on.
-/// Nothing is saved; dropping the future leaves nothing here.
-///
-/// # Errors
-/// [`JoinError`].
+/// Obtains a certificate. Once the root is verified, temporary errors are retried without limit. Writes nothing, so the future may be
+/// dropped at any time.
 pub async fn bootstrap(plan: &JoinPlan) -> Result<Joined, JoinError> {
     let roots = trusted_roots(&plan.remote, &plan.token).await?;
     let unusable = |error: swarm_pki::KeyError| JoinError::State(error.to_string());
@@ -52,7 +46,7 @@ pub async fn bootstrap(plan: &JoinPlan) -> Result<Joined, JoinError> {
     check(issued, key, local, SystemTime::now())
 }
 
-/// The root bundle of the cluster the token is for.
+/// Fetches the root bundle and verifies it against the digest in the token.
 async fn trusted_roots(remote: &str, token: &JoinToken) -> Result<RootBundle, JoinError> {
     let mut attempt = 1;
     let pem = loop {
@@ -89,7 +83,6 @@ async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Resu
     }
 }
 
-/// Whether the same call may succeed later.
 fn is_passing(error: &RpcError) -> bool {
     match error {
         RpcError::Connect { .. } | RpcError::Broken { .. } | RpcError::Timeout { .. } => true,
@@ -107,14 +100,14 @@ fn final_error(error: RpcError) -> JoinError {
     }
 }
 
-/// Whether what came is a certificate for our key, of the node and cluster it is said to be, under roots we now trust.
+/// Verifies that the certificate matches our key, chains to the roots, and names the node, cluster and role of the response.
 fn check(issued: IssueResponse, key: NodeKey, local: SocketAddr, now: SystemTime) -> Result<Joined, JoinError> {
     let refused = |what: String| JoinError::NotManager(format!("the swarm issued a certificate that cannot be used: {what}"));
     let roots = RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
     let credentials = Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
     let identity = credentials.identity();
     roots.check_chain(credentials.chain(), now).map_err(|error| match error {
-        // It was issued a moment ago.
+        // The certificate is new, so a clock must be wrong.
         ChainError::Expired => JoinError::Clock(ClockFault::other_than_managers(now, identity.signed_at())),
         error => refused(error.to_string()),
     })?;
@@ -127,22 +120,16 @@ fn check(issued: IssueResponse, key: NodeKey, local: SocketAddr, now: SystemTime
     Ok(Joined { issued, credentials, roots, local })
 }
 
-/// A membership could not be saved.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
-    /// The record.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// The certificates.
     #[error(transparent)]
     Certificates(#[from] StoreError),
 }
 
-/// Saves a joined membership. After a crash at any point the host is a member or was never one: the record names the node
-/// first, then the certificate comes, which is what makes the node a member.
-///
-/// # Errors
-/// [`SaveError`]; the membership is to be wiped then.
+/// Saves the membership. The record names the node first; the certificate is the commit point. A crash therefore leaves a complete
+/// membership or none. After an error the caller must wipe the state.
 pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined: &Joined) -> Result<NodeRecord, SaveError> {
     let own = || HostPort { host: joined.local.ip(), port: plan.listen.port };
     let advertise = plan.advertise.clone().unwrap_or_else(own);
@@ -163,7 +150,7 @@ pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined
     Ok(record)
 }
 
-/// The record of a join that was just asked for.
+/// Returns the record of a join that has no certificate yet.
 #[must_use]
 pub fn started(plan: &JoinPlan) -> NodeRecord {
     NodeRecord {

@@ -1,6 +1,6 @@
-//! The network interfaces of this host, with what kind they are.
+//! Lists the network interfaces of this host with their link kind.
 //!
-//! The kind comes from netlink: `/sys` may belong to another network namespace than the process.
+//! The kind comes from netlink, because `/sys` may belong to another network namespace than the process.
 
 use super::address::Interface;
 use crate::membership::AddressError;
@@ -19,16 +19,13 @@ use std::{
     os::fd::AsRawFd as _,
 };
 
-/// Bytes of one answer at most; the kernel fills 32 KiB at once at most.
+/// The kernel sends at most 32 KiB per datagram.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// Seconds to wait for the kernel, which answers at once or not at all.
+/// The kernel responds immediately or never.
 const ANSWER_SECONDS_MAX: i64 = 5;
 
-/// The interfaces, ordered as the kernel lists them.
-///
-/// # Errors
-/// [`AddressError::System`] when the system does not tell.
+/// Returns the interfaces in the kernel's order.
 pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
     let system = |error: io::Error| AddressError::System(error.to_string());
     let kinds = kinds().map_err(system)?;
@@ -54,7 +51,7 @@ pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
     Ok(order.into_iter().filter_map(|name| found.remove(&name)).collect())
 }
 
-/// The kind of every made-up interface, by name.
+/// Returns the kind of each virtual interface, by name.
 fn kinds() -> io::Result<BTreeMap<String, String>> {
     let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
     let wait = TimeVal::new(ANSWER_SECONDS_MAX, 0);
@@ -70,11 +67,11 @@ fn kinds() -> io::Result<BTreeMap<String, String>> {
     }
 }
 
-/// Length of the header of a netlink message, and of what follows it in one about a link (`ifinfomsg`).
+/// The sizes of `nlmsghdr` and `ifinfomsg`.
 const HEADER: usize = 16;
 const LINK_HEADER: usize = 16;
 
-/// A request for all links: header, then an empty `ifinfomsg`.
+/// Builds an `RTM_GETLINK` dump request.
 fn list_links() -> [u8; HEADER + LINK_HEADER] {
     const REQUEST_AND_DUMP: u16 = (libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16;
     let mut message = [0; HEADER + LINK_HEADER];
@@ -84,7 +81,7 @@ fn list_links() -> [u8; HEADER + LINK_HEADER] {
     message
 }
 
-/// Takes the links out of a datagram; whether it was the last one.
+/// Adds the links of a datagram to `kinds`. Returns whether the dump is complete.
 fn read_links(mut datagram: &[u8], kinds: &mut BTreeMap<String, String>) -> io::Result<bool> {
     const DONE: u16 = libc::NLMSG_DONE as u16;
     const ERROR: u16 = libc::NLMSG_ERROR as u16;
@@ -107,7 +104,7 @@ fn read_links(mut datagram: &[u8], kinds: &mut BTreeMap<String, String>) -> io::
     Ok(false)
 }
 
-/// Type and content of the first message, and what follows it.
+/// Returns the type and payload of the first message, and the remaining bytes.
 fn next_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = u32::from_ne_bytes(*datagram.first_chunk::<4>()?) as usize;
     let kind = u16::from_ne_bytes(datagram.get(4..6)?.try_into().ok()?);
@@ -115,7 +112,7 @@ fn next_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     Some((kind, message, datagram.get(length.next_multiple_of(4)..).unwrap_or_default()))
 }
 
-/// Content of the first attribute of this type.
+/// Returns the payload of the first attribute of this type.
 fn attribute(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
     const TYPE_MASK: u16 = 0x3fff;
     loop {

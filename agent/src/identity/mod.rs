@@ -1,8 +1,8 @@
-//! Who this host is: its addresses, its certificate, and what it remembers of its swarm.
+//! The identity of this node: its addresses, its certificate and its membership record.
 //!
-//! What always holds: nothing is sent to a manager before the digest of the join token was compared with the root it
-//! presents; a host is a member exactly if the record says so and a whole certificate lies beside it, so that a crash at
-//! any moment leaves a member or a host without a swarm.
+//! Invariants:
+//! - A joining node sends its token only after the manager's root certificate has matched the digest in the token.
+//! - A host is a member only if it has both a record and a complete certificate. A crash leaves a complete membership or none.
 
 pub mod address;
 pub mod bootstrap;
@@ -14,7 +14,7 @@ pub mod request;
 
 use swarm_types::Role;
 
-/// The role of a certificate in the API's terms.
+/// Converts the role of a certificate to the role type of the API.
 #[must_use]
 pub fn role_of(role: swarm_pki::Role) -> Role {
     match role {

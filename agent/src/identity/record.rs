@@ -1,4 +1,4 @@
-//! What this host remembers of its membership: `node.json`, and what a restart makes of it.
+//! Stores this host's membership in `node.json`, and recovers it after a restart.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -10,80 +10,67 @@ use std::{
 use swarm_protocol::Generation;
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 
-/// The file's name.
 const FILE: &str = "node.json";
 
-/// How far the membership has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// The first manager is being made; nobody has been told that it exists.
+    /// `swarm init` has not responded to its client yet.
     Initializing,
-    /// A certificate is being asked for or saved.
+    /// The first certificate is being requested or saved.
     Joining,
-    /// The host is a member.
     Active,
-    /// The membership is being given up; there is no way back.
+    /// `swarm leave` has started and cannot be undone.
     Leaving,
 }
 
-/// What the host remembers. The certificate beside it tells the role.
+/// The content of `node.json`. The role is in the certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeRecord {
-    /// How far the membership has come.
     pub phase: Phase,
-    /// This node; unknown until a certificate was issued.
+    /// `None` until the certificate is issued, like `cluster_id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<NodeId>,
-    /// Its cluster; unknown until a certificate was issued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<ClusterId>,
-    /// `IP:PORT` the manager of this host listens on.
+    /// The `IP:PORT` on which the local manager listens.
     pub listen_addr: String,
-    /// `IP:PORT` told to others; unknown until a joining host has seen its own address.
+    /// `IP:PORT`. May be empty until a joining host has connected to a manager.
     #[serde(default)]
     pub advertise_addr: String,
-    /// Where VXLAN traffic comes from; empty is the advertised address.
+    /// The source address of VXLAN traffic. Empty stands for the advertise address.
     #[serde(default)]
     pub data_path_addr: String,
-    /// Managers known last.
     #[serde(default)]
     pub managers: Vec<RemoteManager>,
-    /// Where some of the other nodes would be managers, as told last.
+    /// See [`NodeConfig::fallback_addrs`](swarm_protocol::NodeConfig::fallback_addrs).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallback_addrs: Vec<String>,
-    /// The newest orders taken from a manager: generation of the cluster's state.
+    /// The generation of the newest node configuration.
     #[serde(default)]
     pub config_generation: Generation,
 }
 
-/// The record cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// The file system refused.
     #[error("could not {verb} {path}")]
     Io {
-        /// What was tried.
         verb: &'static str,
-        /// On which file.
         path: PathBuf,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
-    /// The file is damaged, which a crash cannot do: the operator has to look.
+    /// A crash cannot cause this, so the operator must investigate.
     #[error("{path} is damaged")]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: serde_json::Error,
     },
 }
 
-/// The file `node.json` in a state folder. Every write is one rename and is on the disk when the call returns.
+/// `node.json` in the state directory. Every write is atomic, and durable when it returns.
 #[derive(Debug, Clone)]
 pub struct RecordFile {
     dir: PathBuf,
@@ -91,16 +78,13 @@ pub struct RecordFile {
 }
 
 impl RecordFile {
-    /// The file in this folder, which must exist. Nothing is read yet.
+    /// `dir` must exist.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned(), path: dir.join(FILE) }
     }
 
-    /// The record; `None` if the host is in no swarm.
-    ///
-    /// # Errors
-    /// [`RecordError`].
+    /// Returns `None` if the host is not in a swarm.
     pub fn load(&self) -> Result<Option<NodeRecord>, RecordError> {
         let text = match fs::read(&self.path) {
             Ok(text) => text,
@@ -111,19 +95,11 @@ impl RecordFile {
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
 
-    /// Replaces the record.
-    ///
-    /// # Errors
-    /// [`RecordError::Io`]; the old record stays then.
     pub fn save(&self, record: &NodeRecord) -> Result<(), RecordError> {
         let text = serde_json::to_vec_pretty(record).expect("a record is plain JSON");
         self.place(&text).map_err(|source| self.failed("write", source))
     }
 
-    /// Removes the record.
-    ///
-    /// # Errors
-    /// [`RecordError::Io`].
     pub fn remove(&self) -> Result<(), RecordError> {
         let removed = match fs::remove_file(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -146,23 +122,21 @@ impl RecordFile {
     }
 }
 
-/// What a starting agent makes of what it finds.
+/// The membership that a starting agent recovers from disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// The host is in no swarm; whatever lies around is of an attempt that was not finished, and goes.
+    /// The host is not in a swarm. The agent deletes the files of an unfinished attempt.
     Nothing,
-    /// The host is a member.
     Member(NodeRecord),
-    /// The membership is to be given up to the end.
+    /// The agent must finish an interrupted leave.
     Leaving(NodeRecord),
-    /// The host was a member and its certificate is gone: only leaving helps.
+    /// The certificate of a member is missing. The node can only leave.
     Broken(NodeRecord),
 }
 
-/// Decides from the record and the node id of the whole certificate on disk, if there is one.
+/// Derives the membership from the record and from the node id of the stored certificate.
 ///
-/// An interrupted `init` was answered to nobody, so it is taken back. An interrupted `join` holds if its certificate was
-/// saved: the record names the node from before that moment on.
+/// An interrupted `init` is rolled back, because no client has seen it succeed. An interrupted `join` counts if its certificate was saved.
 #[must_use]
 pub fn settle(record: Option<NodeRecord>, certificate_of: Option<NodeId>) -> Found {
     let Some(mut record) = record else {
@@ -214,17 +188,17 @@ mod tests {
         };
         assert_eq!(settle(None, None), Found::Nothing);
         assert_eq!(settle(None, Some(id(1))), Found::Nothing);
-        // init: record, then the manager makes certificates, then active.
+        // Order of init: record, certificates, `Active`.
         assert_eq!(found(Phase::Initializing, Some(1), None), "nothing");
         assert_eq!(found(Phase::Initializing, Some(1), Some(1)), "nothing");
-        // join: record, then the answer into the record, then the certificate, then active.
+        // Order of join: record, node id, certificate, `Active`.
         assert_eq!(found(Phase::Joining, None, None), "nothing");
         assert_eq!(found(Phase::Joining, Some(1), None), "nothing");
         assert_eq!(found(Phase::Joining, Some(1), Some(1)), "member");
         assert_eq!(found(Phase::Joining, Some(1), Some(2)), "nothing");
         assert_eq!(found(Phase::Active, Some(1), Some(1)), "member");
         assert_eq!(found(Phase::Active, Some(1), None), "broken");
-        // leave: record, then everything goes, the record last.
+        // Order of leave: `Leaving`, all other files, the record.
         assert_eq!(found(Phase::Leaving, Some(1), Some(1)), "leaving");
         assert_eq!(found(Phase::Leaving, Some(1), None), "leaving");
     }

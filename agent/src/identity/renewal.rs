@@ -1,4 +1,7 @@
-//! Replacing the certificate in time, and when the cluster gives the node another role.
+//! Renews the node's certificate before it expires, and when the cluster changes the node's role or rotates the root.
+//!
+//! After a long shutdown of the cluster all certificates have expired, and TLS rejects them. The agent of a manager then renews over the
+//! private socket of the local manager.
 
 use super::{
     ca_calls::{self},
@@ -17,64 +20,56 @@ use swarm_rpc::RpcError;
 use swarm_types::{Backoff, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
 
-/// A change of role reaches managers one after the other; the first request waits so long for it to arrive.
+/// Delays a requested renewal, so that a role change can reach all managers first.
 const ROLE_SETTLE: Duration = Duration::from_millis(500);
-/// Pauses between attempts for another role: the first, and the longest.
+/// For requested renewals.
 const ROLE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// Pauses between attempts because the certificate ages: Docker's numbers.
+/// For renewals because of age. The values are Docker's.
 const AGE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
-/// How long this host's manager may take for a certificate; it has to be sure of the newest state.
+/// The local manager needs a linearizable read before it signs.
 const OWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Bytes of its answer at most: a chain and the root certificates.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Between two looks at the wall clock, which may be set while this loop waits.
+/// The wall clock may be set while the loop sleeps.
 const CLOCK_LOOK: Duration = Duration::from_secs(10);
-/// A wall clock that is off by more than this from where it should have got was set. Clocks that drift are corrected in smaller steps.
+/// A larger jump means that the clock was set. Drift is corrected in smaller steps.
 const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
-/// A wrong clock makes a node renew no more often than this.
+/// Limits the renewals that a wrong clock causes.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-/// Why the certificate should be replaced now.
+/// The desired properties of the certificate. A difference triggers a renewal; `None` accepts any value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wish {
-    /// The role the cluster wants; `None` as long as it has said nothing.
     pub role: Option<Role>,
-    /// The key the cluster wants the certificate signed with, as `CertIssuerPublicKey`; `None` as long as it has said nothing.
+    /// The public key of the issuer, as `CertIssuerPublicKey`.
     pub issuer: Option<String>,
-    /// Raised to ask for a renewal whatever the role is.
+    /// Each increment forces a renewal.
     pub forced: u64,
 }
 
-/// How the last attempt went.
+/// The outcome of the last attempt.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum RenewalState {
-    /// None was needed yet.
     #[default]
     Quiet,
-    /// The certificate was replaced.
     Renewed {
-        /// Its role.
         role: Role,
-        /// How many there have been, so that equal ones are told apart.
+        /// Counts renewals, so that watchers can distinguish them.
         count: u64,
-        /// What the new certificate shows of this host's clock.
+        /// Set if the new certificate contradicts this host's clock.
         clock_fault: Option<ClockFault>,
     },
-    /// It failed and will be repeated.
+    /// The attempt failed and will be retried.
     Failing {
-        /// What happened.
         error: String,
-        /// Whether the certificate has ended meanwhile.
         is_expired: bool,
-        /// What the failure shows of this host's clock. The certificate may well be valid then.
+        /// Set if this host's clock caused the error. The certificate may still be valid then.
         clock_fault: Option<ClockFault>,
     },
-    /// The cluster does not know the node any more.
+    /// The node was removed from the cluster.
     Removed(String),
 }
 
 impl RenewalState {
-    /// What the last attempt showed of this host's clock.
     #[must_use]
     pub fn clock_fault(&self) -> Option<ClockFault> {
         match self {
@@ -84,26 +79,20 @@ impl RenewalState {
     }
 }
 
-/// Keeps the certificate fresh.
+/// The renewal loop.
 #[derive(Debug)]
 pub struct Renewal {
-    /// Where the certificate is kept.
     pub certificates: CertStore,
-    /// What connections present.
     pub identity: Arc<LiveIdentity>,
-    /// The roots in use; replaced when a renewal brings others.
+    /// A renewal may replace the roots.
     pub roots: Arc<watch::Sender<RootBundle>>,
-    /// Who to ask.
     pub managers: watch::Receiver<Vec<RemoteManager>>,
-    /// The private socket of this host's manager, if it has one.
+    /// The socket exists only while a manager runs on this host.
     pub own_manager: PathBuf,
-    /// Why to ask.
     pub wish: watch::Receiver<Wish>,
-    /// How it goes.
     pub state: Arc<watch::Sender<RenewalState>>,
 }
 
-/// A renewal failed.
 #[derive(Debug, thiserror::Error)]
 enum RenewError {
     #[error("no manager is known")]
@@ -121,7 +110,6 @@ enum RenewError {
 }
 
 impl RenewError {
-    /// Whether the cluster says that the node is gone from it.
     fn is_removed(&self) -> bool {
         matches!(
             self,
@@ -139,7 +127,7 @@ impl RenewError {
     }
 }
 
-/// The wall clock at a moment, to notice when it is set.
+/// The wall clock and the monotonic clock at one moment.
 #[derive(Debug, Clone, Copy)]
 struct ClockReading {
     wall: SystemTime,
@@ -151,7 +139,7 @@ impl ClockReading {
         Self { wall: SystemTime::now(), at: Instant::now() }
     }
 
-    /// Whether the wall clock was set between this reading and a later one.
+    /// Returns whether the wall clock was set between the two readings.
     fn was_set_before(self, later: Self) -> bool {
         let expected = self.wall + later.at.duration_since(self.at);
         let difference = later.wall.duration_since(expected).unwrap_or_else(|error| error.duration());
@@ -159,15 +147,15 @@ impl ClockReading {
     }
 }
 
-/// When a certificate has to be replaced because of its age, by a host's clock. One that has not begun was issued by a clock that was
-/// ahead: it would be valid for too long, and is replaced at once.
+/// Returns when a stored certificate is due for renewal. One that is not valid yet is due immediately: its issuer's clock was ahead, so it
+/// would stay valid for too long.
 fn due_by_clock(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
     let due = if clock.wall < certificate.not_before { clock.wall } else { certificate.renew_at(fraction) };
     clock.at + due.duration_since(clock.wall).unwrap_or_default()
 }
 
-/// The same for a certificate that was issued at this moment. If the two clocks differ, either may be the wrong one: the certificate is
-/// replaced before it ends by both of them, but not at once.
+/// Returns when a certificate that was just issued is due for renewal. Either the issuer's clock or ours may be wrong, so the time precedes
+/// the expiry by both clocks. It is never immediate.
 fn due_when_new(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
     let by_issuer = certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default();
     let remaining = certificate.not_after.duration_since(clock.wall).unwrap_or_default();
@@ -178,7 +166,7 @@ impl Renewal {
     /// Runs until dropped.
     pub async fn run(mut self) {
         let mut count = 0;
-        // What was asked for before this loop came to run counts too.
+        // Starts at zero, so that renewals that were forced before the loop started count.
         let mut forced_done = 0;
         let mut failures = 0u32;
         let mut clock = ClockReading::now();
@@ -206,7 +194,7 @@ impl Renewal {
                 _ => pause_after(failures, if is_wished { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
             };
             if self.pause(wait, clock).await {
-                // Another wish, or another time: start its attempts afresh, but never without a pause.
+                // The request or the clock changed. Restart the back-off, but keep its first delay.
                 failures = failures.min(1);
                 continue;
             }
@@ -217,7 +205,7 @@ impl Renewal {
                     let current = self.identity.current();
                     age_due = due_when_new(current.identity(), ClockReading::now(), rand::random());
                     let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now());
-                    // The old role or root again: the change has not reached the manager that was asked.
+                    // An old role or root means that the change has not reached that manager yet.
                     failures = if self.is_as_wished(&wish) { 0 } else { failures + 1 };
                     tracing::info!(%role, "the certificate was renewed");
                     if let Some(fault) = clock_fault {
@@ -234,11 +222,11 @@ impl Renewal {
         }
     }
 
-    /// Waits. Another wish ends it early, and so does a wall clock that was set since this reading; whether one of them did is returned.
+    /// Sleeps for `wait`. Returns `true` early if the request changes, or if the wall clock was set since `clock`.
     async fn pause(&mut self, wait: Duration, clock: ClockReading) -> bool {
         let until = Instant::now() + wait;
         while Instant::now() < until {
-            // Both are cancel-safe. Without anyone left to wish, the time alone counts.
+            // Both are cancel-safe. A closed channel leaves only the timer.
             tokio::select! {
                 () = tokio::time::sleep_until(until.min(Instant::now() + CLOCK_LOOK)) => {}
                 Ok(()) = self.wish.changed() => return true,
@@ -250,7 +238,7 @@ impl Renewal {
         false
     }
 
-    /// No renewal is due any more, because the clock was set or the wish withdrawn.
+    /// A failure is obsolete when no renewal is due any more: the clock was set or the request was withdrawn.
     fn forget_failure(&self) {
         self.state.send_if_modified(|state| {
             let is_failing = matches!(state, RenewalState::Failing { .. });
@@ -261,7 +249,6 @@ impl Renewal {
         });
     }
 
-    /// What the last certificate showed was true of the clock before it was set.
     fn forget_clock_fault(&self) {
         self.state.send_if_modified(|state| match state {
             RenewalState::Renewed { clock_fault, .. } | RenewalState::Failing { clock_fault, .. } => clock_fault.take().is_some(),
@@ -273,7 +260,6 @@ impl Renewal {
         role_of(self.identity.current().identity().role)
     }
 
-    /// Whether the certificate has the role and the issuer that the cluster wants.
     fn is_as_wished(&self, wish: &Wish) -> bool {
         let is_issuer = |wanted: &String| {
             let info = self.roots.borrow().tls_info_of(self.identity.current().chain());
@@ -298,7 +284,7 @@ impl Renewal {
         self.identity.current().identity().not_after < SystemTime::now()
     }
 
-    /// Asks managers, in random order, until one answers.
+    /// Tries the managers in random order until one issues a usable certificate.
     async fn renew(&self) -> Result<Role, RenewError> {
         let key = NodeKey::generate()?;
         let csr = key.csr_pem()?;
@@ -315,11 +301,11 @@ impl Renewal {
             let manager = managers.swap_remove(rand::random_range(0..managers.len()));
             let roots = self.roots.borrow().clone();
             let renewed = ca_calls::renew(&manager.addr, Arc::clone(&self.identity), &roots, csr.clone()).await;
-            // A manager whose clock is wrong issues certificates that have ended already; another one may do better.
+            // A manager with a wrong clock may issue an expired certificate. The next manager may not.
             match renewed.map_err(RenewError::from).and_then(|renewed| self.take(&renewed, &key)) {
                 Ok(role) => return Ok(role),
                 Err(error) if error.is_removed() => return Err(error),
-                // A wrong clock explains why other managers cannot be reached, too.
+                // Keep a clock error, because it also explains the later errors.
                 Err(_) if last.clock_fault().is_some() => {}
                 Err(error) => last = error,
             }
@@ -327,7 +313,7 @@ impl Renewal {
         Err(last)
     }
 
-    /// Asks this host's manager, over its private socket: no connection of the network takes a certificate that has expired.
+    /// Uses the private socket, which needs no valid certificate.
     async fn renew_here(&self, csr: &str) -> Result<RenewResponse, RenewError> {
         let failed = |error: &(dyn std::error::Error + 'static)| RenewError::OwnManager(crate::chain(error));
         let (endpoint, body) = (Endpoint::Unix(self.own_manager.clone()), serde_json::json!(RenewRequest { csr: csr.to_owned() }));
@@ -339,7 +325,7 @@ impl Renewal {
         serde_json::from_slice(&answer.body).map_err(|error| failed(&error))
     }
 
-    /// Checks and saves a new certificate, then presents it.
+    /// Verifies and saves a new certificate, and uses it for new connections.
     fn take(&self, renewed: &RenewResponse, key: &NodeKey) -> Result<Role, RenewError> {
         let unusable = |what: String| RenewError::Unusable(what);
         let roots = RootBundle::from_pem(&renewed.root_ca).map_err(|e| unusable(e.to_string()))?;
@@ -359,7 +345,7 @@ impl Renewal {
     }
 }
 
-/// Doubling pauses, with up to half of each taken off by `fraction` (0 to 1) so that nodes do not ask together.
+/// Subtracts up to half of the delay as jitter. `fraction` is between 0 and 1.
 fn pause_after(failures: u32, backoff: &Backoff, fraction: f64) -> Duration {
     backoff.delay_after(failures).mul_f64(1.0 - fraction.clamp(0.0, 1.0) / 2.0)
 }

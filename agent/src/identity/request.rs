@@ -1,4 +1,4 @@
-//! Checks of `init` and `join`, before anything is touched.
+//! Validates `swarm init` and `swarm join` requests before the host is changed. The error texts are Docker's.
 
 use super::address::{self, HostPort, Interface};
 use crate::membership::{InitError, JoinError, UnsupportedFeature};
@@ -6,32 +6,25 @@ use std::net::IpAddr;
 use swarm_pki::JoinToken;
 use swarm_types::{Availability, InitRequest, JoinRequest};
 
-/// UDP port of VXLAN when none is asked for.
+/// The default UDP port of VXLAN.
 const DATA_PATH_PORT: u32 = 4789;
-/// Ports VXLAN may use.
 const DATA_PATH_PORTS: std::ops::RangeInclusive<u32> = 1024..=49151;
-/// Prefix length of subnets when none is asked for.
+/// The default prefix length of subnets.
 const SUBNET_SIZE: u32 = 24;
-/// Longest prefix of a subnet: eight addresses are the fewest a network can work with.
+/// A network needs at least eight addresses.
 const SUBNET_SIZE_MAX: u32 = 29;
-/// Shortest life of node certificates: an hour, in nanoseconds.
+/// One hour in nanoseconds.
 const NODE_CERT_EXPIRY_MIN: i64 = 3_600_000_000_000;
 
-/// A checked `init`: every address is an IP address with its port.
+/// A validated `init` request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InitPlan {
-    /// Where the manager listens.
     pub listen: HostPort,
-    /// What others are told.
     pub advertise: HostPort,
-    /// The request with addresses and defaults filled in, for the manager.
+    /// The request for the manager, with resolved addresses and defaults.
     pub request: InitRequest,
 }
 
-/// Checks an `init`.
-///
-/// # Errors
-/// [`InitError`] with Docker's texts.
 pub fn plan_init(mut request: InitRequest, default_advertise: &str, interfaces: &[Interface]) -> Result<InitPlan, InitError> {
     let listen = address::complete("ListenAddr", &request.listen_addr)?;
     check_spec(&mut request)?;
@@ -54,9 +47,9 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
     } else if spec.name != "default" {
         return Err(InitError::Spec("swarm spec must be named \"default\"".to_owned()));
     }
-    // Clients say it in either place.
+    // Clients may set either field.
     spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
-    // The cluster's root is that of the first one, and nothing is trusted that the operator did not name.
+    // The first external CA supplies the cluster's root, and only a root from the operator is trusted.
     if spec.ca_config.external_cas.iter().any(|ca| ca.ca_cert.trim().is_empty()) {
         return Err(InitError::Spec("an external CA of a new swarm has to be named with its root certificate (cacert=FILE)".to_owned()));
     }
@@ -73,10 +66,10 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
     Ok(())
 }
 
-/// Pools, subnet size and port of the data path, filled in.
+/// Validates the address pools, the subnet size and the data path port, and applies their defaults.
 fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
     let size = if request.subnet_size == 0 { SUBNET_SIZE } else { request.subnet_size };
-    // It counts for the default pool too.
+    // The size also applies to the default pool.
     if size > SUBNET_SIZE_MAX {
         return Err(InitError::Pool(format!("subnet size is out of range: {size}")));
     }
@@ -99,39 +92,28 @@ fn check_pools(request: &mut InitRequest) -> Result<(), InitError> {
     Ok(())
 }
 
-/// Prefix length of an IPv4 network in CIDR form.
 fn pool_prefix(pool: &str) -> Option<u32> {
     let (ip, prefix) = pool.split_once('/')?;
     let _: std::net::Ipv4Addr = ip.parse().ok()?;
     prefix.parse().ok().filter(|prefix| *prefix <= 32)
 }
 
-/// A checked `join`.
+/// A validated `join` request.
 #[derive(Debug, Clone)]
 pub struct JoinPlan {
-    /// Where a manager would listen.
     pub listen: HostPort,
-    /// What others are told; `None` until this host has seen its own address.
+    /// `None` stands for the local address of the connection to the manager.
     pub advertise: Option<HostPort>,
-    /// Where VXLAN traffic comes from.
     pub data_path: Option<IpAddr>,
-    /// The manager to ask, `HOST:PORT`.
+    /// `HOST:PORT` of the manager.
     pub remote: String,
-    /// Decides the role.
     pub token: JoinToken,
-    /// What the node is to take at first.
     pub availability: Availability,
 }
 
-/// Text for a token that is missing or that the cluster does not know.
 const TOKEN_NEEDED: &str = "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster";
 
-/// Checks a `join`.
-///
-/// An advertise address that is neither an interface nor an IP address is refused, where Docker quietly finds one itself.
-///
-/// # Errors
-/// [`JoinError`] with Docker's texts.
+/// Rejects an advertise address that is neither an interface nor an IP address. Docker silently selects another address in that case.
 pub fn plan_join(request: &JoinRequest, default_advertise: &str, interfaces: &[Interface]) -> Result<JoinPlan, JoinError> {
     let listen = address::complete("ListenAddr", &request.listen_addr)?;
     let mut remotes = Vec::new();

@@ -1,4 +1,7 @@
-//! Whom to try next, and after what pause. Pure: randomness is an argument.
+//! Decides in which order the agent tries the managers. The caller supplies the randomness.
+//!
+//! All known managers may have been replaced by former workers while the agent was offline. After a few failed rounds the agent therefore
+//! also tries the fallback addresses, which belong to other nodes.
 
 use std::time::Duration;
 use swarm_types::{Backoff, NodeId, RemoteManager};
@@ -7,18 +10,16 @@ use swarm_types::{Backoff, NodeId, RemoteManager};
 pub const RECONNECT_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(8)).with_increment(Duration::from_millis(100));
 
-/// After so many rounds in which no manager was found, other nodes are asked too.
 const ROUNDS_WITHOUT_STAND_INS: usize = 3;
 
-/// Which node to ask besides the managers, one in each round, so that the search for those that are
-/// known goes on almost as fast.
+/// Selects one fallback address per round, so that the search among the known managers is barely slower.
 #[derive(Debug, Default)]
 pub struct StandIns {
     rounds: usize,
 }
 
 impl StandIns {
-    /// Of `known`, the one to ask in the next round; `first` says with which to begin.
+    /// Returns the address for the next round. `first` is the index at which the rotation starts.
     pub fn next<'a>(&mut self, known: &'a [String], first: usize) -> Option<&'a str> {
         let asked = self.rounds.checked_sub(ROUNDS_WITHOUT_STAND_INS);
         self.rounds += 1;
@@ -26,24 +27,22 @@ impl StandIns {
         known.get(at).map(String::as_str)
     }
 
-    /// A manager was found.
     pub fn reset(&mut self) {
         self.rounds = 0;
     }
 }
 
-/// This host's manager, if it has one.
 #[derive(Debug, Clone, Copy)]
 pub struct Own<'a> {
-    /// This node.
     pub node_id: NodeId,
-    /// Where its manager can be reached, the best first.
+    /// In order of preference; empty on a worker.
     pub addrs: &'a [String],
 }
 
-/// The addresses to try, in order: this host's own manager, then the others in random order. The own one comes after them if
-/// the managers are known and it is none of them: it is on its way in, or was taken out and does not know yet. The one that was
-/// just left comes last. `random` gives a number below its argument.
+/// Returns the addresses for one round: the local manager, then the others in random order.
+///
+/// A local manager that is missing from a non-empty `managers` comes after the others: it is still joining, or it was removed. The manager
+/// of the `previous` session comes last. `random` returns a number below its argument.
 pub fn order(own: Own<'_>, managers: &[RemoteManager], left: Option<&str>, mut random: impl FnMut(usize) -> usize) -> Vec<String> {
     let is_one = managers.is_empty() || managers.iter().any(|m| m.node_id == own.node_id);
     let own = own.addrs;
@@ -66,7 +65,7 @@ pub fn order(own: Own<'_>, managers: &[RemoteManager], left: Option<&str>, mut r
 mod tests {
     use super::*;
 
-    /// Each on a node of its own, the first on node 0.
+    /// The manager at index `n` is on node `n`.
     fn managers(addrs: &[&str]) -> Vec<RemoteManager> {
         let manager = |(n, addr): (u8, &&str)| RemoteManager { node_id: node(n), addr: (*addr).to_owned() };
         (0..).zip(addrs).map(manager).collect()

@@ -1,4 +1,4 @@
-//! How a session reaches a manager: a stream of frames there, and one back.
+//! Opens the bidirectional frame stream of a session.
 
 use super::machine::End;
 use bytes::Bytes;
@@ -17,30 +17,24 @@ use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Pieces on their way out at most.
+/// In frames.
 const SEND_QUEUE: usize = 16;
 
-/// Opens the stream of a session. Where the room ends: HTTP/2 over TLS in the daemon, a made-up network in the simulation.
+/// The transport of sessions: TLS in the daemon, a virtual network in the simulation.
 pub trait Dial: Send + Sync + 'static {
-    /// Posts to the manager's `/session`, `first` being the first piece of the body. Without a bound in time: the caller has one.
-    ///
-    /// The error is what the failure means for the session.
+    /// Opens a stream whose request body starts with `first`. The caller sets the timeout.
     fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<Opened, End>>;
 }
 
-/// An open stream. Dropping `outgoing` ends this side of it.
+/// Dropping `outgoing` closes the agent's half of the stream.
 pub struct Opened {
-    /// What the manager is told.
     pub outgoing: mpsc::Sender<Bytes>,
-    /// What it says; an error is the reason why nothing more comes.
+    /// An error ends the stream.
     pub incoming: BoxStream<'static, Result<Bytes, String>>,
 }
 
-/// The way over port 2377.
 pub struct TlsDialer {
-    /// What connections present.
     pub identity: Arc<LiveIdentity>,
-    /// What connections trust.
     pub roots: watch::Receiver<RootBundle>,
 }
 
@@ -60,7 +54,7 @@ impl Dial for TlsDialer {
             let sent = connection.send(Method::POST, paths::SESSION, headers::MSGPACK, StreamBody::new(frames));
             let response = sent.await.map_err(failed)?;
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
-                // The connection is open for as long as the stream is.
+                // Keeps the connection open as long as the stream exists.
                 let _open = &connection;
                 ready(frame.map_err(|error| error.to_string()).map(|frame| frame.into_data().ok()).transpose())
             });
@@ -69,7 +63,6 @@ impl Dial for TlsDialer {
     }
 }
 
-/// What a failed call means for the session.
 fn end_of(error: &RpcError, addr: &str) -> End {
     match error {
         RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. } => End::Removed,

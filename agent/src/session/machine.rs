@@ -1,4 +1,4 @@
-//! One session as a machine: what happens goes in, what is to be done comes out.
+//! The state machine of one session: it turns events into effects, without I/O or a clock.
 
 use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
@@ -10,84 +10,69 @@ use swarm_types::{
     limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, cut_status_text},
 };
 
-/// A heartbeat period outside these bounds is a mistake of the manager's.
+/// The agent clamps the manager's heartbeat period to this range.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
-/// Bytes of statuses in one message at most: well below what managers take.
+/// Per message. Well below the size that managers accept.
 const REPORTS_BYTES_MAX: usize = NODE_MESSAGE_BYTES_MAX / 2;
 
-/// What happens.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// A manager's message.
     Received(FromManager),
-    /// There may be new statuses.
     ReportsChanged,
-    /// Statuses no manager has taken, in answer to [`Effect::CollectReports`].
+    /// The result of [`Effect::CollectReports`].
     Reports(Vec<StatusReport>),
-    /// The heartbeat period is over.
     BeatDue,
-    /// The host changed.
+    /// The host's description may have changed.
     Description(Box<NodeDescription>),
-    /// What the host cannot have changed.
+    /// The host's problems changed.
     Problems(Vec<String>),
-    /// Names and load balancing are in place up to this generation.
+    /// DNS and load balancing are programmed up to this generation.
     InPlace(Generation),
-    /// How [`Effect::Assign`] went.
+    /// The result of [`Effect::Assign`].
     Assigned(Result<(), String>),
-    /// The agent ends the session, for this reason.
+    /// The agent closes the session for this reason.
     Stop(String),
 }
 
-/// What is to be done, in order.
+/// The session loop performs effects in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Say this.
     Send(FromAgent),
-    /// The session is accepted: every status is to be reported again, and a beat sent this often.
+    /// The manager accepted the session, with this heartbeat period. All statuses must be reported again.
     Accepted(Duration),
-    /// The manager's clock says this.
     ManagerClock(Timestamp),
-    /// The heartbeat period is this from now on.
     Period(Duration),
-    /// Give this to the worker.
+    /// Passes an assignment to the worker.
     Assign(Box<Assignment>),
-    /// Ask the worker for statuses that no manager has taken.
+    /// Fetches the unacknowledged statuses from the worker.
     CollectReports,
-    /// The managers have these statuses.
     Taken(Vec<StatusReport>),
-    /// What the node is to the cluster.
     Orders(NodeConfig),
-    /// A manager wants to read logs.
     ReadLogs(LogSubscription),
-    /// Tell the manager what the host holds of this network, or of all, when it is known.
+    /// Diagnoses one network or all of them, and sends the result.
     Diagnose {
-        /// The number of the question.
         request_id: u64,
-        /// The network.
         network: Option<NetworkId>,
     },
-    /// The session is over.
     End(End),
 }
 
-/// Why a session is over, and with that what to do next.
+/// The reason why a session ended. It decides the delay before the next attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
-    /// Try another manager.
     Elsewhere(String),
-    /// Nobody was there. Trying again soon costs no manager anything.
+    /// The connection failed, so an early retry puts no load on a manager.
     Unreached(String),
-    /// Come back at once, to any manager.
+    /// The agent needs a new session with any manager.
     Again(String),
-    /// The cluster does not know the node any more.
+    /// The node was removed from the cluster.
     Removed,
-    /// No session until one side is replaced.
+    /// Retrying fails until the operator intervenes.
     Refused(String),
-    /// The host's clock is wrong, so that the manager's certificate seems to have ended. Another manager's may not.
+    /// The manager's certificate has expired according to this host's clock. Another manager's may not have.
     Clock(ClockFault),
-    /// The agent wanted it.
     Stopped,
 }
 
@@ -98,25 +83,20 @@ enum Phase {
     Over,
 }
 
-/// One session.
 #[derive(Debug)]
 pub struct Machine {
     phase: Phase,
-    /// The newest orders taken.
     orders: Generation,
-    /// Statuses that were sent and are not acknowledged. One batch at a time: what changes meanwhile goes together.
+    /// The unacknowledged batch and its sequence number. Only one is in flight, so later changes are merged.
     batch: Option<(u64, Vec<StatusReport>)>,
     next_seq: u64,
-    /// Whether statuses changed since they were collected last.
     has_news: bool,
-    /// What the manager was told of the host.
+    /// The description that was sent last.
     description: NodeDescription,
 }
 
 impl Machine {
-    /// A new session, and its first message. `held` is the newest generation of the worker, `orders` that of the newest
-    /// node orders, `data_path_addr` where the host takes packets of cluster networks, `tunnel` its end of the sealed way,
-    /// `has_logs` whether its logs can be read.
+    /// Returns a new session and the effect that sends its [`Hello`].
     #[must_use]
     pub fn start(
         node_id: NodeId,
@@ -140,13 +120,11 @@ impl Machine {
         (machine, Effect::Send(FromAgent::Hello(Box::new(hello))))
     }
 
-    /// Whether the manager has accepted the session and it is not over.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }
 
-    /// Takes one event.
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         match (&self.phase, event) {
             (Phase::Over, _) => vec![],
@@ -165,7 +143,7 @@ impl Machine {
             (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(first_problems(problems)))],
             (Phase::Open, Event::InPlace(generation)) => vec![Effect::Send(FromAgent::Applied { generation })],
             (Phase::Open, Event::Assigned(Ok(()))) => vec![],
-            // The next session's Hello names what is held, and the manager starts from a complete set.
+            // The next session starts with a complete assignment.
             (Phase::Open, Event::Assigned(Err(error))) => self.end(End::Again(error)),
         }
     }
@@ -178,7 +156,7 @@ impl Machine {
                 accepted.into_iter().chain(clock.map(Effect::ManagerClock)).collect()
             }
             Event::Received(_) => self.end(End::Elsewhere("the manager spoke before it accepted the session".to_owned())),
-            // The Hello has what was known; what changed since is sent once the session is open.
+            // Changes since the Hello are sent after the session is open.
             Event::Description(_)
             | Event::Problems(_)
             | Event::ReportsChanged
@@ -215,7 +193,7 @@ impl Machine {
         vec![Effect::CollectReports]
     }
 
-    /// Sends the first statuses. What does not fit into one message is collected again when these are taken.
+    /// Sends as many statuses as fit into one message. The rest is collected again after the acknowledgement.
     fn report(&mut self, mut reports: Vec<StatusReport>) -> Vec<Effect> {
         if reports.is_empty() {
             return vec![];
@@ -256,18 +234,18 @@ impl Machine {
     }
 }
 
-/// How many of the first statuses fit into one message; at least one.
+/// Returns how many leading statuses fit into one message, but at least one.
 fn count_fitting(reports: &[StatusReport]) -> usize {
     let mut bytes = 0;
     let fits = |report: &&StatusReport| {
-        // One that cannot be encoded goes alone, and its sending tells why.
+        // A status that cannot be encoded is sent alone, which reports the error.
         bytes += encode(report).map_or(REPORTS_BYTES_MAX, |frame| frame.len());
         bytes <= REPORTS_BYTES_MAX
     };
     reports.iter().take_while(fits).count().max(1)
 }
 
-/// The problems that the message in the node's status has room for.
+/// Keeps the problems that fit into the node's status message.
 fn first_problems(mut problems: Vec<String>) -> Vec<String> {
     let mut bytes = 0;
     problems.retain_mut(|problem| {

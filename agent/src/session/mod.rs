@@ -1,10 +1,11 @@
-//! The agent's side of a session with a manager.
+//! The agent's side of the session with a manager.
 //!
-//! [`machine`] decides what is said and done (no I/O, no clock); [`run`] connects, moves frames and performs what the
-//! machine decided; [`choice`] says whom to try next and when; [`dial`] is the way there.
+//! [`machine`] makes the decisions, `run` performs them, [`manager_selection`] picks the next manager, and `dial` connects to it.
 //!
-//! What always holds: every status is repeated until a manager has taken it; orders older than what the node holds are
-//! refused; losing every manager changes nothing on this host.
+//! Invariants:
+//! - The agent resends each task status until a manager acknowledges it.
+//! - The agent rejects assignments and node configurations that are older than the generation it has.
+//! - Losing all managers changes nothing on this host.
 
 pub mod choice;
 mod dial;

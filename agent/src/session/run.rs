@@ -1,4 +1,4 @@
-//! The loop around the machine: connects, moves frames, performs effects, and tries the next manager.
+//! The session loop: connects to a manager, feeds events to the state machine, performs its effects, and reconnects.
 
 use super::{
     choice::{self, RECONNECT_BACKOFF, StandIns},
@@ -22,83 +22,74 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// From the first packet to the manager's Welcome; then the next manager is tried.
+/// From the start of the dial to the manager's Welcome.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// A manager that does not read for this time loses the session.
+/// The session ends if the manager does not read for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the manager may take to end its side after our Goodbye.
+/// The time for the manager to close its half of the stream after the Goodbye.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pauses after a refusal that only a person can lift.
+/// These delays are long because only the operator can fix the cause.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 const REMOVED_PAUSE: Duration = Duration::from_secs(300);
-/// A host that was cut off is to hear soon after it is back what it missed: until then it sends packets to tasks that are gone.
-/// So it pauses no longer than this after it found nobody, nor after its own manager, which was cut off with it, refused it.
+/// Caps the delay when the host may be partitioned: a manager is unreachable, or the local manager redirects the agent. After a partition
+/// the host sends packets to removed tasks until it has a session again.
 const CUT_OFF_PAUSE_MAX: Duration = Duration::from_millis(300);
-/// A clock that differs by more from that of the managers is wrong. Nothing that this host does by its clock needs more than this.
+/// A larger difference from the manager's clock is reported. The agent needs no better accuracy.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
-/// A beat is sent up to this part of the period early, so that nodes do not beat together.
+/// A heartbeat is early by up to this fraction of the period, so that nodes do not synchronize.
 const BEAT_EARLY: f64 = 0.1;
 
-/// How the search for a session goes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionState {
-    /// The manager of the open session.
+    /// The manager's address while a session is open.
     pub manager: Option<String>,
     /// Whether a manager has accepted a session since the agent started.
     pub was_welcome: bool,
-    /// Why the last session ended, or could not be opened; empty while one is open.
+    /// The reason why the last session ended or could not be opened; empty while one is open.
     pub error: String,
-    /// Whether the cluster says that the node was removed.
     pub is_removed: bool,
-    /// What a manager's certificate showed of this host's clock since the last session.
+    /// Set if a manager's clock or certificate contradicts this host's clock.
     pub clock_fault: Option<ClockFault>,
 }
 
-/// What this host holds of cluster networks, beside what it should hold.
+/// Compares the observed state of this host's cluster networks with the desired state.
 pub trait NetworkInspector: Send + Sync + 'static {
-    /// Of this network, or of all.
+    /// `None` selects all networks.
     fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis>;
-    /// What the host cannot have, as soon as that is something else than `told`. Cancel-safe.
+    /// Waits until the host's problems differ from `reported`, and returns them. Cancel-safe.
     fn next_problems<'a>(&'a self, told: &'a [String]) -> BoxFuture<'a, Vec<String>>;
 }
 
-/// Keeps a session with one of the managers.
+/// Maintains a session with one of the managers.
 pub struct Session<T> {
-    /// This node.
     pub node_id: NodeId,
-    /// Where the host takes packets of cluster networks; `None` leaves it to the managers.
+    /// `None` lets the manager use the source address of the session.
     pub data_path_addr: Option<IpAddr>,
-    /// The host's end of the tunnels of encrypted networks.
     pub tunnel: Option<TunnelEnd>,
-    /// Up to which generation names and load balancing are in place; `None` on hosts that carry no networks.
+    /// The generation up to which DNS and load balancing are programmed; `None` without a data plane.
     pub in_place: Option<watch::Receiver<Generation>>,
-    /// Who knows what the host holds of cluster networks; `None` on hosts that carry none.
+    /// `None` without a data plane.
     pub holdings: Option<Arc<dyn NetworkInspector>>,
-    /// This host's tasks.
     pub tasks: T,
-    /// Where managers are heard that want to read logs; `None` on hosts whose logs cannot be read.
+    /// `None` if this host serves no logs.
     pub log_calls: Option<mpsc::Sender<LogSubscription>>,
-    /// The way to managers.
     pub dial: Arc<dyn Dial>,
-    /// Every manager known.
     pub managers: watch::Receiver<Vec<RemoteManager>>,
-    /// Where some of the other nodes would be managers, as known from before: asked when no manager is found for long.
+    /// Used until the first [`NodeConfig`] arrives.
     pub stand_ins_known: Vec<String>,
-    /// Addresses of this host's own manager, the best first; tried before the others, if it is one of those known.
+    /// In order of preference.
     pub own: watch::Receiver<Vec<String>>,
-    /// What this host is; no session begins before it is known.
+    /// `None` while the engine is unavailable. The agent has no session then.
     pub description: watch::Receiver<Option<NodeDescription>>,
-    /// The newest orders about this node.
     pub orders: Arc<watch::Sender<Option<NodeConfig>>>,
-    /// Generation of the orders known from before.
+    /// Used until the first [`NodeConfig`] arrives.
     pub orders_known: Generation,
-    /// How it goes.
     pub state: Arc<watch::Sender<SessionState>>,
-    /// Ends the session in order.
+    /// Closes the session with a Goodbye.
     pub stop: CancellationToken,
 }
 
-/// What the clock of the session's manager said when the session began.
+/// The manager's clock at the start of the session.
 struct ManagerClock {
     time: SystemTime,
     at: Instant,
@@ -110,7 +101,7 @@ impl ManagerClock {
         Self { time: SystemTime::UNIX_EPOCH + since_epoch, at: Instant::now() }
     }
 
-    /// What is wrong with this host's clock, which says `now` at the moment `at`.
+    /// `now` is this host's wall clock at the instant `at`.
     fn fault_of(&self, now: SystemTime, at: Instant) -> Option<ClockFault> {
         let manager = self.time + at.duration_since(self.at);
         let difference = now.duration_since(manager).unwrap_or_else(|error| error.duration());
@@ -118,7 +109,6 @@ impl ManagerClock {
     }
 }
 
-/// An open stream to a manager.
 struct Stream {
     opened: Opened,
     decoder: FrameDecoder,
@@ -158,7 +148,7 @@ impl<T: Tasks> Session<T> {
             };
             let pause = match &ended {
                 End::Stopped => return,
-                // The next manager is asked at once: this attempt is not to keep it waiting longer than it takes itself.
+                // A failed fallback must not delay the next known manager.
                 End::Elsewhere(_) | End::Unreached(_) if is_stand_in => Duration::ZERO,
                 End::Elsewhere(_) if is_own => backoff.next_jittered_delay(rand::random()).min(CUT_OFF_PAUSE_MAX),
                 End::Unreached(_) => backoff.next_jittered_delay(rand::random()).min(CUT_OFF_PAUSE_MAX),
@@ -171,7 +161,7 @@ impl<T: Tasks> Session<T> {
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = sleep(pause) => {}
-                // News of managers are worth an attempt at once, unless the cluster has refused the node.
+                // A new list of managers ends the delay, unless the cluster has rejected the node.
                 Ok(()) = self.managers.changed(), if matches!(ended, End::Elsewhere(_) | End::Unreached(_) | End::Clock(_)) => candidates.clear(),
             }
         }
@@ -208,9 +198,9 @@ impl<T: Tasks> Session<T> {
         });
     }
 
-    /// One session with one manager; why it ended, and whether it had been accepted.
+    /// Runs one session. Returns why it ended, and whether the manager had accepted it.
     async fn run_once(&mut self, addr: &str) -> (End, bool) {
-        // Cancel-safe both; nothing was said yet.
+        // Both are cancel-safe.
         let description = tokio::select! {
             () = self.stop.cancelled() => return (End::Stopped, false),
             description = self.description.wait_for(Option::is_some) => match description {
@@ -322,7 +312,7 @@ impl<T: Tasks> Session<T> {
         }
     }
 
-    /// Whether this host's clock has become wrong or right since this was asked last, by the clock of the session's manager.
+    /// Compares this host's clock with the manager's. Returns whether it has become wrong or correct since the last call.
     fn clock_fault_changed(&self, manager: Option<&ManagerClock>) -> bool {
         let Some(manager) = manager else { return false };
         let fault = manager.fault_of(SystemTime::now(), Instant::now());
@@ -335,13 +325,12 @@ impl<T: Tasks> Session<T> {
         })
     }
 
-    /// These problems, and that of the clock.
     fn with_clock_fault(&self, problems: &[String]) -> Vec<String> {
         problems.iter().cloned().chain(self.state.borrow().clock_fault.map(|fault| fault.to_string())).collect()
     }
 
     async fn accepted(&mut self, addr: &str) {
-        // The manager is to hear what is in place already.
+        // Reports the current generation to the new manager.
         if let Some(in_place) = &mut self.in_place {
             in_place.mark_changed();
         }
@@ -356,7 +345,7 @@ impl<T: Tasks> Session<T> {
         });
     }
 
-    /// Performs an effect that is not about the session itself; what follows from it.
+    /// Performs an effect that does not change the timers of the session. Returns the resulting event.
     async fn perform(&self, effect: Effect, outgoing: &mpsc::Sender<Bytes>) -> Result<Option<Event>, End> {
         match effect {
             Effect::Send(message) => send(outgoing, &message).await.map(|()| None),
@@ -371,7 +360,7 @@ impl<T: Tasks> Session<T> {
                 Ok(None)
             }
             Effect::ReadLogs(call) => {
-                // With many waiting this one is dropped: the manager calls again.
+                // A full queue drops the subscription. The manager resends it.
                 if let Some(Err(error)) = self.log_calls.as_ref().map(|calls| calls.try_send(call)) {
                     tracing::debug!(%error, "a call for logs was not taken");
                 }
@@ -379,11 +368,11 @@ impl<T: Tasks> Session<T> {
             }
             Effect::Diagnose { request_id, network } => {
                 if let Some(holdings) = self.holdings.clone() {
-                    // It takes its time, and the session goes on.
+                    // A diagnosis is slow and must not block the session.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
                         let answer = diagnosis(request_id, holdings.diagnose(network).await);
-                        // Of a session that is over nobody waits for it.
+                        // The response is not needed after the session has ended.
                         drop(send(&outgoing, &answer).await);
                     });
                 }
@@ -394,7 +383,7 @@ impl<T: Tasks> Session<T> {
     }
 }
 
-/// What the host cannot have, when that is something else than was told. Cancel-safe.
+/// Cancel-safe.
 async fn next_problems(holdings: Option<&dyn NetworkInspector>, told: &[String]) -> Vec<String> {
     match holdings {
         Some(holdings) => holdings.next_problems(told).await,
@@ -402,7 +391,7 @@ async fn next_problems(holdings: Option<&dyn NetworkInspector>, told: &[String])
     }
 }
 
-/// The next generation that is in place. Cancel-safe.
+/// Cancel-safe.
 async fn next_in_place(in_place: &mut Option<watch::Receiver<Generation>>) -> Generation {
     if let Some(seen) = in_place
         && seen.changed().await.is_ok()
@@ -412,7 +401,7 @@ async fn next_in_place(in_place: &mut Option<watch::Receiver<Generation>>) -> Ge
     std::future::pending().await
 }
 
-/// The answer to a question about networks. One that managers would not take is left out: it would end the session.
+/// Replaces an oversized diagnosis with an error, because the manager would close the session.
 fn diagnosis(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
     let answer = FromAgent::Diagnosis { request_id, diagnosis: Box::new(diagnosis) };
     if encode(&answer).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
@@ -435,7 +424,7 @@ async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(),
     }
 }
 
-/// The next message. Cancel-safe: bytes that came are kept in the decoder.
+/// Cancel-safe: a partial frame stays in the decoder.
 async fn receive(stream: &mut Stream) -> Result<FromManager, String> {
     loop {
         if let Some(message) = stream.decoder.next_value().map_err(|error| error.to_string())? {
@@ -446,7 +435,7 @@ async fn receive(stream: &mut Stream) -> Result<FromManager, String> {
     }
 }
 
-/// Ends our side and waits shortly until the manager has read so far and ended its own.
+/// Closes the agent's half of the stream, and waits briefly for the manager to close its half.
 async fn say_goodbye(stream: &mut Stream) {
     let (closed, _) = mpsc::channel(1);
     stream.opened.outgoing = closed;

@@ -1,23 +1,22 @@
-//! What a session needs of the worker.
+//! The interface between the session and the worker. Tests substitute the worker.
 
 use crate::worker::WorkerHandle;
 use std::future::Future;
 use swarm_protocol::{Assignment, Generation, StatusReport};
 use tokio::sync::watch;
 
-/// The tasks of this host.
 pub trait Tasks: Send + Sync + 'static {
-    /// The newest generation taken.
+    /// Returns the generation of the newest accepted assignment.
     fn generation(&self) -> Generation;
-    /// Takes an assignment for good, or says why not: the manager then has to send a complete set.
+    /// Applies an assignment. After an error the manager must send a complete one.
     fn assign(&self, assign: Assignment) -> impl Future<Output = Result<(), String>> + Send;
-    /// Changes whenever there may be something new to report.
+    /// The value changes whenever there may be new statuses.
     fn reports_changed(&self) -> watch::Receiver<u64>;
-    /// Newest status of each task whose status the managers have not taken yet.
+    /// Returns the newest status of each task, unless a manager has acknowledged it.
     fn unreported(&self) -> impl Future<Output = Vec<StatusReport>> + Send;
-    /// The managers took these.
+    /// Marks these statuses as acknowledged.
     fn taken(&self, reports: &[StatusReport]) -> impl Future<Output = ()> + Send;
-    /// Every status is to be reported again.
+    /// Marks all statuses as unacknowledged.
     fn report_all_again(&self) -> impl Future<Output = ()> + Send;
 }
 

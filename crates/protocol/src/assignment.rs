@@ -1,85 +1,53 @@
-//! The agent's side of assignments: a set of tasks and templates that only moves forward in generations.
+//! Applies assignments to the agent's view of its tasks and networks.
 
 use crate::{AssignedTask, Assignment, ChangedNetworks, Generation, NetworkView, SharedSpec};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{NetworkId, SpecId, TaskId};
 
-/// An assignment that cannot be taken. The agent closes the session and asks for a complete set.
+/// After any of these errors the agent opens a new session, which starts with a complete assignment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AssignmentError {
-    /// A change on top of a generation that the agent does not hold.
     #[error("assignment applies on generation {from:?}, this node holds {held:?}")]
-    Gap {
-        /// What the change applies on.
-        from: Generation,
-        /// What the agent holds.
-        held: Generation,
-    },
-    /// A complete set older than what the agent holds.
+    Gap { from: Generation, held: Generation },
     #[error("complete assignment of generation {offered:?} is older than {held:?}")]
-    Old {
-        /// The set's generation.
-        offered: Generation,
-        /// What the agent holds.
-        held: Generation,
-    },
-    /// A task names a template that was never sent.
+    Old { offered: Generation, held: Generation },
     #[error("task {task} names the unknown template {spec}")]
-    UnknownSpec {
-        /// The task.
-        task: TaskId,
-        /// The template.
-        spec: SpecId,
-    },
-    /// An endpoint or a service is on a network that was never sent.
+    UnknownSpec { task: TaskId, spec: SpecId },
     #[error("something is on the unknown network {network}")]
-    UnknownNetwork {
-        /// The network.
-        network: NetworkId,
-    },
+    UnknownNetwork { network: NetworkId },
 }
 
-/// What applying an assignment changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AssignmentChanges {
-    /// Tasks that are new or differ.
+    /// New and modified tasks.
     pub changed: Vec<TaskId>,
-    /// Tasks to stop and forget.
     pub removed: Vec<TaskId>,
-    /// What changed on networks.
     pub networks: ChangedNetworks,
 }
 
 impl AssignmentChanges {
-    /// Whether a task is new, differs or is gone.
     #[must_use]
     pub fn changes_tasks(&self) -> bool {
         !self.changed.is_empty() || !self.removed.is_empty()
     }
 }
 
-/// Everything a node was told about tasks and networks. It is persisted by the agent and is all it needs to go on without managers.
+/// The tasks and networks that are assigned to a node. The agent persists the view, and needs nothing else to run without managers.
 ///
-/// Invariants: every task's template is in `specs`; `generation` never falls.
+/// Invariants: `specs` contains the template of every task, and `generation` never decreases.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AgentView {
-    /// The newest generation taken.
     pub generation: Generation,
-    /// Templates by id.
     pub specs: BTreeMap<SpecId, Arc<SharedSpec>>,
-    /// Tasks by id. As long as none changes they stay the same allocation.
+    /// Keeps its allocation while no task changes, so that `Arc::ptr_eq` detects changes.
     pub tasks: Arc<BTreeMap<TaskId, AssignedTask>>,
-    /// The networks it needs and what is on them.
     #[serde(default)]
     pub networks: NetworkView,
 }
 
 impl AgentView {
-    /// Takes an assignment, or changes nothing.
-    ///
-    /// # Errors
-    /// [`AssignmentError`]: ask for a complete set.
+    /// Applies an assignment. An error leaves the view unchanged.
     pub fn apply(&mut self, assign: Assignment) -> Result<AssignmentChanges, AssignmentError> {
         match assign.from {
             Some(from) if from != self.generation => return Err(AssignmentError::Gap { from, held: self.generation }),

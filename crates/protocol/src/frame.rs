@@ -1,40 +1,31 @@
 //! Frames: a four-byte big-endian length, one format byte, then a MessagePack value with field names.
 //!
-//! Field names make versions N and N+1 read each other; the format byte leaves room for another encoding.
+//! Field names let versions N and N+1 read each other, provided that new fields are optional. The format byte allows another encoding.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The one format in use: MessagePack with field names.
+/// MessagePack with field names.
 pub const FORMAT: u8 = 1;
 
-/// Bytes of one frame at most, its header left out. A complete set of 2,000 tasks with as many templates stays far below.
+/// Excludes the length prefix. A complete assignment of 2,000 tasks with as many templates is far smaller.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// A frame could not be made or read. The session cannot go on.
+/// Any of these errors ends the stream.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than [`FRAME_BYTES_MAX`], or than what the decoder takes.
     #[error("frame of {0} bytes is too large")]
     TooLarge(usize),
-    /// An unknown format byte.
     #[error("unknown frame format {0}")]
     Format(u8),
-    /// No content.
     #[error("empty frame")]
     Empty,
-    /// The value could not be written.
     #[error("could not encode the frame")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// The value could not be read.
     #[error("could not decode the frame")]
     Decode(#[from] rmp_serde::decode::Error),
 }
 
-/// One value as a frame.
-///
-/// # Errors
-/// [`FrameError::Encode`] or [`FrameError::TooLarge`].
 pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, FrameError> {
     let body = rmp_serde::to_vec_named(value)?;
     let length = body.len() + 1;
@@ -48,7 +39,7 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, FrameError> {
     Ok(out.freeze())
 }
 
-/// Collects bytes as they come and gives out whole values.
+/// Buffers received bytes and decodes complete frames.
 #[derive(Debug)]
 pub struct FrameDecoder {
     buffer: BytesMut,
@@ -62,21 +53,17 @@ impl Default for FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// A decoder that refuses longer frames, before their bytes are collected.
+    /// Rejects a longer frame by its length prefix, before the frame is buffered.
     #[must_use]
     pub fn with_max(bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), bytes_max }
     }
 
-    /// Adds received bytes.
     pub fn extend(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole value, or `None` until more bytes come.
-    ///
-    /// # Errors
-    /// [`FrameError`] when the bytes are not a frame; the decoder is of no use after that.
+    /// Returns `None` until the next frame is complete. The decoder is unusable after an error.
     pub fn next_value<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_be_bytes(*header) as usize;

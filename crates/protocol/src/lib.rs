@@ -1,13 +1,11 @@
-//! What a manager and an agent say to each other on one connection, and how it is framed.
+//! Every message, path, header and error code of port 2377 and of the manager's private socket. Start at [`paths`].
 //!
-//! A session is one HTTP/2 stream on port 2377 (`POST /session`): the request body is the agent's frames, the response body
-//! the manager's. Both are sequences of length-prefixed MessagePack values (see [`frame`]).
+//! A session is one HTTP/2 stream. The request body carries [`FromAgent`] frames and the response body [`FromManager`] frames.
 //!
-//! What always holds: everything an agent is told carries a [`Generation`], the Raft log index of the state it was derived
-//! from. Generations of different managers compare, so an agent that moves to another manager can refuse older orders,
-//! and a manager that has applied less than the agent knows waits before it speaks.
+//! Invariant: every assignment and node configuration carries a [`Generation`], which is comparable across managers. An agent rejects an
+//! older generation than it has. A manager whose state is older than the agent's generation waits before it sends.
 //!
-//! Deliberately absent: sockets, clocks and tasks; daemons move the frames.
+//! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server.rs` is the server.
 
 pub mod assignment;
 pub mod attach;

@@ -1,38 +1,32 @@
-//! The logs of tasks on their way from an agent to a client of a manager.
+//! The protocol that streams task logs from agents to a manager.
 //!
-//! A *reading* is one client's request. The manager that answers it has the nodes concerned called through their sessions,
-//! whichever managers hold those ([`LogSubscription`]). A node that is called connects to the manager that is named and posts to
-//! `/logs?reading=ID`: the request body is frames of [`LogMessage`], the response body frames of [`LogCommand`]. The connection is
-//! its own, since a client that reads slowly must hold up nothing but what it reads.
+//! The manager that receives a client's request serves it, whether or not it is the leader. It sends a [`LogSubscription`] to each node
+//! through that node's session, which another manager may hold. The node then opens a dedicated connection to the serving manager, so that
+//! a slow client blocks only its own logs. The node sends [`LogMessage`] frames and receives [`LogCommand`] frames.
 //!
-//! What always holds: a node has sent no more than [`LogCommand::Credit`] allowed; so much is held by a manager for a client that
-//! does not read, and no more.
+//! Invariant: a node sends no more than [`LogCommand::Credit`] has granted. This bounds the manager's buffer for a slow client.
 //!
-//! Entries are framed as the engine frames them: the output (1 or 2), three zero bytes, the length of the text in four bytes,
-//! big-endian, and the text. See [`Entry`].
+//! An [`Entry`] has the engine's framing: the stream number, three zero bytes, a four-byte big-endian length, and the text.
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 use swarm_types::{ReadingId, RemoteManager, TaskId, Timestamp};
 
-/// Bytes after which an agent sends what it has read of a log. One entry may be longer.
+/// An agent sends a chunk when it reaches this size. A single entry may be larger.
 pub const CHUNK_BYTES: usize = 32 << 10;
 
-/// Bytes of one entry's text at most. Engines cut lines at 16 KiB, plugins of theirs at a megabyte.
+/// The engine splits lines at 16 KiB, and log plugins at one megabyte.
 pub const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of a frame of [`LogMessage`] at most: a piece, or one entry, and what is around it.
+/// A chunk that ends with the largest entry, plus the envelope.
 pub const LOG_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + CHUNK_BYTES + 1024;
 
-/// Bytes before an entry's text.
 const HEADER_BYTES: usize = 8;
 
-/// Asks a node to come to a manager for a reading.
+/// Instructs a node to connect to `manager` and serve logs for one client request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSubscription {
-    /// The reading.
     pub reading: ReadingId,
-    /// Who answers the client.
     pub manager: RemoteManager,
 }
 
@@ -42,90 +36,74 @@ pub struct LogQuery {
     pub reading: ReadingId,
 }
 
-/// What a manager says to a node that has come.
+/// From the manager to the node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum LogCommand {
-    /// Read these logs too.
+    /// Adds these logs to the subscription.
     Read(Vec<TaskLog>),
-    /// So many more bytes of entries may be sent, each piece counted as [`cost`] says. None may be at first.
+    /// Grants this many more bytes, counted by [`cost`]. The initial credit is zero.
     Credit(u32),
 }
 
-/// The log of one task, and which part of it is wanted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskLog {
-    /// The task.
     pub task: TaskId,
-    /// Which part.
     pub options: LogOptions,
 }
 
-/// Which part of a log is wanted, and how. Entries always begin with their time and a space.
+/// The options of `docker logs`. Every entry starts with its timestamp and a space.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogOptions {
-    /// Goes on as long as the container runs.
     pub follow: bool,
-    /// What it wrote to its standard output.
     pub stdout: bool,
-    /// What it wrote to its standard error.
     pub stderr: bool,
-    /// After the time come the attributes that the log driver keeps, `key=value` with commas between, and a space.
+    /// Adds the log driver's attributes after the timestamp: comma-separated `key=value` pairs and a space.
     pub details: bool,
-    /// Nothing from before this time; unset for all.
+    /// The default value selects all entries.
     pub since: Timestamp,
-    /// So many entries from the end; `None` for all.
     pub tail: Option<u64>,
-    /// Whether the container has a terminal: the engine frames nothing then.
+    /// The engine does not frame the log of a container that has a terminal.
     pub tty: bool,
 }
 
-/// What a node says to a manager it has come to.
+/// From the node to the manager.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum LogMessage {
-    /// A piece of a task's log.
     Entries {
-        /// The task.
         task: TaskId,
-        /// Whole entries.
+        /// Complete entries only.
         #[serde(with = "serde_bytes")]
         entries: Vec<u8>,
     },
-    /// No more comes of a task's log.
     Ended {
-        /// The task.
         task: TaskId,
-        /// Why it cannot be read; empty if it was.
+        /// Empty if the log was read to its end.
         error: String,
     },
 }
 
-/// What a piece of so many bytes counts against [`LogCommand::Credit`]. A piece of one long entry counts as a full one, or it
-/// could never be sent.
+/// Returns the credit that a chunk uses. An oversized chunk counts as a full one, because it could never be sent otherwise.
 #[must_use]
 pub fn cost(piece_bytes: usize) -> u32 {
     u32::try_from(piece_bytes.min(CHUNK_BYTES)).unwrap_or(u32::MAX)
 }
 
-/// Bytes that are no entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not an entry of a log")]
 pub struct InvalidEntry;
 
-/// One entry: usually a line.
+/// One log entry, usually a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
     /// 1 for standard output, 2 for standard error, 3 for an error of the daemon.
     pub output: u8,
-    /// The text, its line feed included.
+    /// Includes the line feed.
     pub text: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
-    /// Takes the first entry off `bytes`; `None` if it is not there whole.
-    ///
-    /// # Errors
-    /// [`InvalidEntry`] if the bytes cannot become one.
+    /// Removes the first entry from `bytes`. Returns `None` if the entry is incomplete.
     pub fn take(bytes: &mut &'a [u8]) -> Result<Option<Self>, InvalidEntry> {
         let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [output @ 0..=3, 0, 0, 0, length @ ..] = *header else { return Err(InvalidEntry) };
@@ -139,20 +117,17 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Bytes of the whole entries at the beginning of `bytes`.
-///
-/// # Errors
-/// [`InvalidEntry`] if what follows them cannot become one.
+/// Returns the length of the complete entries at the start of `bytes`.
 pub fn whole_entries(bytes: &[u8]) -> Result<usize, InvalidEntry> {
     let mut rest = bytes;
     while Entry::take(&mut rest)?.is_some() {}
     Ok(bytes.len() - rest.len())
 }
 
-/// Writes an entry whose text comes in parts.
+/// Writes one entry with the concatenation of `text`.
 ///
 /// # Panics
-/// If the text is longer than four gigabytes.
+/// If the text is longer than 4 GiB.
 pub fn put_entry(output: u8, text: &[&[u8]], out: &mut BytesMut) {
     let length: usize = text.iter().map(|part| part.len()).sum();
     out.reserve(HEADER_BYTES + length);

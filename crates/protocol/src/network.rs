@@ -1,8 +1,7 @@
-//! What a node is told of cluster networks: which it needs, who is on them, and which ports the mesh publishes.
+//! The cluster networks as a node receives them: endpoints, services, published ports and the data path addresses of nodes.
 //!
-//! A node gets the table of each network that one of its tasks is on, of every attachable network only once something of
-//! the node attaches, and of the ingress network always. A table is complete when a network is told first, and changes
-//! after that, under the generation of the [`Assignment`](crate::Assignment) that carries it.
+//! A node receives the table of the ingress network, and of each network that one of its tasks or containers is attached to. The first
+//! [`Assignment`](crate::Assignment) with a network contains its whole table. Later ones contain only changes.
 
 use crate::SharedNetworkDelta;
 use imbl::OrdMap;
@@ -15,217 +14,176 @@ use std::{
 };
 use swarm_types::{EndpointMode, NetworkId, NodeId, PortConfig, ServiceId, Subnet, TaskId, TunnelEnd};
 
-/// A network as a node needs it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeNetwork {
-    /// Its id.
     pub id: NetworkId,
-    /// Its name.
     pub name: String,
-    /// Its subnets with their gateways.
     pub subnets: Vec<Subnet>,
-    /// Its VXLAN network identifier.
+    /// The VXLAN network identifier.
     pub vni: u32,
-    /// What the operator wants the underlay's packets to be at most, in bytes; `None` follows the host's device.
+    /// The configured MTU of the underlay. `None` uses the MTU of the host's interface.
     #[serde(default)]
     pub mtu: Option<u32>,
-    /// Without a way out of the cluster.
     #[serde(default)]
     pub internal: bool,
-    /// It carries the routing mesh.
     #[serde(default)]
     pub ingress: bool,
-    /// Containers that are no tasks may attach.
     #[serde(default)]
     pub attachable: bool,
-    /// Packets between hosts are to be sealed; never plain.
     #[serde(default)]
     pub encrypted: bool,
-    /// The driver's options as given, those above included.
+    /// The driver options as the operator wrote them, including those that are parsed above.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
 }
 
-/// A task's place on one network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskAttachment {
-    /// The network; its table is told before or with the task.
+    /// The node receives the network's table no later than the task.
     pub network: NetworkId,
-    /// One per kind of address, with the length of the subnet's prefix.
+    /// One per address family, with the prefix length of the subnet.
     pub addresses: Vec<IpNet>,
-    /// Further names of the service there.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// The operator's options for this attachment.
     #[serde(default)]
     pub driver_opts: BTreeMap<String, String>,
 }
 
-/// A task on a network, seen from any node.
+/// A task on a network, as all nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkEndpoint {
-    /// The network.
     pub network: NetworkId,
-    /// The task.
     pub task: TaskId,
-    /// Its addresses there.
     pub addresses: Vec<IpAddr>,
-    /// Its node; where that takes packets is in [`DataPathNode`].
     pub node: NodeId,
-    /// Its service; `None` for containers that attached by themselves.
+    /// `None` for a standalone container.
     #[serde(default)]
     pub service: Option<ServiceId>,
-    /// The service's name; answered by [`NetworkService`], but for those without one.
+    /// DNS uses it only if the service has no [`NetworkService`].
     #[serde(default)]
     pub service_name: String,
-    /// Name of the task's container: `service.slot.task`.
+    /// The container name: `service.slot.task`.
     pub name: String,
-    /// Further names of the service there.
+    /// The aliases of the service on this network.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// What else the task itself is called while it is in service: the first characters of its container's id, its host name. A
-    /// service there that has such a name keeps it.
+    /// The short container id and the host name. They resolve while the task is in service. A service with the same name takes precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_aliases: Vec<String>,
-    /// Whether names and virtual addresses lead to it: it runs, is healthy, and is to go on. Its address is reachable
-    /// before and after that.
+    /// Whether DNS and VIPs route to the task: it is running, healthy and desired to run. Its own address is reachable regardless.
     pub in_service: bool,
-    /// Ports that the task's node alone opens for it; only on the ingress network. Those that nobody chose have no number
-    /// before the task runs.
+    /// Host-mode ports, on the ingress network only. A dynamic port has no number until the task runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_ports: Vec<PortConfig>,
 }
 
-/// A service on a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkService {
-    /// The network.
     pub network: NetworkId,
-    /// The service.
     pub service: ServiceId,
-    /// Its name.
     pub name: String,
-    /// Its further names there.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// Whether names lead to the virtual addresses or to those of the tasks.
     pub mode: EndpointMode,
-    /// Its virtual addresses there; empty with [`EndpointMode::Dnsrr`].
+    /// Empty with [`EndpointMode::Dnsrr`].
     #[serde(default)]
     pub vips: Vec<IpAddr>,
-    /// Ports that every node opens for it; only on the ingress network.
+    /// The ports that the routing mesh publishes, on the ingress network only.
     #[serde(default)]
     pub ports: Vec<PortConfig>,
 }
 
-/// Where a node takes packets of cluster networks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataPathNode {
-    /// The node.
     pub node: NodeId,
-    /// Unique among the nodes, from 1: hardware and link addresses are made from it.
+    /// Unique among nodes, starting at 1. MAC and link addresses are derived from it.
     pub index: u32,
-    /// Where it takes VXLAN packets.
+    /// The VXLAN tunnel endpoint.
     pub vtep: IpAddr,
-    /// Its end of the tunnels of encrypted networks. Nobody else is let in as this node.
+    /// The WireGuard endpoint for encrypted networks. Peers accept only its key for this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<TunnelEnd>,
 }
 
-/// Changes of the networks that a node needs. Part of an [`Assignment`](crate::Assignment): with a complete one, all there is.
+/// Changes to the networks of a node. Lists without `_removed` contain new and modified objects.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkDelta {
-    /// Networks that the node needs from now on, or that differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NodeNetwork>,
-    /// Networks that the node does not need any more; their endpoints and services are forgotten with them.
+    /// Also removes the endpoints and services of these networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks_removed: Vec<NetworkId>,
-    /// Endpoints that are new or differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<NetworkEndpoint>,
-    /// Endpoints that are gone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub endpoints_removed: Vec<(NetworkId, TaskId)>,
-    /// Services that are new or differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<NetworkService>,
-    /// Services that are gone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services_removed: Vec<(NetworkId, ServiceId)>,
-    /// Nodes that are new or differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<DataPathNode>,
-    /// Nodes that are gone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes_removed: Vec<NodeId>,
-    /// UDP port of VXLAN; zero is unchanged, and at first 4789.
+    /// The UDP port of VXLAN. Zero leaves it unchanged.
     #[serde(skip_serializing_if = "is_zero")]
     pub data_path_port: u32,
-    /// What changed on networks that the node was told of before, in order. It comes after all of the above.
+    /// Changes that many nodes receive. They apply in order, after all other fields.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<SharedNetworkDelta>,
 }
 
 impl NetworkDelta {
-    /// These orders and the shared ones among them, in the order in which they are taken.
+    /// Returns this delta and its shared deltas in the order in which they apply.
     pub fn parts(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(self.shared.iter().map(SharedNetworkDelta::delta))
     }
 
-    /// Whether nothing changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// One network with everything on it. A changed copy shares what did not change, so that a change costs the same on a large
-/// network as on a small one.
+/// One network with its endpoints and services. The maps are persistent, so a change does not copy a large table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NetworkTable {
-    /// The network.
     pub network: NodeNetwork,
-    /// The tasks on it.
     pub endpoints: OrdMap<TaskId, Arc<NetworkEndpoint>>,
-    /// The services on it.
     pub services: OrdMap<ServiceId, Arc<NetworkService>>,
 }
 
 impl NetworkTable {
-    /// A network with nothing on it.
     #[must_use]
     pub fn new(network: NodeNetwork) -> Self {
         Self { network, endpoints: OrdMap::new(), services: OrdMap::new() }
     }
 }
 
-/// Everything a node was told about networks.
+/// The result of all network deltas that a node has received.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkView {
-    /// The networks it needs. A table that did not change stays the same allocation.
+    /// An unchanged table keeps its allocation.
     pub tables: BTreeMap<NetworkId, Arc<NetworkTable>>,
-    /// Where nodes take packets, this one included.
+    /// Includes this node.
     pub nodes: Arc<BTreeMap<NodeId, DataPathNode>>,
-    /// UDP port of VXLAN; zero is 4789.
+    /// The UDP port of VXLAN. Zero stands for 4789.
     pub data_path_port: u32,
 }
 
-/// What of the networks changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangedNetworks {
-    /// Networks that are new, or with a change on them.
+    /// New networks, and networks whose table changed.
     pub changed: BTreeSet<NetworkId>,
-    /// Networks that the node does not need any more.
     pub removed: BTreeSet<NetworkId>,
-    /// Whether a node's place, or the port, changed.
+    /// Whether a [`DataPathNode`] or the data path port changed.
     pub nodes_changed: bool,
 }
 
 impl NetworkView {
-    /// The first network that `delta` speak of and that is not known after them.
+    /// Returns the first network that `delta` refers to and that is defined neither there nor in the view.
     pub(crate) fn unknown_network(&self, delta: &NetworkDelta, complete: bool) -> Option<NetworkId> {
         let told: BTreeSet<NetworkId> = delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
         let endpoints = delta.parts().flat_map(|part| &part.endpoints).map(|e| e.network);
@@ -233,7 +191,7 @@ impl NetworkView {
         named.find(|id| !told.contains(id) && (complete || !self.tables.contains_key(id)))
     }
 
-    /// Takes orders; those that are complete replace everything. The caller has looked for unknown networks.
+    /// A complete delta replaces the view. The caller must check [`Self::unknown_network`] first.
     pub(crate) fn apply(&mut self, mut delta: NetworkDelta, complete: bool) -> ChangedNetworks {
         let before = self.clone();
         if complete {

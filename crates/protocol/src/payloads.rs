@@ -1,25 +1,21 @@
-//! The agent's side of secrets and configs. They are held in memory only: what a restarted agent needs comes again with the
-//! complete set that every session begins with.
+//! The agent's secrets, configs and registry credentials. They stay in memory only. A restarted agent receives them again in the complete
+//! assignment that starts each session.
 
 use crate::PayloadDelta;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{Config, ConfigId, RegistryAuth, Secret, SecretId, SpecId};
 
-/// The secrets and configs that a node's tasks need, as far as they have arrived.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PayloadCache {
-    /// Secrets by id.
     pub secrets: BTreeMap<SecretId, Arc<Secret>>,
-    /// Configs by id.
     pub configs: BTreeMap<ConfigId, Arc<Config>>,
-    /// What images are pulled with, by the template that names them.
     pub registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
-    /// A complete set has come: a template without credentials here has none.
+    /// Whether a complete assignment has arrived. From then on, a template that is missing from `registry_auths` has no credentials.
     pub complete: bool,
 }
 
 impl PayloadCache {
-    /// Takes orders; those of a complete set replace everything. Tells whether anything changed.
+    /// A complete delta replaces the cache. Returns whether the cache changed.
     pub fn apply(&mut self, complete: bool, delta: PayloadDelta) -> bool {
         let before = self.clone();
         if complete {
@@ -42,7 +38,8 @@ impl PayloadCache {
 }
 
 impl PayloadDelta {
-    /// Leaves about this many bytes of secrets and configs, one at least, and gives the rest in parts of as many.
+    /// Splits the secrets and configs into parts of up to `bytes`, with at least one object each. Keeps the first part and returns the
+    /// rest.
     pub fn split_off(&mut self, bytes: usize) -> Vec<Self> {
         let (secrets, configs) = (std::mem::take(&mut self.secrets), std::mem::take(&mut self.configs));
         let mut parts = vec![Self::default()];

@@ -1,4 +1,4 @@
-//! Orders that many nodes get alike: they are written once, and each node's message takes the bytes as they are.
+//! Encodes a network delta once for all nodes that receive it.
 
 use crate::NetworkDelta;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
@@ -7,24 +7,23 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// What changed on networks, for every node that carries them. Cloning is cheap, and so is writing it again.
+/// Cloning and repeated serialization are cheap.
 #[derive(Clone)]
 pub struct SharedNetworkDelta(Arc<Content>);
 
 struct Content {
     delta: NetworkDelta,
-    /// As MessagePack, made when the first message needs it.
+    /// The MessagePack encoding, computed on first use.
     written: OnceLock<Box<[u8]>>,
 }
 
 impl SharedNetworkDelta {
-    /// What is in them.
     #[must_use]
     pub fn delta(&self) -> &NetworkDelta {
         &self.0.delta
     }
 
-    /// What is in them, without a copy for the last who has them.
+    /// Copies the delta only if it has other owners.
     pub(crate) fn into_delta(self) -> NetworkDelta {
         Arc::try_unwrap(self.0).map_or_else(|shared| shared.delta.clone(), |content| content.delta)
     }
@@ -67,7 +66,6 @@ impl<'de> Deserialize<'de> for SharedNetworkDelta {
     }
 }
 
-/// Reads what was written, where it lies.
 struct Written;
 
 impl de::Visitor<'_> for Written {

@@ -1,6 +1,6 @@
 //! Accepts connections on port 2377 and limits them.
 //!
-//! What always holds:
+//! Invariants:
 //! - File descriptors stay free for the log, however many peers connect. A log that cannot open a file stops the manager.
 //! - Peers without a certificate share a small number of short connections.
 //! - One node has at most a quarter of all connections.
@@ -34,7 +34,7 @@ use tower::ServiceExt;
 
 /// File descriptors that connections leave for the log, snapshots and the private socket.
 const FILES_RESERVED: usize = 256;
-/// Handshakes under way at a time, and connections without a certificate. Joining takes two short calls.
+/// Limits concurrent handshakes, and separately connections without a certificate. A join needs two short requests.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 256;
 /// Connections of one node; more are closed. An agent has one for its session, and one for each of up to 1,024 clients that read logs.
 const NODE_CONNECTIONS_MAX: usize = 1100;
@@ -42,16 +42,16 @@ const NODE_CONNECTIONS_MAX: usize = 1100;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection without a certificate ends after this time.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
-/// A connection ends this long after the certificate that it began with. Sessions on it end by themselves before.
+/// A connection closes this long after its certificate expires. Its sessions close earlier.
 const EXPIRED_GRACE: Duration = Duration::from_secs(10);
-/// No connection lasts longer, whatever a wrong clock makes of its certificate. The client connects again.
+/// Bounds the lifetime of a connection even if the clock is wrong. The client reconnects.
 const LIFETIME_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Calls that another manager cancelled before they were accepted; more end the connection. Raft cancels calls after one heartbeat, so
 /// hyper's default of 20 would break the connection to a busy manager.
 const CANCELLED_CALLS_MAX: usize = 1024;
-/// A silent connection is probed this often.
+/// The interval of HTTP/2 pings on an idle connection.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// A probe without an answer for this long ends the connection.
+/// The connection closes if a ping is not acknowledged within this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of the head of an HTTP/1 request.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -76,7 +76,7 @@ pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
             // A dual-stack socket reports IPv4 peers by mapped addresses.
             Ok((tcp, from)) => (tcp, SocketAddr::new(from.ip().to_canonical(), from.port())),
             Err(error) => {
-                // Out of descriptors or memory: accepting at once again would spin.
+                // Descriptors or memory are exhausted. An immediate retry would spin.
                 tracing::warn!(%error, "could not accept a connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -99,7 +99,7 @@ pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
 /// Why a connection was closed; only for the log.
 type CloseReason = Box<dyn std::error::Error + Send + Sync>;
 
-/// What all connections share.
+/// The state that all connections share.
 struct Server {
     tls: LiveTls,
     router: Router,
@@ -125,7 +125,7 @@ impl Server {
         };
         drop(handshake);
         let _reservation = self.node_connections.reserve(identity.node_id.clone(), 1).ok_or(TOO_MANY)?;
-        // Measured from here on, so that a clock that is set meanwhile ends no connection.
+        // A duration instead of a wall-clock time, so that setting the clock closes no connection.
         let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         self.serve_http(stream, peer, from, (valid_for + EXPIRED_GRACE).min(LIFETIME_MAX)).await
     }

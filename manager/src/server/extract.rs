@@ -16,28 +16,25 @@ use swarm_types::{
     limits::{RAFT_MESSAGE_BYTES_MAX, cut_status_text},
 };
 
-/// A larger message is read on a thread of its own, so that heartbeats do not wait for it.
+/// A larger message is decoded on a blocking thread, so that it does not delay heartbeats.
 const READ_IN_PLACE_BYTES_MAX: usize = 128 << 10;
 
-/// Where a connection comes from.
+/// The source address of the connection.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerAddr(pub SocketAddr);
 
-/// An error answer: a status, Docker's JSON with the message, and the leader where that helps.
+/// An error response. The client receives it as [`swarm_rpc::RpcError::Status`].
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct CallError {
-    /// HTTP status.
     pub status: StatusCode,
-    /// For people.
     pub message: String,
-    /// Who leads, if the caller should ask there.
+    /// The leader's address, if the caller should retry there.
     pub leader: Option<String>,
     pub code: Option<ErrorCode>,
 }
 
 impl CallError {
-    /// Without a leader.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self { status, message: message.into(), leader: None, code: None }
     }
@@ -52,7 +49,7 @@ impl From<Denied> for CallError {
 
 impl IntoResponse for CallError {
     fn into_response(mut self) -> Response {
-        // Errors quote the request.
+        // The message may quote a large request.
         cut_status_text(&mut self.message);
         let mut response = (self.status, axum::Json(ErrorBody { message: self.message })).into_response();
         if let Some(leader) = self.leader.and_then(|l| HeaderValue::from_str(&l).ok()) {
@@ -65,7 +62,7 @@ impl IntoResponse for CallError {
     }
 }
 
-/// A MessagePack body, as request or answer.
+/// A MessagePack request or response body.
 pub struct Msgpack<T>(pub T);
 
 impl<T: Serialize> IntoResponse for Msgpack<T> {
@@ -92,12 +89,11 @@ impl<S: Send + Sync, T: DeserializeOwned + Send + 'static> FromRequest<S> for Ms
     }
 }
 
-/// The certificate of a caller.
+/// Returns the identity in the caller's certificate, or 403.
 pub(crate) fn caller(peer: &Peer) -> Result<&NodeIdentity, CallError> {
     peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))
 }
 
-/// The node that a certificate is of.
 pub(crate) fn node_of(identity: &NodeIdentity) -> Result<NodeId, CallError> {
     NodeId::parse(&identity.node_id).map_err(|e| CallError::new(StatusCode::FORBIDDEN, e.to_string()))
 }

@@ -14,12 +14,12 @@ use tokio::{
     time::Instant,
 };
 
-/// One host has at most one in so many connections of the pool.
+/// One host may use at most `1 / HOST_SHARE` of the pool.
 const HOST_SHARE: usize = 4;
 /// The only connection of a host is not evicted before this age. Otherwise a thousand nodes that connect at once would evict each other.
 const EVICTION_AGE: Duration = Duration::from_secs(2);
 
-/// When a connection began, and a sender that evicts it when it is dropped.
+/// The start of a connection, and a sender whose drop evicts it.
 type Connection = (Instant, oneshot::Sender<()>);
 
 pub(super) struct HostPool {

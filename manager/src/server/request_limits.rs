@@ -9,9 +9,9 @@ use http_body_util::BodyExt;
 use std::{sync::Arc, time::Duration};
 use swarm_types::limits::NODE_MESSAGE_BYTES_MAX;
 
-/// Bytes of all unanswered requests of one node; further requests are refused.
+/// Bytes of all pending requests of one node. Further requests are rejected.
 const NODE_BYTES_MAX: usize = 8 * NODE_MESSAGE_BYTES_MAX;
-/// What a request counts for without its body. This limits a node to 2,048 requests, its streams of logs included.
+/// The cost of a request without its body. It limits a node to 2,048 requests, including log streams.
 const OVERHEAD_BYTES: usize = 8 << 10;
 /// Bytes of a request without a certificate. A certificate request with its token has less than a tenth of this. The limits on
 /// connections and streams bound the number of such requests.
@@ -19,7 +19,7 @@ const ANONYMOUS_BODY_BYTES_MAX: usize = 32 << 10;
 /// A request whose body has not arrived by then is refused.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The bytes of unanswered requests, by node id.
+/// The bytes of pending requests, by node id.
 pub(super) struct RequestLimits(Quota<String>);
 
 impl RequestLimits {
