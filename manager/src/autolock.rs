@@ -1,9 +1,18 @@
-//! Autolock: the data key of this manager sealed with the cluster's unlock key, and a locked manager that waits for it. The key of
-//! the node's certificate is sealed with what the data key tells.
+//! Implements autolock: wraps this manager's data key with the cluster's unlock key, and makes a locked manager wait for that key.
+//!
+//! The unlock key is in the replicated state. Each manager rewraps its data key as soon as it applies a newer autolock setting. Enabling
+//! autolock also adds a data key and triggers a snapshot, because the old key was stored in the clear. The old key stays, wrapped, to
+//! decrypt older data.
+//!
+//! The private key of the node's certificate would let a thief of the disk act as a manager. So the agent renews it, and encrypts it with a
+//! key that is derived from the data key. The derived key stays in a tmpfs until the host reboots.
+//!
+//! Autolock does not protect the keys of workers or WireGuard keys. A certificate that was copied earlier stays valid until it expires or
+//! its node is removed.
 
 use crate::{control, raft::RaftNode};
 use anyhow::{Context, Result};
-use axum::{Json, Router, extract::State as Held, routing::get, routing::post};
+use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
 use std::{path::Path, sync::Arc, time::Duration};
 use swarm_pki::{CertStore, Seal, StoreError, UnlockKey};
@@ -13,186 +22,172 @@ use swarm_state::Autolock;
 use swarm_types::Backoff;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// How long connections to a locked manager may take to end once it is unlocked.
+/// How long open connections may delay the start after the manager is unlocked.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pauses after the key could not be written.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// The key-encryption key of an unlock key in its text form.
-///
-/// # Errors
-/// On a text that is none.
-fn kek_of(key: &str) -> Result<Kek, swarm_pki::InvalidUnlockKey> {
+fn parse_kek(key: &str) -> Result<Kek, swarm_pki::InvalidUnlockKey> {
     key.parse::<UnlockKey>().map(|key| Kek::from_bytes(*key.as_bytes()))
 }
 
-/// A try with its answer.
-type Attempt = (Kek, oneshot::Sender<Result<(), KeysError>>);
+type UnlockAttempt = (Kek, oneshot::Sender<Result<(), KeysError>>);
 
-/// What the handlers of a locked manager hold.
 #[derive(Clone)]
-struct Locked {
-    attempts: mpsc::Sender<Attempt>,
+struct UnlockHandler {
+    attempts: mpsc::Sender<UnlockAttempt>,
     stop: Arc<Notify>,
 }
 
-/// What opens the data key in `state_dir`. If it is locked, waits on the control socket until somebody gives the right key, or
-/// until the manager is asked to stop there or by `stopped`.
-///
-/// # Errors
-/// When the socket cannot be listened on.
-pub(crate) async fn until_unlocked(state_dir: &Path, socket: &Path, stopped: impl Future<Output = Result<()>>) -> Result<Unlocked> {
+/// Returns the key that opens the data key in `state_dir`. If the data key is locked, serves the private socket until the operator sends
+/// the right unlock key or the manager is stopped.
+pub(crate) async fn until_unlocked(state_dir: &Path, socket: &Path, stopped: impl Future<Output = Result<()>>) -> Result<UnlockOutcome> {
     match Keys::is_locked(state_dir) {
         Ok(Some(true)) => {}
-        // What cannot be read is found, and named, by whoever opens it.
-        Ok(_) | Err(_) => return Ok(Unlocked::With(None)),
+        // An unreadable key file is reported later, when the state is opened.
+        Ok(_) | Err(_) => return Ok(UnlockOutcome::Unlocked(None)),
     }
     tracing::warn!("this manager is locked and waits for the unlock key");
-    let (attempts, mut received) = mpsc::channel(1);
+    let (attempts, mut attempts_rx) = mpsc::channel(1);
     let stop = Arc::new(Notify::new());
     let listener = control::listen(socket).with_context(|| format!("could not listen on {}", socket.display()))?;
     let routes = Router::new()
         .route(paths::INTERNAL_STATUS, get(async || Json(ManagerStatus { state: ManagerPhase::Locked, ..ManagerStatus::default() })))
-        .route(paths::INTERNAL_STOP, post(async |Held(locked): Held<Locked>| locked.stop.notify_one()))
+        .route(paths::INTERNAL_STOP, post(async |State(handler): State<UnlockHandler>| handler.stop.notify_one()))
         .route(paths::INTERNAL_UNLOCK, post(unlock))
-        .with_state(Locked { attempts, stop: Arc::clone(&stop) });
+        .with_state(UnlockHandler { attempts, stop: Arc::clone(&stop) });
     let opened = Arc::new(Notify::new());
     let closing = Arc::clone(&opened);
-    // In order: whoever gave the key is answered before the socket goes.
+    // The graceful shutdown sends the unlock response before the socket closes.
     let server = axum::serve(listener, routes).with_graceful_shutdown(async move { closing.notified().await });
     let server = tokio::spawn(server.into_future());
     let attempts = async {
-        while let Some((kek, answer)) = received.recv().await {
+        while let Some((kek, result_tx)) = attempts_rx.recv().await {
             let dir = state_dir.to_owned();
-            let tried = kek.clone();
-            let result = crate::blocking::run(move || Keys::open(&dir, Some(&tried)).map(drop)).await?;
+            let candidate = kek.clone();
+            let result = crate::blocking::run(move || Keys::open(&dir, Some(&candidate)).map(drop)).await?;
             let is_open = result.is_ok();
-            // Whoever asked may be gone; the key is right all the same.
-            drop(answer.send(result));
+            // The key is valid even if the client has disconnected.
+            drop(result_tx.send(result));
             if is_open {
-                return Ok(Unlocked::With(Some(kek)));
+                return Ok(UnlockOutcome::Unlocked(Some(kek)));
             }
         }
-        Ok(Unlocked::Stopped)
+        Ok(UnlockOutcome::Stopped)
     };
     let end = tokio::select! {
         end = attempts => end,
-        stopped = stopped => stopped.map(|()| Unlocked::Stopped),
-        () = stop.notified() => Ok(Unlocked::Stopped),
+        stopped = stopped => stopped.map(|()| UnlockOutcome::Stopped),
+        () = stop.notified() => Ok(UnlockOutcome::Stopped),
     };
     opened.notify_one();
-    // A connection that is kept open without a request must not keep the manager from starting.
+    // An idle connection must not block the start.
     if tokio::time::timeout(CLOSE_TIMEOUT, server).await.is_err() {
-        tracing::debug!("a connection to the locked manager was cut");
+        tracing::debug!("a connection to the locked manager did not close in time");
     }
     end
 }
 
-/// How the wait for a key ended.
-pub(crate) enum Unlocked {
-    /// The data key opens with this; `None` when it is not locked.
-    With(Option<Kek>),
-    /// The manager was asked to stop.
+pub(crate) enum UnlockOutcome {
+    /// The key-encryption key; `None` if the data key is not locked.
+    Unlocked(Option<Kek>),
     Stopped,
 }
 
-async fn unlock(Held(locked): Held<Locked>, Json(request): Json<UnlockRequest>) -> Result<(), (StatusCode, String)> {
-    let kek = kek_of(&request.unlock_key).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
-    let (answer, answered) = oneshot::channel();
-    let gone = || (StatusCode::SERVICE_UNAVAILABLE, "the manager is stopping".to_owned());
-    locked.attempts.send((kek, answer)).await.map_err(|_| gone())?;
-    match answered.await.map_err(|_| gone())? {
+async fn unlock(State(handler): State<UnlockHandler>, Json(request): Json<UnlockRequest>) -> Result<(), (StatusCode, String)> {
+    let kek = parse_kek(&request.unlock_key).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+    let (result_tx, result_rx) = oneshot::channel();
+    let stopping = || (StatusCode::SERVICE_UNAVAILABLE, "the manager is stopping".to_owned());
+    handler.attempts.send((kek, result_tx)).await.map_err(|_| stopping())?;
+    match result_rx.await.map_err(|_| stopping())? {
         Ok(()) => Ok(()),
         Err(KeysError::WrongKek { .. }) => Err((StatusCode::UNAUTHORIZED, "swarm could not be unlocked: invalid key provided".to_owned())),
         Err(error) => Err((StatusCode::INTERNAL_SERVER_ERROR, crate::chain(&error))),
     }
 }
 
-/// For what the node's key is sealed with.
-const PURPOSE: &str = "the key of the node's certificate";
+/// The label for deriving the key that encrypts the node's private key. A different text derives a different key.
+const DERIVATION_LABEL: &str = "the key of the node's certificate";
 
-/// Lets this host's processes open the node's key, if it is sealed or is to be, or was to be when the manager was killed. Called before
-/// anybody needs it: after a boot nobody else knows how.
-///
-/// # Errors
-/// When the certificates cannot be looked at or the seals cannot be told.
+/// Publishes the keys that decrypt the node's private key, if autolock is on or was being changed when the manager stopped. After a reboot
+/// no process can read the private key before this call.
 pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &CertStore) -> Result<()> {
     let is_sealed = || Ok::<_, StoreError>(certs.sealed_with()?.is_some() || certs.seal_in_force()?.is_some());
-    let is_concerned = kek.is_some() || is_sealed().context("could not look at this node's key")?;
-    // Without a data key there is nothing to be told, and none may be made here.
-    if !is_concerned || !matches!(Keys::is_locked(state_dir), Ok(Some(_))) {
+    let uses_autolock = kek.is_some() || is_sealed().context("could not inspect this node's key")?;
+    // `Keys::open` would create a missing data key, which must not happen here.
+    if !uses_autolock || !matches!(Keys::is_locked(state_dir), Ok(Some(_))) {
         return Ok(());
     }
     match Keys::open(state_dir, kek) {
-        Ok(keys) => tell_seals(&keys, certs),
-        // Whoever opens the state finds it out as well, and does what helps.
+        Ok(keys) => publish_sealing_keys(&keys, certs),
+        // Opening the state hits the same error and handles it.
         Err(error) => {
-            tracing::warn!(error = crate::chain(&error), "the data key tells nothing of how this node's key is sealed");
+            tracing::warn!(error = crate::chain(&error), "could not derive the key that decrypts this node's key");
             Ok(())
         }
     }
 }
 
-/// The agent has the node's key renewed when it sees that another seal is in force, or none any more.
-fn tell_seals(keys: &Keys, certs: &CertStore) -> Result<()> {
-    let seals: Vec<Seal> = keys.derive_keys(PURPOSE).into_iter().map(Seal::from_bytes).collect();
-    certs.keep_seals(&seals, keys.are_locked()).context("could not tell what this node's key is sealed with")
+/// The agent renews the node's private key when the active sealing key changes or disappears.
+fn publish_sealing_keys(keys: &Keys, certs: &CertStore) -> Result<()> {
+    let seals: Vec<Seal> = keys.derive_keys(DERIVATION_LABEL).into_iter().map(Seal::from_bytes).collect();
+    certs.keep_seals(&seals, keys.are_locked()).context("could not publish the key that decrypts this node's key")
 }
 
-/// Keeps the data keys sealed as the cluster's state says, and with them the node's key, for as long as the manager runs.
-pub(crate) async fn keep(mut keys: Keys, raft: RaftNode, certs: CertStore) {
+/// Applies each new autolock setting to the data keys and the node's private key.
+pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
     let mut clusters = raft.store().watch_cluster();
     let mut backoff = RETRY_BACKOFF;
-    // The decision that was followed to the end.
-    let mut followed = keys.kek_version();
+    // The version of the last setting that was applied completely.
+    let mut applied_version = keys.kek_version();
     let mut has_new_key = false;
     loop {
-        let wanted = clusters.borrow_and_update().as_ref().map(|cluster| cluster.autolock.clone());
-        // An older one than the file follows: this state is still behind what this manager knew before it started.
-        let due = wanted.filter(|wanted| wanted.version > followed);
-        let Some(wanted) = due else {
+        let desired = clusters.borrow_and_update().as_ref().map(|cluster| cluster.autolock.clone());
+        // After a restart the state may lag behind the key file, so older settings are ignored.
+        let due = desired.filter(|desired| desired.version > applied_version);
+        let Some(desired) = due else {
             if clusters.changed().await.is_err() {
                 return;
             }
             continue;
         };
-        let (is_locked, version, certs) = (wanted.key.is_some(), wanted.version, certs.clone());
+        let (is_locked, version, certs) = (desired.key.is_some(), desired.version, certs.clone());
         let written = crate::blocking::run(move || {
-            let result = reseal(&mut keys, &wanted, &certs, &mut has_new_key);
+            let result = reseal(&mut keys, &desired, &certs, &mut has_new_key);
             (keys, has_new_key, result)
         });
         let result;
         (keys, has_new_key, result) = match written.await {
             Ok(done) => done,
             Err(error) => {
-                tracing::error!(%error, "the data key is not kept any more");
+                tracing::error!(%error, "the autolock loop stops");
                 return;
             }
         };
         match result {
             Ok(()) => {
-                tracing::info!(is_locked, has_new_key, "the data key of this manager was sealed anew");
+                tracing::info!(is_locked, has_new_key, "applied the autolock setting to the data key");
                 backoff.reset();
-                followed = version;
-                // What lies there under the old key goes with the snapshot and the entries that this one replaces.
+                applied_version = version;
+                // A new snapshot replaces the data that is encrypted with the old key.
                 if std::mem::take(&mut has_new_key)
                     && let Err(error) = raft.raft.trigger().snapshot().await
                 {
-                    tracing::debug!(%error, "no snapshot under the new data key");
+                    tracing::debug!(%error, "could not trigger a snapshot with the new data key");
                 }
             }
             Err(error) => {
-                tracing::error!(error = format!("{error:#}"), "the data key of this manager could not be sealed anew");
+                tracing::error!(error = format!("{error:#}"), "could not apply the autolock setting to the data key");
                 tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
 }
 
-/// Seals as the cluster decided. Can be repeated.
-fn reseal(keys: &mut Keys, wanted: &Autolock, certs: &CertStore, has_new_key: &mut bool) -> Result<()> {
-    let kek = wanted.key.as_deref().map(kek_of).transpose().context("the unlock key in the state is unreadable")?;
-    *has_new_key |= keys.reseal(kek.as_ref(), wanted.version)?;
-    // A cluster that never locked its managers has nothing in memory.
-    if keys.are_locked() || certs.seal_in_force()?.is_some() { tell_seals(keys, certs) } else { Ok(()) }
+/// Applies an autolock setting. Idempotent.
+fn reseal(keys: &mut Keys, desired: &Autolock, certs: &CertStore, has_new_key: &mut bool) -> Result<()> {
+    let kek = desired.key.as_deref().map(parse_kek).transpose().context("the unlock key in the state is unreadable")?;
+    *has_new_key |= keys.reseal(kek.as_ref(), desired.version)?;
+    // A cluster that never used autolock has no sealing keys to update.
+    if keys.are_locked() || certs.seal_in_force()?.is_some() { publish_sealing_keys(keys, certs) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! Flags of the manager. The agent starts it; people rarely do.
+//! Defines the manager's command line, which the agent normally supplies.
 
 use clap::{Parser, ValueEnum};
 use std::{
@@ -9,14 +9,14 @@ use std::{
     path::PathBuf,
 };
 
-/// Keeps the state of a swarm, and plans and hands out its tasks. Started by `swarm-agent` on manager nodes.
+/// Stores the state of a swarm, and schedules and dispatches its tasks. Started by `swarm-agent` on manager nodes.
 #[derive(Debug, Parser)]
 #[command(name = "swarm-manager", version)]
 pub struct Config {
-    /// Folder of the consensus log and snapshots.
+    /// Directory of the Raft log and snapshots.
     #[arg(long)]
     pub state_dir: PathBuf,
-    /// Folder `certificates` of this node, shared with the agent.
+    /// The `certificates` directory of this node, shared with the agent.
     #[arg(long)]
     pub certs: PathBuf,
     /// Private unix socket: the cluster's part of the Docker API, for the agent.
@@ -28,16 +28,16 @@ pub struct Config {
     /// Where managers and agents reach this manager.
     #[arg(long)]
     pub advertise_addr: SocketAddr,
-    /// Make a new cluster by this file. Does nothing once that was done.
+    /// Create a cluster as described in this file. Ignored once the cluster exists.
     #[arg(long, conflicts_with = "join")]
     pub init: Option<PathBuf>,
-    /// Managers of the cluster to join as a manager, separated by commas. Does nothing once that was done.
+    /// Comma-separated addresses of managers to join. Ignored once this manager has joined.
     #[arg(long, value_delimiter = ',')]
     pub join: Vec<String>,
     /// Least severe messages to log: error, warn, info, debug or trace.
     #[arg(long, default_value = "info")]
     pub log_level: String,
-    /// Form of log lines.
+    /// Format of log lines.
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormat,
     /// Milliseconds between two Raft heartbeats.
@@ -55,17 +55,16 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the command line of this process. The only argument `@FILE` stands for the arguments in that file, one per line: a systemd
-    /// unit has a fixed command line, and the agent writes the file.
+    /// Parses the command line, and exits on invalid arguments.
     ///
-    /// # Errors
-    /// When the file cannot be read. Wrong arguments end the process.
-    pub fn of_this_process() -> io::Result<Self> {
-        with_file(std::env::args_os().collect()).map(Self::parse_from)
+    /// A single argument `@FILE` stands for the arguments in that file, one per line. The agent writes this file, because a systemd unit
+    /// has a fixed command line.
+    pub fn from_args() -> io::Result<Self> {
+        expand_args_file(std::env::args_os().collect()).map(Self::parse_from)
     }
 }
 
-fn with_file(args: Vec<OsString>) -> io::Result<Vec<OsString>> {
+fn expand_args_file(args: Vec<OsString>) -> io::Result<Vec<OsString>> {
     let [program, only] = args.as_slice() else { return Ok(args) };
     let Some(file) = only.as_bytes().strip_prefix(b"@") else { return Ok(args) };
     let text = fs::read(OsStr::from_bytes(file))?;
@@ -73,10 +72,9 @@ fn with_file(args: Vec<OsString>) -> io::Result<Vec<OsString>> {
     Ok(std::iter::once(program.clone()).chain(lines).collect())
 }
 
-/// Form of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
@@ -88,10 +86,10 @@ mod tests {
 
     #[test]
     fn arguments_may_be_in_a_file() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("args");
         fs::write(&file, "--socket\n/run/a b.sock").expect("writes");
-        let args = |only: &str| with_file(vec!["swarm-manager".into(), only.into()]);
+        let args = |only: &str| expand_args_file(vec!["swarm-manager".into(), only.into()]);
         assert_eq!(args(&format!("@{}", file.display())).expect("reads"), ["swarm-manager", "--socket", "/run/a b.sock"]);
         assert_eq!(args("--help").expect("no file"), ["swarm-manager", "--help"]);
         assert!(args("@/nonexistent").is_err());

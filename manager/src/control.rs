@@ -57,7 +57,7 @@ async fn status(Held(control): Held<Control>) -> Json<ManagerStatus> {
     let raft = control.raft.borrow().clone();
     let store = raft.as_ref().map(RaftNode::store);
     let clock_fault = raft.as_ref().and_then(|raft| raft.clock_fault()).map(|fault| fault.to_string());
-    let warnings = raft.as_ref().and_then(RaftNode::slow_disk).into_iter().collect();
+    let warnings = raft.as_ref().and_then(RaftNode::slow_disk_warning).into_iter().collect();
     Json(ManagerStatus { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
 }
 

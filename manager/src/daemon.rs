@@ -1,8 +1,8 @@
-//! Wires the rooms: reads the configuration, makes or joins a cluster, serves, and stops in order.
+//! Wires the manager's modules together: opens the state, creates or joins a cluster, serves requests, and shuts down.
 
 use crate::{
     api,
-    autolock::{self, Unlocked},
+    autolock::{self, UnlockOutcome},
     ca,
     config::Config,
     control::{self, Control, Phase},
@@ -45,25 +45,22 @@ use tokio::{
     sync::{Notify, watch},
 };
 
-/// What is under way when the manager is asked to stop may take this long.
+/// The time limit for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a manager that could not become a member says why before it ends.
-const ERROR_SHOWN: Duration = Duration::from_secs(5);
-/// A joiner asks again after this pause when nobody could add it.
+/// How long a manager that failed to join reports the error before it exits.
+const EXIT_DELAY_ON_ERROR: Duration = Duration::from_secs(5);
+/// The delay between two join attempts.
 const JOIN_RETRY: Duration = Duration::from_millis(500);
-/// Between two looks for new certificates that nobody told of: far less than one is renewed before its end.
-const CERTIFICATES_LOOK: Duration = Duration::from_secs(300);
+/// The fallback poll for renewed certificates. It is far shorter than the time between renewal and expiry.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(300);
 /// VXLAN port, address pool and subnet size when the operator names none.
 const DATA_PATH_PORT_DEFAULT: u32 = 4789;
 const ADDR_POOL_DEFAULT: &str = "10.0.0.0/8";
 const SUBNET_SIZE_DEFAULT: u32 = 24;
-/// Name of the network that carries the routing mesh, as Docker has it.
+/// Docker's name for the network of the routing mesh.
 const INGRESS_NAME: &str = "ingress";
 
-/// Runs the manager until it is asked to stop.
-///
-/// # Errors
-/// When it cannot start or go on; the agent starts it again.
+/// Runs the manager until it is stopped, and returns the exit code. After an error the agent restarts the manager.
 pub fn run(config: Config) -> LocalBoxFuture<'static, Result<u8>> {
     // An optimized build compiles an `async fn` in the crate that awaits it. Without the box it compiles most of this crate twice.
     Box::pin(prepare_and_start(config))
@@ -71,20 +68,20 @@ pub fn run(config: Config) -> LocalBoxFuture<'static, Result<u8>> {
 
 async fn prepare_and_start(config: Config) -> Result<u8> {
     let _lock = ProcessLock::take(&config.socket)?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.state_dir).context("could not create the state folder")?;
-    fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700)).context("could not protect the state folder")?;
-    DiskSpace::new(&config.state_dir).until_open().await;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.state_dir).context("could not create the state directory")?;
+    fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700)).context("could not protect the state directory")?;
+    DiskSpace::new(&config.state_dir).wait_for_space().await;
     let kek = match autolock::until_unlocked(&config.state_dir, &config.socket, wait_for_stop(&Notify::new())).await? {
-        Unlocked::With(kek) => kek,
-        Unlocked::Stopped => return Ok(0),
+        UnlockOutcome::Unlocked(kek) => kek,
+        UnlockOutcome::Stopped => return Ok(0),
     };
-    let certs = CertStore::new(config.certs.parent().context("--certs has no parent folder")?);
+    let certs = CertStore::new(config.certs.parent().context("--certs has no parent directory")?);
     autolock::unseal_certificate(&config.state_dir, kek.as_ref(), &certs)?;
-    let init = if rebuild::is_begun(&config.state_dir)? { None } else { read_init(&config)? };
+    let init = if rebuild::is_initialized(&config.state_dir)? { None } else { read_init(&config)? };
     let mut member = rebuild::ensure_member(&config, init.as_ref().map(|init| init.node_id), &certs)?;
     force_new::begin(&config.state_dir, &mut member)?;
     let identity = match &init {
-        Some(init) if !member.finished && member.rebuild.is_none() => Identity::found(init, &certs).await?,
+        Some(init) if !member.finished && member.rebuild.is_none() => Identity::create(init, &certs).await?,
         _ => Identity::load(&certs)?,
     };
     start(config, certs, identity, init, member, kek).await
@@ -96,12 +93,12 @@ fn read_init(config: &Config) -> Result<Option<InitFile>> {
     serde_json::from_slice(&bytes).with_context(|| format!("{} is not an init file", path.display())).map(Some)
 }
 
-/// Who this manager is, and for a founder the root it makes.
+/// The identity of this manager and, during `swarm init`, the new root CA.
 struct Identity {
     stored: Stored,
     node_id: NodeId,
     cluster_id: ClusterId,
-    founding: Option<Founding>,
+    new_root: Option<NewRootCa>,
 }
 
 impl Identity {
@@ -113,17 +110,17 @@ impl Identity {
         }
         let node_id = NodeId::parse(&identity.node_id)?;
         let cluster_id = ClusterId::parse(&identity.cluster_id)?;
-        Ok(Self { stored, node_id, cluster_id, founding: None })
+        Ok(Self { stored, node_id, cluster_id, new_root: None })
     }
 
-    /// Makes the root and this node's certificate; with a CA outside the cluster both are that one's.
-    async fn found(init: &InitFile, certs: &CertStore) -> Result<Self> {
+    /// Creates the root CA and this node's certificate, or obtains both from an external CA.
+    async fn create(init: &InitFile, certs: &CertStore) -> Result<Self> {
         let now = SystemTime::now();
         if let Some(fault) = ClockFault::before_first_swarm(now) {
             return Err(fault.into());
         }
         let cluster_id = ClusterId::from_random(rand::random());
-        let key = NodeKey::generate().context("could not make this node's key")?;
+        let key = NodeKey::generate().context("could not create this node's key")?;
         let csr = key.csr_pem()?;
         let subject = NodeSubject {
             node_id: init.node_id.as_str(),
@@ -131,34 +128,34 @@ impl Identity {
             cluster_id: cluster_id.as_str(),
             issued_from: Some(StateIndex::default()),
         };
-        let wishes = &init.request.spec.ca_config;
-        let (founding, chain) = match wishes.external_cas.first() {
+        let ca_config = &init.request.spec.ca_config;
+        let (new_root, chain) = match ca_config.external_cas.first() {
             Some(first) => {
                 let root = &first.ca_cert;
                 let roots = RootBundle::from_pem(root).context("could not use the external CA's root certificate")?;
-                let authorities = ca::external::of_root(&wishes.external_cas, root, root);
+                let authorities = ca::external::of_root(&ca_config.external_cas, root, root);
                 let chain = ca::External::default().sign(&authorities, root, &csr, subject).await?;
-                (Founding { roots, ca_key: String::new() }, chain)
+                (NewRootCa { roots, ca_key: String::new() }, chain)
             }
             None => {
-                let ca = RootCa::create(now).context("could not make the root certificate")?;
-                let validity = swarm_pki::node_validity(Duration::from_nanos(u64::try_from(wishes.node_cert_expiry).unwrap_or(0)));
+                let ca = RootCa::create(now).context("could not create the root certificate")?;
+                let validity = swarm_pki::node_validity(Duration::from_nanos(u64::try_from(ca_config.node_cert_expiry).unwrap_or(0)));
                 let chain = ca.sign_csr(&csr, subject, validity, now).context("could not sign this node's certificate")?;
-                (Founding { roots: ca.roots().clone(), ca_key: ca.key_pem().to_string() }, chain)
+                (NewRootCa { roots: ca.roots().clone(), ca_key: ca.key_pem().to_string() }, chain)
             }
         };
         let credentials = swarm_pki::Credentials::new(&chain, key)?;
-        certs.save_roots(&founding.roots).context("could not write the root certificate")?;
+        certs.save_roots(&new_root.roots).context("could not write the root certificate")?;
         certs.save(&credentials).context("could not write this node's certificate")?;
-        let stored = Stored { roots: founding.roots.clone(), credentials };
-        Ok(Self { stored, node_id: init.node_id, cluster_id, founding: Some(founding) })
+        let stored = Stored { roots: new_root.roots.clone(), credentials };
+        Ok(Self { stored, node_id: init.node_id, cluster_id, new_root: Some(new_root) })
     }
 }
 
-/// The root of a cluster that is being made.
-struct Founding {
+/// The root CA of a new cluster.
+struct NewRootCa {
     roots: RootBundle,
-    /// PEM; empty if a CA outside the cluster has it.
+    /// PEM; empty if an external CA holds the key.
     ca_key: String,
 }
 
@@ -179,7 +176,7 @@ async fn start(
     let listener = TcpListener::bind(config.listen_addr).await.with_context(|| format!("could not listen on {}", config.listen_addr))?;
     let (keys, raft) = open_or_rebuild(&config, &mut member, identity.node_id, &peers, kek.as_ref()).await?;
     if member.finished && !member.forcing {
-        raft.hold_back();
+        raft.suspend();
     }
     let store = raft.store();
     let membership = Membership::new(raft.clone());
@@ -225,61 +222,59 @@ async fn start(
     };
     let local = loops.spawn("private socket", serve_local);
     let planner = loops.spawn("planner", planner_loop::run(store.clone()));
-    let held = dispatcher.clone();
+    let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {
-        held.ended().await;
+        supervised.ended().await;
     });
-    loops.spawn("Raft membership", membership.keep_in_step());
+    loops.spawn("Raft membership", membership.run_reconciler());
     let is_ready = phase.subscribe();
     loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
-    loops.spawn("data key", autolock::keep(keys, raft.clone(), certs.clone()));
+    loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone()));
     loops.spawn("root certificate rotation", ca::rotation::run(store.clone()));
     loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
 
-    let take_part = async {
+    let participate = async {
         match become_member(&config, &identity, init.as_ref(), &mut member, &raft, &phase).await {
             Ok(true) => {
                 phase.send_replace(Phase::Ready);
-                loops.spawn("manager list", known_managers::keep(config.state_dir.clone(), identity.node_id, raft.clone()));
+                loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
                 until_removed(&raft).await
             }
-            Ok(false) => Ok(taken_out()),
+            Ok(false) => Ok(exit_as_removed()),
             Err(error) => {
                 phase.send_replace(Phase::Error(format!("{error:#}")));
                 tracing::error!(error = format!("{error:#}"), "could not become a member");
-                // The agent reads the reason and ends this process, or starts it again once it has ended by itself.
-                tokio::time::sleep(ERROR_SHOWN).await;
+                // The delay lets the agent read the error. The agent then stops or restarts this process.
+                tokio::time::sleep(EXIT_DELAY_ON_ERROR).await;
                 bail!("could not become a member: {error:#}")
             }
         }
     };
     let code = tokio::select! {
-        // The loops also end when consensus stops. Its reason comes first then.
+        // A Raft failure also ends the loops, so it is checked first.
         biased;
-        reason = raft.failed() => bail!("consensus cannot go on: {reason}"),
+        reason = raft.failed() => bail!("Raft cannot continue: {reason}"),
         name = loops.ended() => bail!("the loop \"{name}\" ended unexpectedly"),
-        code = take_part => code?,
+        code = participate => code?,
         stopped = wait_for_stop(&stop) => stopped.map(|()| u8::from(matches!(*phase.borrow(), Phase::Error(_))))?,
     };
     dispatcher.stop();
-    let orderly = async {
+    let shutdown = async {
         raft.shutdown().await;
         planner.abort();
         port.abort();
         local.abort();
     };
-    if tokio::time::timeout(STOP_TIMEOUT, orderly).await.is_err() {
-        tracing::warn!("stopping took too long; what was acknowledged is on disk");
+    if tokio::time::timeout(STOP_TIMEOUT, shutdown).await.is_err() {
+        tracing::warn!("the shutdown timed out; all acknowledged writes are on disk");
     }
     Ok(code)
 }
 
-/// The data key, and consensus on what is sealed with it.
-type Opened = (Keys, RaftNode);
+type OpenState = (Keys, RaftNode);
 
-/// Why the replicated state could not be opened.
 #[derive(Debug, thiserror::Error)]
 enum StateError {
     #[error("could not open the data key")]
@@ -294,7 +289,7 @@ async fn open_state(
     node_id: NodeId,
     peers: &Arc<Peers>,
     kek: Option<&Kek>,
-) -> Result<Result<Opened, StateError>> {
+) -> Result<Result<OpenState, StateError>> {
     let tuning = tuning(config)?;
     let keys = match Keys::open(&config.state_dir, kek) {
         Ok(keys) => keys,
@@ -314,21 +309,21 @@ async fn open_state(
     Ok(raft.map(|raft| (keys, raft)).map_err(StateError::Raft))
 }
 
-/// Opens the replicated state. What cannot be believed is never half read: the member starts anew under a new id then.
+/// Opens the replicated state. If it is damaged, begins a rebuild under a new Raft id.
 async fn open_or_rebuild(
     config: &Config,
     member: &mut MemberFile,
     node_id: NodeId,
     peers: &Arc<Peers>,
     kek: Option<&Kek>,
-) -> Result<Opened> {
+) -> Result<OpenState> {
     let error = match open_state(config, member, node_id, peers, kek).await? {
         Ok(opened) => return Ok(opened),
         Err(error) => error,
     };
     let damage = match &error {
-        StateError::Keys(error) => rebuild::damage_of_keys(error),
-        StateError::Raft(error) => rebuild::damage_of_state(error),
+        StateError::Keys(error) => rebuild::key_damage(error),
+        StateError::Raft(error) => rebuild::state_damage(error),
     };
     let Some(reason) = damage else { return Err(error.into()) };
     *member = rebuild::begin(config, Some(member), reason)?;
@@ -339,7 +334,7 @@ fn tuning(config: &Config) -> Result<Tuning> {
     let election_ms = match config.raft_election_ms.as_slice() {
         [min, max] if config.raft_heartbeat_ms < *min && min < max => (*min, *max),
         other => {
-            bail!("--raft-election-ms {other:?}: two rising numbers above the heartbeat of {} ms are needed", config.raft_heartbeat_ms)
+            bail!("--raft-election-ms {other:?}: two increasing numbers above the heartbeat of {} ms are needed", config.raft_heartbeat_ms)
         }
     };
     Ok(Tuning {
@@ -351,7 +346,7 @@ fn tuning(config: &Config) -> Result<Tuning> {
     })
 }
 
-/// Founds or joins the group, or returns to it when that was finished before. Whether this still is a member is returned.
+/// Creates, joins or resumes the Raft group. Returns whether this manager is a member.
 async fn become_member(
     config: &Config,
     identity: &Identity,
@@ -362,15 +357,15 @@ async fn become_member(
 ) -> Result<bool> {
     if member.forcing {
         force_new::finish(&config.state_dir, member, raft, identity.node_id, &config.advertise_addr.to_string()).await?;
-    } else if member.finished && !raft.return_to_group().await {
+    } else if member.finished && !raft.resume_if_member().await {
         return Ok(false);
     }
     if !member.finished {
-        let why =
+        let reason =
             member.rebuild.as_ref().map_or_else(String::new, |rebuild| format!("rebuilding from the other managers: {}", rebuild.reason));
-        phase.send_replace(Phase::Joining(why));
-        match (init, &identity.founding) {
-            (Some(init), Some(founding)) => found_cluster(config, identity, init, founding, raft).await?,
+        phase.send_replace(Phase::Joining(reason));
+        match (init, &identity.new_root) {
+            (Some(init), Some(new_root)) => create_cluster(config, identity, init, new_root, raft).await?,
             _ => {
                 if !join_cluster(config, identity, raft, member).await? {
                     return Ok(false);
@@ -380,13 +375,13 @@ async fn become_member(
         raft.until_member().await?;
         rebuild::finish(&config.state_dir, member)?;
     }
-    // A manager answers once it knows the cluster: a founder at once, others when the leader has brought them up to date.
+    // The manager is ready once its state has the cluster object. A joining manager receives that from the leader.
     let mut state = raft.store().watch_state();
     state.wait_for(|s| s.cluster().is_some()).await.context("the state machine stopped")?;
     Ok(true)
 }
 
-async fn found_cluster(config: &Config, identity: &Identity, init: &InitFile, founding: &Founding, raft: &RaftNode) -> Result<()> {
+async fn create_cluster(config: &Config, identity: &Identity, init: &InitFile, new_root: &NewRootCa, raft: &RaftNode) -> Result<()> {
     let addr = config.advertise_addr.to_string();
     raft.initialize(Member { node_id: identity.node_id, addr: addr.clone() }).await?;
     let store = raft.store();
@@ -397,7 +392,7 @@ async fn found_cluster(config: &Config, identity: &Identity, init: &InitFile, fo
     let now = Timestamp::from_system(SystemTime::now());
     let cluster = swarm_state::Cluster {
         autolock: first_autolock(init),
-        ..swarm_state::Cluster::new(new_swarm(identity.cluster_id, &init.request, &founding.roots, now), founding.ca_key.clone())
+        ..swarm_state::Cluster::new(new_swarm(identity.cluster_id, &init.request, &new_root.roots, now), new_root.ca_key.clone())
     };
     let mut node = ca::first_node(identity.node_id, raft.raft_id, &addr, init.request.availability, now);
     node.api.description.hostname.clone_from(&init.hostname);
@@ -409,7 +404,6 @@ async fn found_cluster(config: &Config, identity: &Identity, init: &InitFile, fo
     Ok(())
 }
 
-/// What locks the managers of a cluster that is being made.
 fn first_autolock(init: &InitFile) -> Autolock {
     if !init.request.spec.encryption_config.auto_lock_managers {
         return Autolock::default();
@@ -417,15 +411,14 @@ fn first_autolock(init: &InitFile) -> Autolock {
     Autolock { key: Some(UnlockKey::new(rand::random()).to_string()), version: 1 }
 }
 
-/// The network of the routing mesh, as it is in a cluster that has just been founded by these changes. With IPv6 published ports
-/// answer on IPv6 addresses, too.
-fn ingress_network(founding: &[Change], ipv6: bool, now: Timestamp) -> Result<Vec<Change>> {
-    let mut founded = swarm_state::State::default();
-    founded.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes: founding.to_vec() }]);
+/// Plans the ingress network of the cluster that `initial` creates. With `ipv6` published ports also listen on IPv6 addresses.
+fn ingress_network(initial: &[Change], ipv6: bool, now: Timestamp) -> Result<Vec<Change>> {
+    let mut state = swarm_state::State::default();
+    state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes: initial.to_vec() }]);
     let ingress = NetworkCreate { name: INGRESS_NAME.into(), ingress: true, enable_ipv6: ipv6.then_some(true), ..NetworkCreate::default() };
     let checked = check_network(ingress).context("the ingress network")?;
-    let made = swarm_planner::new_network(&founded, &checked, now, &mut rand::random::<[u8; 16]>);
-    let (_, _, changes) = made.context("could not make the ingress network")?;
+    let planned = swarm_planner::new_network(&state, &checked, now, &mut rand::random::<[u8; 16]>);
+    let (_, _, changes) = planned.context("could not create the ingress network")?;
     Ok(changes)
 }
 
@@ -453,7 +446,7 @@ fn new_swarm(id: ClusterId, request: &InitRequest, roots: &RootBundle, now: Time
     }
 }
 
-/// Asks the managers until one that leads has made this node a voter, or says that it is to be none: then `false`.
+/// Sends join requests until the leader has made this node a voter. Returns `false` if the node was demoted meanwhile.
 async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, member: &MemberFile) -> Result<bool> {
     let raft_id = member.raft_id;
     let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
@@ -461,14 +454,14 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
     let request = RaftJoinRequest { node_id: identity.node_id, raft_id, addr: config.advertise_addr.to_string() };
     let mut hint: Option<String> = None;
     for attempt in 0usize.. {
-        // A voter that is not recorded was interrupted on its way, and is unknown to agents until it asks again.
+        // An interrupted join can leave a voter that its node object does not record. Agents learn of it only after another request.
         let is_recorded = raft.store().state().node(identity.node_id).is_some_and(|n| n.raft_id == Some(raft_id));
         if raft.is_voter() && is_recorded {
             return Ok(true);
         }
         let known: Vec<&String> = hint.iter().chain(managers.iter().copied()).collect();
         let Some(addr) = known.get(if hint.is_some() { 0 } else { attempt % known.len().max(1) }).map(|a| (*a).clone()) else {
-            bail!("no manager to join was named");
+            bail!("no manager address to join was given");
         };
         hint = None;
         match raft.peers.call::<_, String>(&addr, paths::RAFT_JOIN, &request).await {
@@ -481,10 +474,10 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
                 if matches!(status, http::StatusCode::FORBIDDEN | http::StatusCode::NOT_FOUND) {
                     bail!("{message}");
                 }
-                tracing::warn!(%addr, %status, %message, "was not added to the managers yet");
+                tracing::warn!(%addr, %status, %message, "the join request was rejected; retrying");
                 hint = leader.filter(|l| *l != addr);
             }
-            Err(error) => tracing::warn!(%addr, error = crate::chain(&error), "could not ask to be added to the managers"),
+            Err(error) => tracing::warn!(%addr, error = crate::chain(&error), "could not send the join request; retrying"),
         }
         if hint.is_none() {
             tokio::time::sleep(JOIN_RETRY).await;
@@ -493,18 +486,18 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
     Ok(true)
 }
 
-fn taken_out() -> u8 {
-    tracing::info!("this node was taken out of the managers");
+fn exit_as_removed() -> u8 {
+    tracing::info!("this manager was removed from the Raft group");
     EXIT_NOT_MEMBER
 }
 
 /// Waits for the end of this node's Raft membership, and returns the exit code.
 async fn until_removed(raft: &RaftNode) -> Result<u8> {
     tokio::select! {
-        () = raft.forgotten() => Ok(taken_out()),
-        expelled = raft.expelled() => {
-            expelled?;
-            tracing::info!("this node is no manager any more");
+        () = raft.until_removal_confirmed() => Ok(exit_as_removed()),
+        applied = raft.until_removal_applied() => {
+            applied?;
+            tracing::info!("this node is no longer a manager");
             Ok(EXIT_NOT_MEMBER)
         }
     }
@@ -522,8 +515,7 @@ async fn wait_for_stop(stop: &Notify) -> Result<()> {
     Ok(())
 }
 
-/// Takes new certificates from the disk when the agent says that there are some. It may have said so before anybody listened, or on
-/// a machine too busy to hear it, so they are looked for at the beginning and now and then, too.
+/// Reloads the certificates when the agent reports a renewal. A notification can be lost, so this also polls.
 async fn reload_certificates(
     certs: CertStore,
     changed: Arc<Notify>,
@@ -538,22 +530,20 @@ async fn reload_certificates(
             Ok(Some(stored)) => {
                 live.replace(stored.credentials);
                 peers.set_tls(Arc::new(swarm_pki::client_config(Arc::clone(&live), &stored.roots)));
-                *tls.write().expect("nothing panics while holding it") =
-                    Arc::new(swarm_pki::server_config(Arc::clone(&live), &stored.roots));
+                *tls.write().expect("the lock is not poisoned") = Arc::new(swarm_pki::server_config(Arc::clone(&live), &stored.roots));
                 roots = stored.roots;
                 tracing::info!("certificates were renewed");
             }
-            Ok(None) => tracing::warn!("this node's certificates are gone from the disk"),
+            Ok(None) => tracing::warn!("this node's certificate files are missing"),
             Err(error) => tracing::warn!(error = crate::chain(&error), "could not read this node's certificates"),
         }
-        // Told or not, it is time for another look.
-        drop(tokio::time::timeout(CERTIFICATES_LOOK, changed.notified()).await);
+        drop(tokio::time::timeout(CERTIFICATE_POLL_INTERVAL, changed.notified()).await);
     }
 }
 
-/// Tells systemd, if it started us; without it there is nobody to tell.
+/// Notifies systemd, if it started this process.
 fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::debug!(%error, "no service manager was told");
+        tracing::debug!(%error, "could not notify systemd");
     }
 }

@@ -1,10 +1,12 @@
-//! Room on the disk of the state folder.
+//! Decides which writes the disk of the state directory still accepts.
 //!
-//! A log that finds no room in the middle of a write must stop: what reached the disk is not known then. So writes are refused
-//! while there is still some room left, for what is under way, for votes and for the database's own needs.
+//! A log that hits a full disk during a write must stop, because the state on disk is unknown. So writes are rejected while a reserve is
+//! still free for writes in flight, votes and sled's overhead. The reserve is 64 MiB, or an eighth of a small disk.
 //!
-//! Some room must also be left to get out of this. What operators add is refused first, while the next snapshot still fits. What
-//! follows from earlier decisions is refused later, and removals last: with each the state gets smaller, and so does its snapshot.
+//! The operator must be able to recover by removing objects. So additions are rejected first, while the next snapshot still fits, and
+//! removals last. A snapshot of the smaller state then frees the space (`raft/compaction.rs`).
+//!
+//! With a full disk, a follower accepts heartbeats but no entries, a leader transfers leadership, and a starting manager waits.
 
 use nix::sys::statvfs::statvfs;
 use std::{
@@ -18,28 +20,27 @@ use std::{
 use swarm_state::{Batch, Change, Object};
 use swarm_types::{Actor, TaskState, Version};
 
-/// Bytes kept free at most: a few entries of the largest size, and the segments that the database takes for them.
+/// Enough for a few entries of the largest size, and the sled segments that they need.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
-/// The part of a small disk that is kept free.
-const RESERVE_PART: u64 = 8;
-/// Between two looks for room. Nothing tells when files are removed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A small disk reserves its size divided by this number.
+const RESERVE_DIVISOR: u64 = 8;
+/// The kernel sends no notification when space becomes free.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What room is needed for. Each kind may take some of the room that the kinds before it leave.
+/// The priority class of a write. Each class may use more of the reserve than the one before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    /// What an operator adds or changes.
+pub enum WriteClass {
+    /// Objects that an operator creates or updates.
     Addition,
-    /// What follows from earlier decisions: tasks, their states, nodes, members, and a leader's snapshot.
-    Upkeep,
+    /// Consequences of earlier decisions: tasks, task statuses, nodes, Raft members, and snapshots from the leader.
+    Maintenance,
     /// Removals, and entries from the leader, which may be removals.
     Removal,
-    /// Opening the log, and writing the snapshot that frees what was removed.
+    /// Opening the log, and writing the snapshot that frees the space of removed objects.
     Recovery,
 }
 
-impl Purpose {
-    /// The purpose of a batch.
+impl WriteClass {
     #[must_use]
     pub fn of(batch: &Batch) -> Self {
         let is_removal = |change: &Change| match change {
@@ -60,91 +61,84 @@ impl Purpose {
             // The planner may have to store an empty batch before it plans removals.
             Self::Removal
         } else {
-            Self::Upkeep
+            Self::Maintenance
         }
     }
 
     /// Quarters of the reserve that stay free.
-    fn quarters_kept(self) -> u64 {
+    fn reserved_quarters(self) -> u64 {
         match self {
             Self::Addition => 4,
-            Self::Upkeep => 3,
+            Self::Maintenance => 3,
             Self::Removal => 2,
             Self::Recovery => 1,
         }
     }
 }
 
-/// There is too little room for a write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no space left on the disk of the manager's state folder {dir}: {free} bytes are free, {reserve} are kept free")]
-pub struct NoRoom {
-    /// The folder.
+#[error("no space left on the disk of the manager's state directory {dir}: {free} bytes are free, {reserve} are reserved")]
+pub struct DiskFull {
     pub dir: String,
-    /// Bytes that are free.
     pub free: u64,
-    /// Bytes that must stay free.
     pub reserve: u64,
 }
 
-/// Watches the disk of one folder. Cheap to clone.
+/// Checks the free space in the state directory. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DiskSpace {
     dir: Arc<Path>,
-    /// What the next snapshot takes.
+    /// The expected size of the next snapshot.
     snapshot_bytes: Arc<AtomicU64>,
 }
 
 impl DiskSpace {
-    /// Of this folder, which must exist.
+    /// `dir` must exist.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.into(), snapshot_bytes: Arc::default() }
     }
 
-    /// The next snapshot will take about so much. Additions leave room for it.
+    /// Sets the expected size of the next snapshot. Additions leave that much space free.
     pub fn expect_snapshot(&self, bytes: u64) {
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Whether `bytes` more can be written. A question to the kernel, answered from memory in about a microsecond.
-    ///
-    /// # Errors
-    /// [`NoRoom`]
-    pub fn check(&self, purpose: Purpose, bytes: u64) -> Result<(), NoRoom> {
+    /// Checks that `bytes` more may be written. The `statvfs` call takes about a microsecond.
+    pub fn check(&self, write_class: WriteClass, bytes: u64) -> Result<(), DiskFull> {
         let disk = match statvfs(&*self.dir) {
             Ok(disk) => disk,
             Err(error) => {
-                // Whatever is wrong with the folder, the write itself tells it better.
-                tracing::debug!(%error, dir = %self.dir.display(), "could not ask for the room on the disk");
+                // The write itself will report the problem more precisely.
+                tracing::debug!(%error, dir = %self.dir.display(), "could not query the free disk space");
                 return Ok(());
             }
         };
         if disk.blocks() == 0 {
-            // A file system in memory without a limit of its own does not count.
+            // An in-memory file system without a size limit reports no blocks.
             return Ok(());
         }
         let unit = disk.fragment_size();
         let (free, total) = (disk.blocks_available() * unit, disk.blocks() * unit);
-        let snapshot = if purpose == Purpose::Addition { self.snapshot_bytes.load(Ordering::Relaxed) } else { 0 };
-        let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_PART) / 4 * purpose.quarters_kept() + snapshot;
-        if free >= reserve.saturating_add(bytes) { Ok(()) } else { Err(NoRoom { dir: self.dir.display().to_string(), free, reserve }) }
+        let snapshot = if write_class == WriteClass::Addition { self.snapshot_bytes.load(Ordering::Relaxed) } else { 0 };
+        let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4 * write_class.reserved_quarters() + snapshot;
+        if free >= reserve.saturating_add(bytes) { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
     }
 
-    /// Waits until a log can be opened. Starting on a disk without room would end at once, again and again.
-    pub async fn until_open(&self) {
-        let mut is_told = false;
-        while let Err(error) = self.check(Purpose::Recovery, 0) {
-            if !is_told {
-                tracing::error!(%error, "this manager starts when there is room");
-                is_told = true;
+    /// Waits for enough space to open the log. Starting on a full disk would cause a crash loop.
+    pub async fn wait_for_space(&self) {
+        let mut is_logged = false;
+        while let Err(error) = self.check(WriteClass::Recovery, 0) {
+            if !is_logged {
+                tracing::error!(%error, "this manager waits for disk space before it starts");
+                is_logged = true;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 }
 
-/// Whether an error, or what caused it, is a disk without room.
+/// Whether an error or one of its sources reports a full disk.
 #[must_use]
 pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut cause = Some(error);
@@ -153,7 +147,7 @@ pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
             if matches!(io.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) {
                 return true;
             }
-            // An error of one's own in an I/O error is not its source.
+            // `io::Error::source` skips the wrapped error.
             if let Some(inner) = io.get_ref()
                 && is_full(inner)
             {
@@ -165,28 +159,27 @@ pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     false
 }
 
-/// Writes a snapshot, and stops before it takes the room that the log needs.
-pub struct WithinRoom<'a, W> {
+/// A snapshot writer that fails before it uses the space that the log needs.
+pub struct SpaceLimitedWriter<'a, W> {
     inner: &'a mut W,
-    room: &'a DiskSpace,
+    disk_space: &'a DiskSpace,
     unchecked: usize,
 }
 
-/// Bytes written between two looks.
+/// Bytes written between two checks.
 const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 
-impl<'a, W: std::io::Write> WithinRoom<'a, W> {
-    /// Writes to `inner`.
-    pub fn new(inner: &'a mut W, room: &'a DiskSpace) -> Self {
-        Self { inner, room, unchecked: UNCHECKED_BYTES_MAX }
+impl<'a, W: std::io::Write> SpaceLimitedWriter<'a, W> {
+    pub fn new(inner: &'a mut W, disk_space: &'a DiskSpace) -> Self {
+        Self { inner, disk_space, unchecked: UNCHECKED_BYTES_MAX }
     }
 }
 
-impl<W: std::io::Write> std::io::Write for WithinRoom<'_, W> {
+impl<W: std::io::Write> std::io::Write for SpaceLimitedWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         if self.unchecked >= UNCHECKED_BYTES_MAX {
-            self.room
-                .check(Purpose::Recovery, UNCHECKED_BYTES_MAX as u64)
+            self.disk_space
+                .check(WriteClass::Recovery, UNCHECKED_BYTES_MAX as u64)
                 .map_err(|error| std::io::Error::new(std::io::ErrorKind::StorageFull, error))?;
             self.unchecked = 0;
         }
@@ -208,7 +201,7 @@ mod tests {
     use swarm_types::{Availability, Config, ConfigId, NodeId, PayloadSpec, Timestamp};
 
     #[test]
-    fn a_full_disk_is_known_however_deep_it_is_buried() {
+    fn a_full_disk_is_detected_in_nested_errors() {
         let full = || Error::new(ErrorKind::StorageFull, "x");
         assert!(is_full(&full()));
         assert!(is_full(&Error::other(Error::other(full()))));
@@ -221,28 +214,28 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_and_what_fits_is_written() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let room = DiskSpace::new(dir.path());
-        assert_eq!(room.check(Purpose::Addition, 0), Ok(()), "the test itself needs some room");
-        let error = room.check(Purpose::Addition, u64::MAX / 2).expect_err("nobody has as much");
-        assert!(error.to_string().starts_with("no space left on the disk of the manager's state folder"));
+    fn only_writes_that_fit_are_accepted() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk_space = DiskSpace::new(dir.path());
+        assert_eq!(disk_space.check(WriteClass::Addition, 0), Ok(()), "the test needs some disk space");
+        let error = disk_space.check(WriteClass::Addition, u64::MAX / 2).expect_err("no disk is that large");
+        assert!(error.to_string().starts_with("no space left on the disk of the manager's state directory"));
         let mut out = Vec::new();
-        WithinRoom::new(&mut out, &room).write_all(&[7; 3 << 20]).expect("there is room");
+        SpaceLimitedWriter::new(&mut out, &disk_space).write_all(&[7; 3 << 20]).expect("the data fits");
         assert_eq!(out.len(), 3 << 20);
     }
 
     #[test]
-    fn additions_are_told_from_removals_and_from_what_must_go_on() {
+    fn batches_are_classified_as_addition_maintenance_or_removal() {
         let (id, now) = (ConfigId::from_random([1; 16]), Timestamp::from_nanos(1));
         let config = Config { id, version: Version::default(), created_at: now, updated_at: now, spec: PayloadSpec::default() };
         let node = ca::first_node(NodeId::from_random([1; 16]), 1, "", Availability::Active, now);
         let (config, node) = (Object::Config(Arc::new(config)), Object::Node(Arc::new(node)));
-        let purpose = |by, changes| Purpose::of(&Batch { by, guards: vec![], changes });
-        assert_eq!(purpose(Actor::Operator, vec![Change::create(config.clone())]), Purpose::Addition);
-        assert_eq!(purpose(Actor::Operator, vec![Change::delete(&config)]), Purpose::Removal);
-        assert_eq!(purpose(Actor::Operator, vec![Change::update(node.clone())]), Purpose::Upkeep);
-        assert_eq!(purpose(Actor::Planner, vec![Change::delete(&config), Change::create(node)]), Purpose::Upkeep);
-        assert_eq!(purpose(Actor::Planner, vec![]), Purpose::Removal);
+        let write_class = |by, changes| WriteClass::of(&Batch { by, guards: vec![], changes });
+        assert_eq!(write_class(Actor::Operator, vec![Change::create(config.clone())]), WriteClass::Addition);
+        assert_eq!(write_class(Actor::Operator, vec![Change::delete(&config)]), WriteClass::Removal);
+        assert_eq!(write_class(Actor::Operator, vec![Change::update(node.clone())]), WriteClass::Maintenance);
+        assert_eq!(write_class(Actor::Planner, vec![Change::delete(&config), Change::create(node)]), WriteClass::Maintenance);
+        assert_eq!(write_class(Actor::Planner, vec![]), WriteClass::Removal);
     }
 }

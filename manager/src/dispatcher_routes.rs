@@ -42,11 +42,11 @@ pub async fn take(
     Msgpack(message): Msgpack<LeaderMessage>,
 ) -> Result<Msgpack<LeaderResponse>, CallError> {
     let from = node_of(caller(&peer)?)?;
-    Ok(Msgpack(held.dispatcher.take(from, message).await))
+    Ok(Msgpack(held.dispatcher.handle_leader_message(from, message).await))
 }
 
 pub async fn is_led(Held(held): Held<DispatcherRoutes>, Msgpack(()): Msgpack<()>) -> Msgpack<bool> {
-    Msgpack(held.dispatcher.is_led())
+    Msgpack(held.dispatcher.has_leader())
 }
 
 pub async fn find_network(
@@ -90,7 +90,7 @@ pub async fn left(
     Msgpack(left): Msgpack<EndpointsRemoved>,
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
-    held.dispatcher.left(&left).await;
+    held.dispatcher.wait_for_drain(&left).await;
     Ok(Msgpack(()))
 }
 
@@ -110,6 +110,6 @@ pub async fn call_for_logs(
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
     // The sender also contacts the other managers, which hold the remaining sessions.
-    let _ = held.dispatcher.call_for_logs(&nodes, &call);
+    let _ = held.dispatcher.request_logs(&nodes, &call);
     Ok(Msgpack(()))
 }

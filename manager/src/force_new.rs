@@ -1,9 +1,15 @@
-//! `--force-new-cluster`: a cluster of this manager alone, out of everything it knows, when the others are lost for good.
+//! Implements `--force-new-cluster`: turns this manager into a single-member cluster after the other managers are lost.
 //!
-//! The agent leaves a marker in the state folder while the manager is stopped. The member gets a new id in Raft, since nothing
-//! that a manager of the old group still sends may reach the new one, and a membership of that id alone goes to the end of its
-//! log. What the log held goes on counting: a write that was acknowledged may be known to this manager only as an entry that it
-//! never saw confirmed. Once it leads, the other managers become workers. Every step is repeated when it was interrupted.
+//! 1. The agent creates a marker file in the state directory while the manager is stopped.
+//! 2. The manager takes a new Raft id, so that messages of the old group cannot reach it.
+//! 3. It appends a membership of only that id. This commits the whole log, because an entry that is uncommitted here may have been
+//!    acknowledged by the old leader.
+//! 4. As the leader it demotes all other managers and starts a new epoch.
+//!
+//! Every step is repeated after an interruption.
+//!
+//! Agents may know entries that are now lost, and they reject older generations. The epoch solves that, because it is compared before the
+//! log index. A state that is restored from a backup needs this command for the same reason.
 
 use crate::{
     member::MemberFile,
@@ -27,26 +33,23 @@ use swarm_raftlog::{Keys, RaftLog, SnapshotStore};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{Actor, NodeId, Role};
 
-/// The marker in the state folder.
+/// The name of the marker file in the state directory.
 pub const MARKER: &str = "force-new-cluster";
 
-/// Takes the marker up, if there is one: from here on the member is on its way to a cluster of its own.
-///
-/// # Errors
-/// When a file cannot be read or written, or this manager never became a member of anything.
+/// Consumes the marker file, if it exists, and records a new Raft id. Fails if this manager never joined a cluster.
 pub(crate) fn begin(dir: &Path, member: &mut MemberFile) -> Result<()> {
     let marker = dir.join(MARKER);
-    if !marker.try_exists().with_context(|| format!("could not look for {}", marker.display()))? {
+    if !marker.try_exists().with_context(|| format!("could not check for {}", marker.display()))? {
         return Ok(());
     }
     if !member.finished {
         remove(&marker)?;
-        bail!("this manager has never been a member of a cluster, so it has nothing to make a new one of");
+        bail!("this manager has never been a member of a cluster, so it has no state for a new one");
     }
     let former = member.raft_id;
     *member = MemberFile { finished: true, forcing: true, ..MemberFile::new(None) };
     member.save(dir).context("could not write the member file")?;
-    tracing::warn!(former, raft_id = member.raft_id, "making a new cluster of this manager alone");
+    tracing::warn!(former, raft_id = member.raft_id, "forcing a new cluster with only this manager");
     remove(&marker)
 }
 
@@ -58,34 +61,27 @@ fn remove(marker: &Path) -> Result<()> {
     }
 }
 
-/// Up to where the newest snapshot goes, if there is one.
-///
-/// # Errors
-/// As opening the member would fail.
+/// The last log id in the newest snapshot.
 pub(crate) async fn newest_snapshot(log: &RaftLog<TypeConfig>, dir: &Path, keys: &Keys) -> Result<Option<LogId<u64>>, OpenError> {
     let snapshots = SnapshotStore::<TypeConfig>::open(dir, keys, NonZeroUsize::MIN)?;
-    let held = log.index_range();
-    let newest = crate::blocking::run(move || snapshots.newest(&held)).await.map_err(|error| OpenError::Raft(error.to_string()))?;
+    let range = log.index_range();
+    let newest = crate::blocking::run(move || snapshots.newest(&range)).await.map_err(|error| OpenError::Raft(error.to_string()))?;
     Ok(newest.map_err(LoadError::from)?.and_then(|stored| stored.meta().last_log_id))
 }
 
-/// Puts a membership of this member alone at the end of its log, behind everything that its newest `snapshot` holds. Consensus must
-/// not run yet.
-///
-/// # Errors
-/// When the log cannot be read or written.
+/// Appends a membership of only this member, after both the log and the newest `snapshot`. Raft must not be running.
 pub(crate) async fn append_membership(
     log: &mut RaftLog<TypeConfig>,
     snapshot: Option<LogId<u64>>,
     raft_id: u64,
     own: Member,
 ) -> Result<(), StorageError<u64>> {
-    if let Some(held) = snapshot {
-        begin_behind(log, held).await?;
+    if let Some(snapshot_end) = snapshot {
+        align_with_snapshot(log, snapshot_end).await?;
     }
     let last = log.get_log_state().await?.last_log_id;
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id().term);
-    // Above whatever the old group could still be in.
+    // The new term exceeds every term that this member has seen.
     let term = last.map_or(0, |last| last.leader_id.term).max(voted) + 1;
     let log_id = LogId::new(CommittedLeaderId::new(term, raft_id), last.map_or(0, |last| last.index + 1));
     let membership = Membership::new(vec![BTreeSet::from([raft_id])], BTreeMap::from([(raft_id, own)]));
@@ -93,27 +89,24 @@ pub(crate) async fn append_membership(
     log.blocking_append([Entry { log_id, payload: EntryPayload::Membership(membership) }]).await
 }
 
-/// Brings the log up to a snapshot. A member that ended while it took one from its leader has it on disk, and a log that ends before
-/// it or goes another way: what was appended there would count for nothing.
-async fn begin_behind(log: &mut RaftLog<TypeConfig>, held: LogId<u64>) -> Result<(), StorageError<u64>> {
-    let logged = log.try_get_log_entries(held.index..=held.index).await?;
-    if logged.first().is_some_and(|entry| entry.log_id != held) {
-        log.truncate(held).await?;
+/// Makes the log continue from a snapshot. A crash while installing a snapshot can leave a log that ends before it or conflicts with it. An
+/// entry appended to such a log would be discarded.
+async fn align_with_snapshot(log: &mut RaftLog<TypeConfig>, snapshot_end: LogId<u64>) -> Result<(), StorageError<u64>> {
+    let logged = log.try_get_log_entries(snapshot_end.index..=snapshot_end.index).await?;
+    if logged.first().is_some_and(|entry| entry.log_id != snapshot_end) {
+        log.truncate(snapshot_end).await?;
     }
     let end = log.get_log_state().await?.last_log_id;
-    if end.is_none_or(|last| last.index < held.index) { log.purge(held).await } else { Ok(()) }
+    if end.is_none_or(|last| last.index < snapshot_end.index) { log.purge(snapshot_end).await } else { Ok(()) }
 }
 
-/// Makes the other managers workers once this one leads, and notes that the new cluster is there.
-///
-/// # Errors
-/// When consensus stops or the disk refuses.
+/// Waits for leadership, demotes the other managers, and records the completion.
 pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode, own: NodeId, addr: &str) -> Result<()> {
     let store = raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
     loop {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let changes = changes(&newest(&store).await?, own, raft.raft_id, addr, now);
+        let changes = plan_new_cluster(&newest(&store).await?, own, raft.raft_id, addr, now);
         if changes.is_empty() {
             break;
         }
@@ -125,7 +118,7 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
     }
     member.forcing = false;
     member.save(dir).context("could not write the member file")?;
-    tracing::warn!("the new cluster is there; its former managers are workers now");
+    tracing::warn!("created the new cluster; the other managers are now workers");
     Ok(())
 }
 
@@ -133,8 +126,8 @@ async fn newest(store: &Store) -> Result<State> {
     store.linearizable().await.context("could not read the state")
 }
 
-/// What the nodes of the new cluster are, and its epoch: agents may know of entries that only the lost managers had.
-fn changes(state: &State, own: NodeId, raft_id: u64, addr: &str, now: u64) -> Vec<Change> {
+/// Plans the node roles and the epoch of the new cluster.
+fn plan_new_cluster(state: &State, own: NodeId, raft_id: u64, addr: &str, now: u64) -> Vec<Change> {
     let changed = |node: &Arc<Node>| {
         let mut new = (**node).clone();
         if node.id() == own {
@@ -151,11 +144,11 @@ fn changes(state: &State, own: NodeId, raft_id: u64, addr: &str, now: u64) -> Ve
         (new != **node).then(|| Change::update(Object::Node(Arc::new(new))))
     };
     let mut changes: Vec<Change> = state.nodes().filter_map(changed).collect();
-    // Together with the nodes, so that it begins once however often this is tried: this manager's id in Raft is new each time. By the
-    // time, since another manager may have been made a cluster of before and lost again.
+    // The epoch changes in the same batch as the nodes, so a retry does not raise it again. It is based on the time, because another
+    // manager may have forced a new cluster earlier and been lost too.
     if let Some(cluster) = state.cluster().filter(|_| !changes.is_empty()) {
-        let anew = Cluster { epoch: now.max(cluster.epoch + 1), ..(**cluster).clone() };
-        changes.push(Change::update(Object::Cluster(Arc::new(anew))));
+        let updated = Cluster { epoch: now.max(cluster.epoch + 1), ..(**cluster).clone() };
+        changes.push(Change::update(Object::Cluster(Arc::new(updated))));
     }
     changes
 }
@@ -175,10 +168,9 @@ mod tests {
     use swarm_rpc::RpcError;
     use swarm_types::{Availability, Timestamp};
 
-    /// The others are gone.
-    struct Nobody;
+    struct UnreachablePeers;
 
-    impl Transport for Nobody {
+    impl Transport for UnreachablePeers {
         fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
             Box::pin(async { Err(RpcError::connect(addr, io::ErrorKind::ConnectionRefused)) })
         }
@@ -189,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_manager_is_left_one() {
+    fn all_other_managers_become_workers() {
         let id = |n: u8| NodeId::from_random([n; 16]);
         let mut state = State::default();
         let node = |n: u8| first_node(id(n), u64::from(n), &format!("10.0.0.{n}:2377"), Availability::Active, Timestamp::default());
@@ -197,21 +189,21 @@ mod tests {
         (worker.role, worker.api.spec.role, worker.raft_id, worker.manager_addr) = (Role::Worker, Role::Worker, None, None);
         let objects = [node(1), node(2), worker].map(|node| Change::create(Object::Node(Arc::new(node))));
         state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes: objects.to_vec() }]);
-        let made = changes(&state, id(1), 77, "10.0.0.9:2377", 5);
-        state.apply(2, vec![Batch { by: Actor::Operator, guards: vec![], changes: made }]);
+        let planned = plan_new_cluster(&state, id(1), 77, "10.0.0.9:2377", 5);
+        state.apply(2, vec![Batch { by: Actor::Operator, guards: vec![], changes: planned }]);
         let now = |n: u8| state.node(id(n)).map(|n| (n.role, n.api.spec.role, n.raft_id, n.manager_addr.clone())).expect("is there");
         assert_eq!(now(1), (Role::Manager, Role::Manager, Some(77), Some("10.0.0.9:2377".to_owned())));
         for n in 2..=3 {
             assert_eq!(now(n), (Role::Worker, Role::Worker, None, None));
         }
-        assert!(changes(&state, id(1), 77, "10.0.0.9:2377", 6).is_empty());
+        assert!(plan_new_cluster(&state, id(1), 77, "10.0.0.9:2377", 6).is_empty());
     }
 
-    /// With a log that ends before the newest snapshot, or goes another way at its end.
+    /// The log ends before the newest snapshot, or conflicts with it.
     #[tokio::test]
-    async fn a_member_that_was_taking_a_snapshot_leads_its_new_cluster() {
+    async fn a_member_that_was_installing_a_snapshot_leads_its_new_cluster() {
         for logged in [3, 12] {
-            let dir = tempfile::tempdir().expect("a folder");
+            let dir = tempfile::tempdir().expect("a directory");
             let keys = Keys::open(dir.path(), None).expect("keys");
             let id = |term, index| LogId::new(CommittedLeaderId::new(term, 2), index);
             let member = |n: u8| Member { node_id: NodeId::from_random([n; 16]), addr: "127.0.0.1:1".to_owned() };
@@ -231,7 +223,7 @@ mod tests {
             writer.commit().expect("is there");
 
             append_membership(&mut log, Some(id(4, 9)), 7, member(1)).await.expect("appends");
-            let peers = Arc::new(Peers::with_transport(Arc::new(Nobody)));
+            let peers = Arc::new(Peers::with_transport(Arc::new(UnreachablePeers)));
             let node = RaftNode::open_on(log, dir.path(), &keys, 7, peers, &Tuning::default()).await.expect("opens");
             let mut leadership = node.store().leadership();
             let leads = tokio::time::timeout(std::time::Duration::from_secs(20), leadership.wait_for(Leadership::is_own));
@@ -241,8 +233,8 @@ mod tests {
     }
 
     #[test]
-    fn the_marker_is_taken_up_once_and_only_by_a_member() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn the_marker_is_consumed_once_and_requires_a_member() {
+        let dir = tempfile::tempdir().expect("a directory");
         let mut member = MemberFile { finished: true, ..MemberFile::new(None) };
         let former = member.raft_id;
         begin(dir.path(), &mut member).expect("nothing to do");

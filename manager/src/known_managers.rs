@@ -1,4 +1,4 @@
-//! The managers of the cluster as a file beside the log: whom to ask when the log itself cannot be read any more.
+//! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged log can rejoin.
 
 use crate::{member, raft::RaftNode};
 use serde::{Deserialize, Serialize};
@@ -10,37 +10,30 @@ use std::{
 use swarm_types::{NodeId, RemoteManager};
 
 const FILE: &str = "managers.json";
-/// After a failure to write the file, as on a full disk, it is tried again.
-const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// The delay after a failed write, for example on a full disk.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What the file holds. It exists from the moment on in which this manager became a member for good.
+/// The content of the file, which exists once this manager has finished joining.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownManagers {
-    /// The node whose folder this is.
+    /// The node that owns the state directory.
     pub node_id: NodeId,
-    /// The other managers.
     pub others: Vec<RemoteManager>,
 }
 
 impl KnownManagers {
-    /// Reads it. One that cannot be understood is as good as none: it is only ever an additional hint.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
+    /// Reads the file. It is only a hint, so a malformed file counts as missing.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         match member::load(&dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(path = %dir.join(FILE).display(), %error, "the file of the other managers cannot be understood");
+                tracing::warn!(path = %dir.join(FILE).display(), %error, "the list of managers is malformed");
                 Ok(None)
             }
             read => read,
         }
     }
 
-    /// Removes what an earlier membership left.
-    ///
-    /// # Errors
-    /// When it is there and cannot be removed.
+    /// Removes the file, if it exists.
     pub fn remove(dir: &Path) -> io::Result<()> {
         match std::fs::remove_file(dir.join(FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -49,15 +42,15 @@ impl KnownManagers {
     }
 }
 
-/// Keeps the file up to date until consensus stops.
-pub async fn keep(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
+/// Keeps the file up to date until Raft stops.
+pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
     let mut metrics = raft.raft.server_metrics();
     let mut written: Option<KnownManagers> = None;
     loop {
         let current = {
             let metrics = metrics.borrow_and_update();
             let membership = metrics.membership_config.membership();
-            // One that was taken out may have to ask those that it knew as a member.
+            // A removed member keeps its last list.
             membership.get_node(&raft.raft_id).is_some().then(|| {
                 let others = membership.nodes().filter(|(_, member)| member.node_id != node_id);
                 let others = others.map(|(_, member)| RemoteManager { node_id: member.node_id, addr: member.addr.clone() });
@@ -71,13 +64,13 @@ pub async fn keep(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
             match saved.unwrap_or_else(|stopped| Err(io::Error::other(stopped))) {
                 Ok(()) => written = Some(current),
                 Err(error) => {
-                    tracing::warn!(%error, "could not write down who the other managers are");
+                    tracing::warn!(%error, "could not save the list of managers");
                     failed = true;
                 }
             }
         }
         if failed {
-            tokio::time::sleep(RETRY_EVERY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         } else if metrics.changed().await.is_err() {
             return;
         }

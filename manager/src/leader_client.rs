@@ -86,7 +86,7 @@ impl LeaderClient {
             Leadership::None => Err(LinkError::NoLeader),
             Leadership::Own { .. } => {
                 let dispatcher = self.dispatcher.get().ok_or(LinkError::NoLeader)?;
-                Ok(dispatcher.take(self.node_id, message).await)
+                Ok(dispatcher.handle_leader_message(self.node_id, message).await)
             }
             Leadership::Other(leader) => {
                 let call = self.peers.call::<_, LeaderResponse>(&leader.addr, paths::DISPATCH_LEADER_MESSAGE, &message);
@@ -140,7 +140,7 @@ impl LeaderLink for LeaderClient {
         Box::pin(self.peers.accepts_connections(addr))
     }
 
-    fn nobody_leads(&self) -> LinkFuture<'_, bool> {
+    fn is_leaderless(&self) -> LinkFuture<'_, bool> {
         Box::pin(self.has_no_leader())
     }
 
@@ -148,7 +148,7 @@ impl LeaderLink for LeaderClient {
         self.membership.clock_fault().is_none().then(|| Timestamp::from_system(std::time::SystemTime::now()))
     }
 
-    fn left_elsewhere<'a>(&'a self, left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
+    fn wait_for_remote_drain<'a>(&'a self, left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
         let asked = others.map(|other| async move {
             if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, left).await {
@@ -167,7 +167,7 @@ impl CallNodes for LeaderClient {
             let (own, others): (Vec<_>, Vec<_>) = self.store.peers().into_iter().partition(|peer| peer.node_id == self.node_id);
             let (Some(own), Some(dispatcher)) = (own.into_iter().next(), self.dispatcher.get()) else { return };
             let call = LogSubscription { reading, manager: RemoteManager { node_id: own.node_id, addr: own.addr } };
-            let nodes = dispatcher.call_for_logs(nodes, &call);
+            let nodes = dispatcher.request_logs(nodes, &call);
             if nodes.is_empty() {
                 return;
             }
@@ -279,18 +279,18 @@ mod tests {
         // The sixth manager is a learner.
         log.set_peers((1..=6).map(manager).collect());
         let leader_client = LeaderClient::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
-        let nobody_leads = async |answers: &[(u8, bool)]| {
+        let is_leaderless = async |answers: &[(u8, bool)]| {
             let said = answers.iter().map(|(n, is_led)| (manager(*n).addr, *is_led)).collect();
             *others.0.lock().expect("no test panics while holding it") = said;
-            leader_client.nobody_leads().await
+            leader_client.is_leaderless().await
         };
-        assert!(!nobody_leads(&[(2, false), (3, false)]).await, "this one leads");
+        assert!(!is_leaderless(&[(2, false), (3, false)]).await, "this one leads");
         leadership.send_replace(Leadership::None);
-        assert!(nobody_leads(&[(2, false), (3, false)]).await);
-        assert!(!nobody_leads(&[(2, false), (6, false)]).await, "the others may have elected one");
-        assert!(!nobody_leads(&[(2, false), (3, true)]).await);
+        assert!(is_leaderless(&[(2, false), (3, false)]).await);
+        assert!(!is_leaderless(&[(2, false), (6, false)]).await, "the others may have elected one");
+        assert!(!is_leaderless(&[(2, false), (3, true)]).await);
         log.set_peers(vec![manager(1)]);
-        assert!(nobody_leads(&[]).await, "there is no other manager");
+        assert!(is_leaderless(&[]).await, "there is no other manager");
         node.shutdown().await;
     }
 }

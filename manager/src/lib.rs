@@ -1,7 +1,7 @@
-//! The manager daemon: keeps the cluster state on Raft, is the cluster's certificate authority, plans and schedules
-//! services, and hands tasks to agents.
+//! The manager daemon: replicates the cluster state with Raft, acts as the certificate authority, schedules tasks, and dispatches them to
+//! agents.
 //!
-//! Rooms meet in the [`store`] and never call a sibling; [`daemon`] alone reads configuration, spawns loops and wires them.
+//! Modules communicate through the [`store`]. Only [`daemon`] reads the configuration and wires the modules together.
 
 pub mod api;
 mod autolock;

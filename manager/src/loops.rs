@@ -1,7 +1,7 @@
-//! Observes loops that the manager cannot work without.
+//! Supervises the loops that the manager cannot work without.
 //!
-//! A panic ends only the loop that panics: a leader whose planner panicked would still lead, and plan nothing. So the manager process ends
-//! when one of these loops ends. The agent starts it again, and another manager leads meanwhile.
+//! A panic ends only its own loop, so a leader with a dead planner would keep leading and plan nothing. The process therefore exits when
+//! one of these loops ends. The agent restarts it, and another manager leads meanwhile.
 
 use std::sync::Arc;
 use tokio::{sync::watch, task::JoinHandle};
@@ -13,9 +13,9 @@ pub struct Loops(Arc<watch::Sender<Option<&'static str>>>);
 impl Loops {
     /// Starts a loop. Its name appears in the log when it ends.
     pub fn spawn(&self, name: &'static str, run: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        let running = Running { name, loops: self.clone() };
+        let guard = ExitGuard { name, loops: self.clone() };
         tokio::spawn(async move {
-            let _running = running;
+            let _guard = guard;
             run.await;
         })
     }
@@ -24,17 +24,17 @@ impl Loops {
     pub async fn ended(&self) -> &'static str {
         let mut first = self.0.subscribe();
         let first = first.wait_for(Option::is_some).await.ok().and_then(|name| *name);
-        first.expect("this value holds the sending end, and it is waited for a name")
+        first.expect("`self` keeps the channel open until a name arrives")
     }
 }
 
 /// Reports the end of a loop when it is dropped.
-struct Running {
+struct ExitGuard {
     name: &'static str,
     loops: Loops,
 }
 
-impl Drop for Running {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.loops.0.send_if_modified(|first| {
             let is_first = first.is_none();
@@ -55,7 +55,7 @@ mod tests {
         loops.spawn("clock", std::future::pending());
         let hour = Duration::from_secs(3600);
         assert!(tokio::time::timeout(hour, loops.ended()).await.is_err());
-        loops.spawn("planner", async { panic!("a broken invariant, as this test wants it") });
+        loops.spawn("planner", async { panic!("injected panic") });
         assert_eq!(loops.ended().await, "planner");
         loops.spawn("dispatcher", async {}).await.expect("returns");
         assert_eq!(loops.ended().await, "planner");

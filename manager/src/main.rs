@@ -1,4 +1,4 @@
-//! `swarm-manager`: see the library.
+//! The `swarm-manager` binary: sets up logging, CPU priority and the file limit, then runs the daemon.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
@@ -10,11 +10,11 @@ use swarm_manager::config::{Config, LogFormat};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
-/// The manager's nice value. It works little, but a leader that waits half a second for a processor has lost its place.
+/// The manager uses little CPU, but a leader that waits half a second for it loses leadership.
 const NICE: i32 = -10;
 
 fn main() -> ExitCode {
-    let config = match Config::of_this_process() {
+    let config = match Config::from_args() {
         Ok(config) => config,
         Err(error) => {
             eprintln!("swarm-manager: could not read the file of arguments: {error}");
@@ -33,12 +33,12 @@ fn main() -> ExitCode {
         LogFormat::Text => log.finish().with(filter).init(),
         LogFormat::Json => log.json().finish().with(filter).init(),
     }
-    // Threads have it from the one that starts them.
-    if let Err(error) = go_first() {
-        tracing::info!(%error, "others on this host may keep the manager waiting");
+    // Threads inherit the priority, so it is set before the runtime starts.
+    if let Err(error) = raise_priority() {
+        tracing::info!(%error, "could not raise the CPU priority; other processes may delay this manager");
     }
     if let Err(error) = raise_file_limit() {
-        tracing::info!(%error, "the limit on open files stays as it is, and with it the number of connections");
+        tracing::info!(%error, "could not raise the limit on open files, which bounds the number of connections");
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -49,32 +49,30 @@ fn main() -> ExitCode {
     };
     let ended = runtime.block_on(swarm_manager::daemon::run(config));
     if let Err(error) = &ended {
-        tracing::error!(error = format!("{error:#}"), "the manager cannot go on");
+        tracing::error!(error = format!("{error:#}"), "the manager cannot continue");
     }
-    // Blocking threads may still write; they must not hold up the end.
+    // Blocking threads may still be writing, and must not delay the exit.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match ended {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            // The last line, in plain words whatever the form of the log: the agent tells it to whoever waits for us.
+            // The last line is plain text in every log format, because the agent shows it to the operator.
             eprintln!("swarm-manager: {error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Lets this process open as many files as the system allows. Each connection is one, and the usual limit of 1,024 suits programs that
-/// have few.
+/// Raises the soft limit on open files to the hard limit. The usual 1,024 would allow too few connections.
 fn raise_file_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
 }
 
-/// Lets this process go before others that want a processor.
-fn go_first() -> io::Result<()> {
+fn raise_priority() -> io::Result<()> {
     rustix::process::setpriority_process(None, NICE)?;
-    // Some kernels share processors among sessions first, see sched(7). The agent gives the manager one of its own; whoever starts it
-    // from a shell goes on as before. The number is 0 where a container hides who leads the session.
+    // With autogrouping the kernel divides CPU time among sessions first, see sched(7). The agent starts the manager in a new session. A
+    // session that is shared with a shell stays unchanged. `getsid` returns 0 if the session leader is outside the PID namespace.
     if nix::unistd::getsid(None)? != nix::unistd::getpid() {
         return Ok(());
     }

@@ -1,8 +1,7 @@
-//! What a manager remembers about itself beside Raft: its id there, whether becoming a member was finished, and a rebuild
-//! that is under way.
+//! Stores this manager's Raft id and its progress in joining or rebuilding, in `member.json`.
 //!
-//! Written by rename, so a crash leaves the old or the new file. Without `finished` the member starts over: making a cluster
-//! begins from nothing, joining and rebuilding ask again under the same id.
+//! The file is replaced atomically. An unfinished cluster creation restarts from scratch. An unfinished join or rebuild is retried under
+//! the same id.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
@@ -11,73 +10,65 @@ use std::{
     path::Path,
 };
 
-/// Name of the file in the state folder.
+/// The file name in the state directory.
 pub const FILE: &str = "member.json";
 
-/// A manager's place in Raft.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberFile {
-    /// Its id in Raft.
     pub raft_id: u64,
-    /// Whether it has become a voting member.
+    /// Whether the manager has become a voter.
     pub finished: bool,
-    /// It lost what its former self knew and gets it from the other managers.
+    /// Set while the manager restores a damaged state from the other managers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
-    /// It is on its way to a cluster of its own, out of what it knows.
+    /// Set while `--force-new-cluster` is in progress.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forcing: bool,
 }
 
-/// A rebuild under way.
+/// A rebuild in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rebuild {
-    /// What was found damaged.
+    /// A description of the damage.
     pub reason: String,
-    /// Addresses of the managers to ask.
+    /// The addresses of the managers to join.
     pub managers: Vec<String>,
-    /// What the former self left must be moved away before anything may be opened.
+    /// Set until the damaged state has been moved. Nothing may be opened before that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub set_aside: Option<SetAside>,
+    pub set_aside: Option<SetAsideTarget>,
 }
 
-/// Where the former self's log and snapshots go.
+/// The destination of a damaged log and its snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SetAside {
-    /// A folder in the state folder.
-    pub folder: String,
-    /// Whether it is of use to anybody: what a member held that never finished is not.
+pub struct SetAsideTarget {
+    /// A subdirectory of the state directory.
+    pub directory: String,
+    /// Whether to keep the files. The state of a member that never finished joining is worthless.
     pub keep: bool,
 }
 
 impl MemberFile {
-    /// A member under a new id. Ids are never used again.
+    /// Creates a member with a new random id. Ids are never reused.
     #[must_use]
     pub fn new(rebuild: Option<Rebuild>) -> Self {
         Self { raft_id: rand::random::<u64>() >> 1 | 1, finished: false, rebuild, forcing: false }
     }
 
-    /// Reads it; `None` before the first start.
-    ///
-    /// # Errors
-    /// When it cannot be read; [`io::ErrorKind::InvalidData`] when it is not what this program writes.
+    /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed file.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         load(&dir.join(FILE))
     }
 
-    /// Stores it durably.
-    ///
-    /// # Errors
-    /// When it cannot be written; the old file stays.
+    /// Replaces the file durably.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
         save(dir, FILE, self)
     }
 }
 
-/// Reads a JSON file; `None` if there is none, [`io::ErrorKind::InvalidData`] if it is not of the type.
+/// Reads a JSON file. Returns `None` if it is missing, and [`io::ErrorKind::InvalidData`] if it is malformed.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::read(path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),

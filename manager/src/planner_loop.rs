@@ -7,33 +7,33 @@ use swarm_state::Batch;
 use swarm_types::{Actor, Timestamp};
 use tokio::sync::broadcast;
 
-/// Wait after a commit that failed for want of a majority; leadership usually ends before it is over.
-const RETRY_EVERY: Duration = Duration::from_millis(200);
+/// The delay after a failed commit. A leader without a quorum usually loses leadership within this time.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Wait after a plan that the disk had no space for.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
-/// Plans that may be overtaken in a row before the planner waits a little: one that can never be stored must not fill the log.
-const OVERTAKEN_MAX: u32 = 5;
-/// With nothing due and nothing changed, the state is looked at again after this time all the same: a self-check.
+/// After this many consecutive conflicts the planner delays its retries, so that an invalid plan cannot fill the log.
+const CONFLICTS_MAX: u32 = 5;
+/// An idle planner still runs this often, as a safety net.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs until the store's leadership watch ends.
 pub async fn run(store: Store) {
     let mut leadership = store.leadership();
-    let mut led_before = None;
+    let mut previous = None;
     loop {
-        let Ok(led) = leadership.wait_for(Leadership::is_own).await.map(|l| l.clone()) else { return };
-        tracing::info!(?led, "planning");
-        // A leader that lost its majority for a moment goes on in its term, and its last plan may still be committed.
-        let is_same_term = led_before.replace(led.clone()).as_ref() == Some(&led);
+        let Ok(current) = leadership.wait_for(Leadership::is_own).await.map(|l| l.clone()) else { return };
+        tracing::info!(?current, "planning");
+        // A leader that briefly lost its quorum keeps its term, and its last plan may still commit.
+        let is_same_term = previous.replace(current.clone()).as_ref() == Some(&current);
         let plan = async {
             if is_same_term {
-                settle(&store).await;
+                commit_barrier(&store).await;
             }
-            lead(&store).await;
+            plan_while_leader(&store).await;
         };
         let lost = {
             let mut watch = leadership.clone();
-            async move { watch.wait_for(|l| *l != led).await.map(|_| ()) }
+            async move { watch.wait_for(|l| *l != current).await.map(|_| ()) }
         };
         tokio::select! {
             ended = lost => if ended.is_err() { return },
@@ -43,17 +43,17 @@ pub async fn run(store: Store) {
 }
 
 /// Plans as long as it is polled; dropped when leadership is lost.
-async fn lead(store: &Store) {
-    let mut changes = store.subscribe_to_work();
+async fn plan_while_leader(store: &Store) {
+    let mut changes = store.subscribe_without_payloads();
     let mut state = store.state();
-    let led_since = Timestamp::from_system(SystemTime::now());
-    let mut planner = Planner::new(&state).leading_since(led_since);
+    let leader_since = Timestamp::from_system(SystemTime::now());
+    let mut planner = Planner::new(&state).leading_since(leader_since);
     let mut ids = || rand::random::<[u8; 16]>();
-    let mut overtaken = 0;
+    let mut conflicts = 0;
     let mut is_disk_full = false;
     loop {
         let now = Timestamp::from_system(SystemTime::now());
-        // A full disk takes removals alone. The pass after that tries the whole plan again.
+        // A full disk accepts only removals. The following pass tries the full plan again.
         let plan = if std::mem::take(&mut is_disk_full) {
             planner.plan_removals(&state, now, &mut ids)
         } else {
@@ -62,19 +62,19 @@ async fn lead(store: &Store) {
         let mut pause = plan.next_pass_in.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         if !plan.changes.is_empty() {
             match store.propose_in_parts(Actor::Planner, plan.changes).await {
-                Ok(()) => overtaken = 0,
-                // Something changed in between: what it was is among the changes that wait to be taken.
+                Ok(()) => conflicts = 0,
+                // The conflicting change is among the queued events.
                 Err(ProposeError::Conflict(conflict)) => {
-                    tracing::debug!(%conflict, "plan was overtaken");
+                    tracing::debug!(%conflict, "the plan conflicted with another write");
                     planner.invalidate();
                     pause = Duration::ZERO;
-                    overtaken += 1;
-                    if overtaken > OVERTAKEN_MAX {
-                        tracing::warn!(%conflict, overtaken, "plans are overtaken again and again");
-                        tokio::time::sleep(RETRY_EVERY).await;
+                    conflicts += 1;
+                    if conflicts > CONFLICTS_MAX {
+                        tracing::warn!(%conflict, conflicts, "plans keep conflicting with other writes");
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                 }
-                Err(ProposeError::NoRoom(error)) => {
+                Err(ProposeError::DiskFull(error)) => {
                     tracing::warn!(%error, "could not commit a plan");
                     planner.invalidate();
                     (is_disk_full, pause) = (true, Duration::ZERO);
@@ -83,12 +83,12 @@ async fn lead(store: &Store) {
                 Err(error) => {
                     tracing::warn!(%error, "could not commit a plan");
                     planner.invalidate();
-                    settle(store).await;
+                    commit_barrier(store).await;
                     pause = Duration::ZERO;
                 }
             }
         }
-        // Everything that waits is taken at once: one pass serves them all.
+        // One pass handles all queued changes.
         let first = tokio::time::timeout(pause, changes.recv()).await;
         let mut next = first.ok();
         while let Some(received) = next {
@@ -101,13 +101,13 @@ async fn lead(store: &Store) {
                 }
                 Ok(committed) => {
                     state = committed.state.clone();
-                    planner = Planner::new(&state).leading_since(led_since);
+                    planner = Planner::new(&state).leading_since(leader_since);
                 }
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
-                    tracing::debug!(missed, "planner fell behind; it starts anew from the state");
+                    tracing::debug!(missed, "planner fell behind; restarting from the current state");
                     changes = changes.resubscribe();
                     state = store.state();
-                    planner = Planner::new(&state).leading_since(led_since);
+                    planner = Planner::new(&state).leading_since(leader_since);
                 }
                 Err(broadcast::error::RecvError::Closed) => return,
             }
@@ -120,14 +120,14 @@ async fn lead(store: &Store) {
     }
 }
 
-/// Waits until it is certain what became of a batch whose proposal failed: it may be in the log and be stored yet, and a plan
-/// made without it would make the same tasks twice. An empty batch that is stored has everything before it decided.
-async fn settle(store: &Store) {
+/// Waits until the outcome of earlier proposals is known, by committing an empty batch after them. A failed proposal may still commit, and
+/// a plan that ignored it would create the same tasks twice.
+async fn commit_barrier(store: &Store) {
     loop {
-        tokio::time::sleep(RETRY_EVERY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![] }).await {
             Ok(_) | Err(ProposeError::Conflict(_)) => return,
-            Err(error) => tracing::debug!(%error, "the log does not move yet"),
+            Err(error) => tracing::debug!(%error, "could not commit an empty batch; retrying"),
         }
     }
 }
@@ -138,7 +138,7 @@ mod tests {
     use crate::store::testing::LocalLog;
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_goes_on_in_its_term_first_waits_for_its_earlier_plans() {
+    async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
         let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
         tokio::spawn(run(store.clone()));
         for (next, empty_batches) in

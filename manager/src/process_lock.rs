@@ -1,7 +1,7 @@
-//! Lets one manager run per private socket, and tells the agent its process id.
+//! Ensures that one manager runs per private socket, and lets the agent find its process id.
 //!
-//! The lock is a POSIX record lock. The kernel names the process that holds it, and releases it when that process ends. Only the owner of
-//! the state folder can open the lock file, so no other user can take the lock.
+//! The kernel reports the holder of a POSIX record lock, and releases the lock when that process exits. Only the owner can open the lock
+//! file, so no other user can take the lock.
 
 use anyhow::{Context, Result, bail};
 use nix::{
@@ -22,10 +22,7 @@ pub struct ProcessLock {
 }
 
 impl ProcessLock {
-    /// Takes the lock of the manager with this private socket: `manager.lock` beside `manager.sock`.
-    ///
-    /// # Errors
-    /// When another manager holds it, or the system refuses.
+    /// Locks `manager.lock` next to `manager.sock`. Fails if another manager holds the lock.
     pub fn take(socket: &Path) -> Result<Self> {
         let path = socket.with_extension("lock");
         let failed = || format!("could not lock {}", path.display());

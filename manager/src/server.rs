@@ -84,9 +84,9 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::RAFT_VOTE, Allow::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),
         route(paths::RAFT_SNAPSHOT, Allow::ManagerOnly, post(raft_routes::snapshot).with_state(raft.clone())),
         route(paths::RAFT_READ_INDEX, Allow::ManagerCertificate, post(raft_routes::read_index).with_state(raft.clone())),
-        route(paths::RAFT_STATUS, Allow::ManagerOnly, post(raft_routes::hello).with_state(raft.clone())),
+        route(paths::RAFT_STATUS, Allow::ManagerOnly, post(raft_routes::status).with_state(raft.clone())),
         route(paths::RAFT_IS_MEMBER, Allow::ManagerCertificate, post(raft_routes::is_member).with_state(raft.clone())),
-        route(paths::RAFT_MEMBER_REMOVED, Allow::ManagerOnly, post(raft_routes::taken_out).with_state(raft.clone())),
+        route(paths::RAFT_MEMBER_REMOVED, Allow::ManagerOnly, post(raft_routes::member_removed).with_state(raft.clone())),
         route(paths::RAFT_JOIN, Allow::ManagerCertificate, post(raft_routes::join).with_state(raft.clone())),
         route(paths::RAFT_LEAVE, Allow::ManagerCertificate, post(raft_routes::leave).with_state(raft)),
     ]

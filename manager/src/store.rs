@@ -1,48 +1,45 @@
-//! The replicated state as the rooms of the manager see it: read a root, watch changes, propose a batch.
+//! The interface to the replicated state for all modules of the manager: read the state, watch changes, propose batches.
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, State};
 use swarm_types::{Actor, NodeId, RemoteManager, Version};
 use tokio::sync::{broadcast, watch};
 
-/// A read whose state does not arrive here within this time fails: this manager was cut off in between, or applies nothing.
+/// A read fails if this manager does not apply the read index within this time, for example because it is partitioned.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Committed entries that a slow watcher may lag behind before it is told to read the state again.
-const EVENTS_HELD_MAX: usize = 1024;
+/// A subscriber that lags by more entries must read the state again.
+const EVENTS_QUEUED_MAX: usize = 1024;
 
-/// What one committed log entry changed.
+/// The changes of one committed log entry.
 #[derive(Debug)]
 pub struct Committed {
-    /// Its log index.
     pub index: u64,
     /// Every change, in order.
     pub events: Vec<Event>,
-    /// The state after it.
+    /// The state after the entry.
     pub state: State,
     /// The whole state was replaced by a leader's snapshot: `events` is empty, and everything may have changed.
     pub replaced: bool,
 }
 
 impl Committed {
-    /// Whether it changed nothing but secrets and configs, which decide neither what runs where nor who is there.
-    fn is_about_files_only(&self) -> bool {
+    /// Secrets and configs affect neither scheduling nor membership.
+    fn changes_only_payloads(&self) -> bool {
         !self.replaced && self.events.iter().all(|event| matches!(event.key, Key::Secret(_) | Key::Config(_)))
     }
 }
 
-/// Who leads, as this manager knows.
+/// This manager's view of the current leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Leadership {
-    /// Nobody, or not known.
+    /// No leader is known.
     #[default]
     None,
-    /// This manager, in this term, and its state holds every entry of earlier terms.
+    /// This manager leads, and has applied all entries of earlier terms.
     Own {
-        /// The Raft term.
         term: u64,
     },
-    /// Another manager.
     Other(RemoteManager),
 }
 
@@ -54,68 +51,62 @@ impl Leadership {
     }
 }
 
-/// A manager and how it stands in Raft, as this manager knows.
+/// This manager's view of a Raft member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its node.
     pub node_id: NodeId,
-    /// Its id in Raft.
     pub raft_id: u64,
-    /// `host:port` of its port 2377.
+    /// The manager's advertised `host:port`.
     pub addr: String,
-    /// Whether it votes; a learner does not yet.
+    /// `false` for a learner.
     pub voter: bool,
-    /// Whether it leads.
     pub leader: bool,
-    /// Whether it answers, as the leader sees it; `None` when this manager cannot tell.
+    /// Whether the leader reaches the member. A follower has `None` for other members.
     pub reachable: Option<bool>,
 }
 
-/// Why a proposal was not stored.
+/// A proposal failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// The state changed in between; read it again and decide anew.
+    /// The state changed concurrently. Read it again and retry.
     #[error(transparent)]
     Conflict(#[from] Conflict),
-    /// Another manager leads; ask it.
     #[error("this manager does not lead")]
     NotLeader(Option<RemoteManager>),
-    /// No majority confirmed it, within the bound or before another manager led. The batch may still be stored.
+    /// No quorum confirmed the batch before a timeout or a leader change. The batch may still commit.
     #[error("no majority of the managers confirmed it, and it may still be stored")]
     Unconfirmed,
-    /// It is larger than a batch may be. Nothing was stored.
+    /// Nothing was stored.
     #[error(transparent)]
-    TooLarge(#[from] Box<TooLarge>),
-    /// The leader's disk has no room for it. Nothing was stored.
+    TooLarge(#[from] Box<BatchTooLarge>),
+    /// The leader's disk is full. Nothing was stored.
     #[error("{0}")]
-    NoRoom(String),
+    DiskFull(String),
     /// The manager stops, or its storage failed.
     #[error("the log is closed: {0}")]
     Closed(String),
 }
 
-/// A batch that is larger than one of its author may be. The author gets it back, and may propose it in parts.
+/// A batch exceeds the size limit of its actor. The error returns the batch, so that the caller can split it.
 #[derive(Clone, thiserror::Error)]
 #[error("the change takes {bytes} bytes, and at most {bytes_max} can be stored at once")]
-pub struct TooLarge {
-    /// What it takes in the log.
+pub struct BatchTooLarge {
     pub bytes: usize,
     /// See [`swarm_types::limits`].
     pub bytes_max: usize,
-    /// What was proposed.
     pub batch: Batch,
 }
 
-impl std::fmt::Debug for TooLarge {
+impl std::fmt::Debug for BatchTooLarge {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TooLarge").field("bytes", &self.bytes).field("bytes_max", &self.bytes_max).finish_non_exhaustive()
+        f.debug_struct("BatchTooLarge").field("bytes", &self.bytes).field("bytes_max", &self.bytes_max).finish_non_exhaustive()
     }
 }
 
-/// Why a read that must see every acknowledged write cannot be answered.
+/// A linearizable read failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
-    /// No leader is known or it does not answer.
+    /// No leader is known, or the leader does not respond.
     #[error("the swarm does not have a leader")]
     NoLeader,
     /// The manager stops, or its storage failed.
@@ -123,14 +114,13 @@ pub enum ReadError {
     Closed(String),
 }
 
-/// A future of the [`Log`] trait.
 pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What stands behind a [`Store`]: Raft, or in tests a log of one's own.
+/// The backend of a [`Store`]: Raft, or a local log in tests.
 pub trait Log: Send + Sync {
     /// Replicates the batch and returns once it is applied here. Only on the leader.
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>>;
-    /// An index such that a state that has applied it holds every write acknowledged before the call.
+    /// Returns a log index that covers every write acknowledged before the call.
     fn read_index(&self) -> LogFuture<'_, Result<u64, ReadError>>;
     /// The managers, by Raft's membership.
     fn peers(&self) -> Vec<Peer>;
@@ -142,17 +132,16 @@ pub struct Publisher {
     state: watch::Sender<State>,
     cluster: watch::Sender<Option<Arc<Cluster>>>,
     events: broadcast::Sender<Arc<Committed>>,
-    /// The same without entries that are about files only, so that a rush of these wakes few.
-    work: broadcast::Sender<Arc<Committed>>,
+    /// Omits entries that change only secrets and configs, so that a burst of those wakes few subscribers.
+    non_payload_events: broadcast::Sender<Arc<Committed>>,
 }
 
 impl Publisher {
-    /// A publisher that starts with `state`.
     #[must_use]
     pub fn new(state: State) -> Self {
         let cluster = watch::Sender::new(state.cluster().cloned());
-        let (events, work) = (broadcast::Sender::new(EVENTS_HELD_MAX), broadcast::Sender::new(EVENTS_HELD_MAX));
-        Self { state: watch::Sender::new(state), cluster, events, work }
+        let (events, non_payload_events) = (broadcast::Sender::new(EVENTS_QUEUED_MAX), broadcast::Sender::new(EVENTS_QUEUED_MAX));
+        Self { state: watch::Sender::new(state), cluster, events, non_payload_events }
     }
 
     /// The newest applied state.
@@ -165,17 +154,17 @@ impl Publisher {
     pub fn publish(&self, index: u64, state: State, events: Vec<Event>) {
         self.state.send_replace(state.clone());
         if !events.is_empty() {
-            self.tell(Committed { index, events, state, replaced: false });
+            self.notify(Committed { index, events, state, replaced: false });
         }
     }
 
-    /// Publishes a state that came whole, from a leader's snapshot.
-    pub fn publish_all(&self, state: State) {
+    /// Publishes the state from a leader's snapshot.
+    pub fn publish_snapshot(&self, state: State) {
         self.state.send_replace(state.clone());
-        self.tell(Committed { index: state.applied(), events: Vec::new(), state, replaced: true });
+        self.notify(Committed { index: state.applied(), events: Vec::new(), state, replaced: true });
     }
 
-    fn tell(&self, committed: Committed) {
+    fn notify(&self, committed: Committed) {
         self.cluster.send_if_modified(|cluster| {
             let now = committed.state.cluster();
             let is_same = cluster.as_ref().map(Arc::as_ptr) == now.map(Arc::as_ptr);
@@ -185,9 +174,9 @@ impl Publisher {
             !is_same
         });
         let committed = Arc::new(committed);
-        // Nobody listening is no failure: watchers come and go.
-        if !committed.is_about_files_only() {
-            let _ = self.work.send(Arc::clone(&committed));
+        // Having no subscribers is not an error.
+        if !committed.changes_only_payloads() {
+            let _ = self.non_payload_events.send(Arc::clone(&committed));
         }
         let _ = self.events.send(committed);
     }
@@ -199,23 +188,22 @@ pub struct Store {
     state: watch::Receiver<State>,
     cluster: watch::Receiver<Option<Arc<Cluster>>>,
     events: broadcast::Sender<Arc<Committed>>,
-    work: broadcast::Sender<Arc<Committed>>,
+    non_payload_events: broadcast::Sender<Arc<Committed>>,
     leadership: watch::Receiver<Leadership>,
     log: Arc<dyn Log>,
 }
 
 impl Store {
-    /// A handle over a log and what its state machine publishes.
     #[must_use]
     pub fn new(publisher: &Publisher, leadership: watch::Receiver<Leadership>, log: Arc<dyn Log>) -> Self {
         let (state, cluster) = (publisher.state.subscribe(), publisher.cluster.subscribe());
-        Self { state, cluster, events: publisher.events.clone(), work: publisher.work.clone(), leadership, log }
+        Self { state, cluster, events: publisher.events.clone(), non_payload_events: publisher.non_payload_events.clone(), leadership, log }
     }
 
-    /// The same state over another way to the log: a simulation builds its faults in there.
+    /// Returns a store with a wrapped log. The simulation injects faults this way.
     #[must_use]
-    pub fn over(&self, way: impl FnOnce(Arc<dyn Log>) -> Arc<dyn Log>) -> Self {
-        Self { log: way(Arc::clone(&self.log)), ..self.clone() }
+    pub fn with_log(&self, wrap: impl FnOnce(Arc<dyn Log>) -> Arc<dyn Log>) -> Self {
+        Self { log: wrap(Arc::clone(&self.log)), ..self.clone() }
     }
 
     /// The newest state applied here. May be behind other managers.
@@ -224,23 +212,23 @@ impl Store {
         self.state.borrow().clone()
     }
 
-    /// Changes whenever an entry was applied; carries the state.
+    /// Watches the state, which changes with every applied entry.
     #[must_use]
     pub fn watch_state(&self) -> watch::Receiver<State> {
         self.state.clone()
     }
 
-    /// Changes whenever the cluster object did; carries it.
+    /// Watches only the cluster object.
     #[must_use]
     pub fn watch_cluster(&self) -> watch::Receiver<Option<Arc<Cluster>>> {
         self.cluster.clone()
     }
 
-    /// As [`subscribe`](Self::subscribe), without entries that changed nothing but secrets and configs: for who decides what
-    /// runs where. The state that came last may be older than the newest by such entries.
+    /// Like [`subscribe`](Self::subscribe), but omits entries that change only secrets and configs. The last received state may lag by such
+    /// entries.
     #[must_use]
-    pub fn subscribe_to_work(&self) -> broadcast::Receiver<Arc<Committed>> {
-        self.work.subscribe()
+    pub fn subscribe_without_payloads(&self) -> broadcast::Receiver<Arc<Committed>> {
+        self.non_payload_events.subscribe()
     }
 
     /// Every committed entry with changes from now on. A watcher that lags gets `Lagged` and reads the state again.
@@ -249,18 +237,12 @@ impl Store {
         self.events.subscribe()
     }
 
-    /// Who leads.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// Replicates the batch and returns once it is applied here.
-    ///
-    /// Dropping the future leaves it open whether the batch gets stored.
-    ///
-    /// # Errors
-    /// [`ProposeError`]
+    /// Replicates the batch and returns once it is applied here. If the future is dropped, the batch may still commit.
     pub async fn propose(&self, batch: Batch) -> Result<Version, ProposeError> {
         self.log.propose(batch).await
     }
@@ -285,19 +267,16 @@ impl Store {
         Ok(())
     }
 
-    /// A state that holds every write acknowledged before the call, on any manager.
+    /// Returns a state with every write that any manager acknowledged before the call.
     ///
     /// # Errors
-    /// [`ReadError`]; [`ReadError::NoLeader`] also when the state does not arrive within [`READ_TIMEOUT`].
+    /// [`ReadError::NoLeader`] also if this manager does not catch up within [`READ_TIMEOUT`].
     pub async fn linearizable(&self) -> Result<State, ReadError> {
         let index = self.log.read_index().await?;
         tokio::time::timeout(READ_TIMEOUT, self.applied(index)).await.unwrap_or(Err(ReadError::NoLeader))
     }
 
-    /// The state once it has applied `index`.
-    ///
-    /// # Errors
-    /// [`ReadError::Closed`] when the manager stops before that.
+    /// Returns the state once `index` is applied. Fails if the manager stops first.
     pub async fn applied(&self, index: u64) -> Result<State, ReadError> {
         let mut watch = self.state.clone();
         let state = watch.wait_for(|s| s.applied() >= index).await;
@@ -311,7 +290,7 @@ impl Store {
     }
 }
 
-/// A log of one manager without Raft, for tests of the rooms above.
+/// A log without Raft, for tests of the other modules.
 pub mod testing {
     use super::{Batch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version};
     use crate::raft::proposal::EncodedBatch;
@@ -326,40 +305,40 @@ pub mod testing {
         state: Mutex<State>,
         publisher: Publisher,
         peers: Mutex<Vec<Peer>>,
-        reads_wait: AtomicBool,
-        /// Of what a leader acknowledged, so much has not arrived here.
-        behind: AtomicU64,
+        reads_blocked: AtomicBool,
+        /// The number of acknowledged entries that this log lacks.
+        lag: AtomicU64,
     }
 
     impl LocalLog {
-        /// A store over a fresh log that leads.
+        /// Creates a store whose manager is the leader.
         #[must_use]
         pub fn store(state: State) -> (Store, Arc<Self>, watch::Sender<Leadership>) {
             let log = Arc::new(Self {
                 state: Mutex::new(state.clone()),
                 publisher: Publisher::new(state),
                 peers: Mutex::default(),
-                reads_wait: AtomicBool::new(false),
-                behind: AtomicU64::new(0),
+                reads_blocked: AtomicBool::new(false),
+                lag: AtomicU64::new(0),
             });
             let leadership = watch::Sender::new(Leadership::Own { term: 1 });
             let store = Store::new(&log.publisher, leadership.subscribe(), Arc::clone(&log) as Arc<dyn Log>);
             (store, log, leadership)
         }
 
-        /// Whether linearizable reads wait for ever from now on, as they do for long where no leader is known.
-        pub fn let_reads_wait(&self, wait: bool) {
-            self.reads_wait.store(wait, Ordering::Relaxed);
+        /// Makes linearizable reads hang, as they do without a leader.
+        pub fn set_reads_blocked(&self, blocked: bool) {
+            self.reads_blocked.store(blocked, Ordering::Relaxed);
         }
 
-        /// From now on this log lacks so many of the entries that a leader acknowledged, as on a manager that was cut off.
-        pub fn let_lag(&self, entries: u64) {
-            self.behind.store(entries, Ordering::Relaxed);
+        /// Makes this log lag behind the read index, as on a partitioned manager.
+        pub fn set_lag(&self, entries: u64) {
+            self.lag.store(entries, Ordering::Relaxed);
         }
 
-        /// Sets what [`Store::peers`] answers.
+        /// Sets the result of [`Store::peers`].
         pub fn set_peers(&self, peers: Vec<Peer>) {
-            *self.peers.lock().expect("no test panics while holding it") = peers;
+            *self.peers.lock().expect("the lock is not poisoned") = peers;
         }
     }
 
@@ -367,7 +346,7 @@ pub mod testing {
         fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
             Box::pin(async move {
                 let batch = EncodedBatch::new(batch)?.into_batch();
-                let mut state = self.state.lock().expect("no test panics while holding it");
+                let mut state = self.state.lock().expect("the lock is not poisoned");
                 let index = state.applied() + 1;
                 let mut applied = state.apply(index, vec![batch]);
                 let result = applied.results.pop().expect("one batch, one result");
@@ -378,15 +357,15 @@ pub mod testing {
 
         fn read_index(&self) -> LogFuture<'_, Result<u64, ReadError>> {
             Box::pin(async move {
-                if self.reads_wait.load(Ordering::Relaxed) {
+                if self.reads_blocked.load(Ordering::Relaxed) {
                     std::future::pending::<()>().await;
                 }
-                Ok(self.state.lock().expect("no test panics while holding it").applied() + self.behind.load(Ordering::Relaxed))
+                Ok(self.state.lock().expect("the lock is not poisoned").applied() + self.lag.load(Ordering::Relaxed))
             })
         }
 
         fn peers(&self) -> Vec<Peer> {
-            self.peers.lock().expect("no test panics while holding it").clone()
+            self.peers.lock().expect("the lock is not poisoned").clone()
         }
     }
 }
@@ -421,7 +400,7 @@ mod tests {
     async fn a_read_fails_within_a_bound_when_the_state_does_not_arrive() {
         let (store, log, _leads) = testing::LocalLog::store(State::default());
         assert!(store.linearizable().await.is_ok());
-        log.let_lag(1);
+        log.set_lag(1);
         let begun = tokio::time::Instant::now();
         assert!(matches!(store.linearizable().await, Err(ReadError::NoLeader)));
         assert_eq!(begun.elapsed(), READ_TIMEOUT);

@@ -30,7 +30,7 @@ impl Bug {
     /// The store as a manager with this fault shows it to its clients.
     pub(crate) fn store(self, store: &Store) -> Store {
         match self {
-            Self::DroppedWrites | Self::StaleReads => store.over(|log| Arc::new(Faulty { log, bug: self, writes: AtomicU64::new(0) })),
+            Self::DroppedWrites | Self::StaleReads => store.with_log(|log| Arc::new(Faulty { log, bug: self, writes: AtomicU64::new(0) })),
             Self::LyingDisk | Self::NervousAgent | Self::BelievedCertificate => store.clone(),
         }
     }

@@ -86,7 +86,7 @@ fn live(seed: u64, bug: Option<Bug>) -> ExitCode {
         let filter: Targets = filter.parse().expect("SIM_LOG has the form level,target=level");
         tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).without_time().finish().with(filter).init();
     }
-    swarm_manager::blocking::do_in_place();
+    swarm_manager::blocking::enable_inline();
     // Of a loop that panics the others would only notice that it is gone.
     std::panic::set_hook(Box::new(move |panic| {
         println!("seed {seed} failed: {panic}\nafter\n  {}", world::last_of_story());

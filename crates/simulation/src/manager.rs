@@ -135,7 +135,7 @@ pub(crate) async fn run(start: Start) {
     };
     let raft = RaftNode::open_on(log, &start.dir, &keys, start.raft_id, Arc::clone(&peers), &tuning).await.expect("consensus");
     if *start.joined.lock().expect("nothing panics while holding it") {
-        raft.hold_back();
+        raft.suspend();
     }
     let store = raft.store();
     let membership = Membership::new(raft.clone());
@@ -164,7 +164,7 @@ pub(crate) async fn run(start: Start) {
     let router = server::router(&handlers);
     tokio::spawn(start.witness.clone().watch(place, store.subscribe()));
     tokio::spawn(planner_loop::run(store.clone()));
-    tokio::spawn(membership.keep_in_step());
+    tokio::spawn(membership.run_reconciler());
     tokio::spawn(take_part(start.clone(), raft.clone(), Arc::clone(&peers)));
     *start.running.lock().expect("nothing panics while holding it") = Some(Running { raft: raft.clone(), store });
     tokio::spawn(fail_loudly(place, raft));
@@ -210,7 +210,7 @@ async fn answer(delivery: Delivery, port: Router, docker_api: Router, net: Net, 
 /// Becomes a member, then stays until it is one no more.
 async fn take_part(start: Start, raft: RaftNode, peers: Arc<Peers>) {
     let is_member = *start.joined.lock().expect("nothing panics while holding it");
-    let takes_part = if is_member { raft.return_to_group().await } else { become_member(&start, &raft, &peers).await };
+    let takes_part = if is_member { raft.resume_if_member().await } else { become_member(&start, &raft, &peers).await };
     if takes_part {
         until_expelled(raft).await;
     }
@@ -251,8 +251,8 @@ async fn become_member(start: &Start, raft: &RaftNode, peers: &Peers) -> bool {
 /// Ends when this member is one no more, as the daemon finds it out.
 async fn until_expelled(raft: RaftNode) {
     tokio::select! {
-        () = raft.forgotten() => {}
-        expelled = raft.expelled() => expelled.expect("consensus"),
+        () = raft.until_removal_confirmed() => {}
+        expelled = raft.until_removal_applied() => expelled.expect("consensus"),
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn commit<T>(store: &Store, mut decide: impl FnMut(&State) -> R
             Err(ProposeError::NotLeader(_)) => return Err(ApiError::NotLeading),
             Err(ProposeError::Unconfirmed) => return Err(ApiError::Unconfirmed),
             Err(ProposeError::TooLarge(refused)) => return Err(ApiError::TooLarge(refused)),
-            Err(ProposeError::NoRoom(reason)) => return Err(ApiError::NoRoom(reason)),
+            Err(ProposeError::DiskFull(reason)) => return Err(ApiError::DiskFull(reason)),
             Err(ProposeError::Closed(reason)) => return Err(ApiError::Closed(reason)),
         }
     }

@@ -3,7 +3,7 @@
 use super::{
     filters::FilterError, go_json::DecodeError, later::Later, logs::LogsError, query::QueryError, request::BodyError, resolve::ResolveError,
 };
-use crate::{ca::rotation::RotationError, store::TooLarge};
+use crate::{ca::rotation::RotationError, store::BatchTooLarge};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
@@ -234,10 +234,10 @@ pub enum ApiError {
     Deadline,
     /// What the request changes is larger than one change may be. Nothing was stored.
     #[error(transparent)]
-    TooLarge(Box<TooLarge>),
+    TooLarge(Box<BatchTooLarge>),
     /// The leader's disk is full. Nothing was stored.
     #[error("{0}")]
-    NoRoom(String),
+    DiskFull(String),
     /// The manager stops, or its storage failed.
     #[error("{0}")]
     Closed(String),
@@ -313,7 +313,7 @@ impl ApiError {
             Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => Told::Plain(StatusCode::INTERNAL_SERVER_ERROR),
             Self::OutOfSequence | Self::LeaderLost(_) => Told::Rpc(Unknown),
             Self::Deadline => Told::Rpc(DeadlineExceeded),
-            Self::NoRoom(_) => Told::Rpc(ResourceExhausted),
+            Self::DiskFull(_) => Told::Rpc(ResourceExhausted),
             Self::Rotation(RotationError::Present(_)) => Told::Rpc(Internal),
             Self::Rotation(_) => Told::Rpc(InvalidArgument),
             Self::RootCa | Self::Closed(_) | Self::Encode(_) => Told::Rpc(Internal),

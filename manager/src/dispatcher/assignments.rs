@@ -1,7 +1,10 @@
-//! What a node is told: a pure function of the state and of what it was told before.
+//! Computes the assignment for a node as a pure function of the state and of what its session already sent.
+//!
+//! An assignment includes the secrets, configs and registry credentials that the node's live tasks need. They are withdrawn when the last
+//! such task ends.
 
 use super::{
-    journal::{Heard, Journal, NetworkNews},
+    journal::{Journal, NetworkCursor, NetworkUpdate},
     networks,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,12 +14,12 @@ use swarm_protocol::{AssignedTask, Assignment, EndpointsRemoved, Generation, Nod
 use swarm_state::{State, Task};
 use swarm_types::{ConfigId, NetworkId, NodeId, RegistryAuth, RemoteManager, SecretId, SpecId, TaskId, TaskState};
 
-/// Nodes named to an agent, beside the managers, as those that may be managers one day.
-const STAND_INS_MAX: usize = 16;
+/// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no known manager responds.
+const FALLBACK_ADDRS_MAX: usize = 16;
 
-/// What one session has been told so far.
+/// Everything that one session has sent to its agent.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct SentAssignments {
     generation: Option<Generation>,
     tasks: BTreeMap<TaskId, AssignedTask>,
     specs: BTreeSet<SpecId>,
@@ -24,118 +27,118 @@ pub(super) struct Told {
     configs: BTreeSet<ConfigId>,
     registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
     node: Option<NodeConfig>,
-    networks: Heard,
-    /// What the agent knew when the session began: it was told to stop no task whose end came after that.
-    knew: u64,
-    /// Tasks that are to stop, which is not told until they have left the load balancing everywhere.
-    held: BTreeSet<TaskId>,
-    /// Tasks that have left.
+    networks: NetworkCursor,
+    /// The agent's log index at the start of the session. The agent has not received any later shutdown.
+    initial_index: u64,
+    /// Tasks whose shutdown is withheld until all nodes have removed them from the load balancer.
+    withheld: BTreeSet<TaskId>,
+    /// Tasks that have finished draining.
     drained: BTreeSet<TaskId>,
-    /// Of those held, the ones that nobody waits for yet.
-    newly_held: Option<(EndpointsRemoved, Vec<TaskId>)>,
-    /// Some have left that were not told to stop yet.
-    releases: bool,
+    /// Withheld tasks for which the session has not started a drain yet.
+    new_drain: Option<(EndpointsRemoved, Vec<TaskId>)>,
+    /// Whether the shutdown of a drained task still has to be sent.
+    has_released: bool,
 }
 
-impl Told {
-    /// Nothing yet, of an agent that knows this generation.
-    pub(super) fn nothing_since(knew: Generation) -> Self {
-        Self { knew: knew.index, ..Self::default() }
+impl SentAssignments {
+    /// Starts a session with an agent that already has the generation `known`.
+    pub(super) fn new(known: Generation) -> Self {
+        Self { initial_index: known.index, ..Self::default() }
     }
 
-    /// Tasks that [`assign`](Self::assign) held back from being stopped since this was asked last, and what has to be known
-    /// everywhere before they may stop.
-    pub(super) fn newly_held(&mut self) -> Option<(EndpointsRemoved, Vec<TaskId>)> {
-        self.newly_held.take()
+    /// Returns the tasks whose shutdown [`assign`](Self::assign) newly withheld, and the removal that all nodes must confirm.
+    pub(super) fn take_new_drain(&mut self) -> Option<(EndpointsRemoved, Vec<TaskId>)> {
+        self.new_drain.take()
     }
 
-    /// These tasks may stop.
+    /// Lets the next assignment shut down these drained tasks.
     pub(super) fn release(&mut self, tasks: &[TaskId]) {
-        self.drained.extend(tasks.iter().filter(|id| self.held.remove(id)));
-        self.releases = true;
+        self.drained.extend(tasks.iter().filter(|id| self.withheld.remove(id)));
+        self.has_released = true;
     }
 
-    /// Up to which log index changes on networks were looked at.
-    pub(super) fn seen(&self) -> u64 {
+    /// The log index up to which network changes were processed.
+    pub(super) fn processed(&self) -> u64 {
         self.networks.until
     }
 
-    /// The node's orders, if they differ from the last ones. `None` also when the node is gone from the state.
-    pub(super) fn node_orders(&mut self, state: &State, node_id: NodeId) -> Option<NodeConfig> {
-        let orders = node_orders(state, node_id)?;
-        if self.node.as_ref().is_some_and(|old| says_the_same(old, &orders)) {
+    /// Returns the node's configuration if it changed; `None` also if the node was removed.
+    pub(super) fn node_config(&mut self, state: &State, node_id: NodeId) -> Option<NodeConfig> {
+        let result = node_config(state, node_id)?;
+        if self.node.as_ref().is_some_and(|old| same_config(old, &result)) {
             return None;
         }
-        self.node = Some(orders.clone());
-        Some(orders)
+        self.node = Some(result.clone());
+        Some(result)
     }
 
-    /// The networks that the node was told of.
     pub(super) fn networks(&self) -> impl Iterator<Item = &NetworkId> + Clone {
         self.networks.networks.keys()
     }
 
-    /// What the journal has for this session, by the state that it gives.
-    pub(super) fn news(&self, journal: &mut Journal, state: &State, node_id: NodeId) -> NetworkNews {
-        journal.news(state, node_id, self.generation.map(|_| &self.networks))
+    /// Returns the network changes that this session has not sent. `state` must come from [`Journal::state`].
+    pub(super) fn network_update(&self, journal: &mut Journal, state: &State, node_id: NodeId) -> NetworkUpdate {
+        journal.network_update(state, node_id, self.generation.map(|_| &self.networks))
     }
 
-    /// The assignment that brings the agent to `state`: complete at first, then what changed; `None` if nothing did.
-    pub(super) fn assign(&mut self, state: &State, node_id: NodeId, news: NetworkNews) -> Option<Assignment> {
-        // What the node knows already may be an index that lies behind this state by nothing but entries without changes.
-        let generation = Generation::of(state.applied()).max(self.generation.unwrap_or(Generation::of(self.knew)));
-        if news.only_networks && !self.releases {
-            self.networks = news.heard;
-            return (!news.orders.is_empty()).then(|| {
+    /// Returns the assignment that brings the agent to `state`: complete at first, incremental afterwards; `None` if nothing changed.
+    pub(super) fn assign(&mut self, state: &State, node_id: NodeId, update: NetworkUpdate) -> Option<Assignment> {
+        // The agent may be ahead of this state by entries without changes. The generation must not decrease.
+        let generation = Generation::of(state.applied()).max(self.generation.unwrap_or(Generation::of(self.initial_index)));
+        if update.only_networks && !self.has_released {
+            self.networks = update.cursor;
+            return (!update.delta.is_empty()).then(|| {
                 let from = self.generation.replace(generation);
-                Assignment { networks: news.orders, ..Assignment::empty(from, generation) }
+                Assignment { networks: update.delta, ..Assignment::empty(from, generation) }
             });
         }
-        self.releases = false;
-        let mut wanted: BTreeMap<TaskId, AssignedTask> = state
+        self.has_released = false;
+        let mut desired: BTreeMap<TaskId, AssignedTask> = state
             .tasks_of_node(node_id)
             .filter(|t| t.status.state >= TaskState::Assigned && runs_container(state, t))
             .map(|t| (t.id, assigned(state, t)))
             .collect();
-        self.hold(state, &mut wanted);
-        let NetworkNews { orders: networks, complete, heard, .. } = news;
+        self.withhold_shutdowns(state, &mut desired);
+        let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
         let from = self.generation.filter(|_| !complete);
-        let changed: Vec<AssignedTask> =
-            wanted.values().filter(|t| self.tasks.get(&t.id).is_none_or(|old| from.is_none() || !same_order(old, t))).cloned().collect();
-        let removed: Vec<TaskId> = self.tasks.keys().filter(|id| !wanted.contains_key(id)).copied().collect();
-        let payloads = self.payloads(state, &wanted, from.is_none());
-        self.networks = heard;
+        let changed: Vec<AssignedTask> = desired
+            .values()
+            .filter(|t| self.tasks.get(&t.id).is_none_or(|old| from.is_none() || !same_assignment(old, t)))
+            .cloned()
+            .collect();
+        let removed: Vec<TaskId> = self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
+        let payloads = self.payloads(state, &desired, from.is_none());
+        self.networks = cursor;
         if from.is_some() && networks.is_empty() && changed.is_empty() && removed.is_empty() && payloads.is_empty() {
             return None;
         }
-        let specs: BTreeSet<SpecId> = wanted.values().map(|t| t.spec).collect();
+        let specs: BTreeSet<SpecId> = desired.values().map(|t| t.spec).collect();
         let specs_removed = self.specs.difference(&specs).copied().collect();
         let known = if from.is_some() { std::mem::take(&mut self.specs) } else { BTreeSet::new() };
         let specs_new = specs.difference(&known).filter_map(|id| state.spec(*id)).map(|s| (**s).clone()).collect();
-        (self.generation, self.tasks, self.specs) = (Some(generation), wanted, specs);
+        (self.generation, self.tasks, self.specs) = (Some(generation), desired, specs);
         Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
     }
 
-    /// What the tasks that are not over need of secrets and configs and the agent does not have, and the reverse. A complete set
-    /// has all that they need.
-    fn payloads(&mut self, state: &State, wanted: &BTreeMap<TaskId, AssignedTask>, complete: bool) -> PayloadDelta {
+    /// Returns the secrets, configs and credentials to add and to remove. A `complete` result has all that the live tasks need.
+    fn payloads(&mut self, state: &State, desired: &BTreeMap<TaskId, AssignedTask>, complete: bool) -> PayloadDelta {
         if complete {
             self.secrets.clear();
             self.configs.clear();
             self.registry_auths.clear();
         }
-        // One that is to stop and has no container needs nothing any more.
+        // A task that is shut down before it has a container needs nothing.
         let needs = |t: &&AssignedTask| {
             t.recorded_state <= TaskState::Running && (t.desired_state <= TaskState::Complete || t.recorded_state > TaskState::Preparing)
         };
-        let live: BTreeSet<SpecId> = wanted.values().filter(needs).map(|t| t.spec).collect();
+        let live: BTreeSet<SpecId> = desired.values().filter(needs).map(|t| t.spec).collect();
         let containers = || live.iter().filter_map(|id| state.spec(*id)?.template.container_spec.as_ref());
         let secrets = containers().flat_map(|c| &c.secrets).filter_map(|r| state.secret(SecretId::parse(&r.secret_id).ok()?));
         let secrets: BTreeMap<SecretId, _> = secrets.map(|secret| (secret.id, secret)).collect();
         let configs = containers().flat_map(|c| &c.configs).filter_map(|r| state.config(ConfigId::parse(&r.config_id).ok()?));
         let configs: BTreeMap<ConfigId, _> = configs.map(|config| (config.id, config)).collect();
         let auths: BTreeMap<SpecId, Arc<RegistryAuth>> = live.iter().filter_map(|id| Some((*id, registry_auth(state, *id)?))).collect();
-        let orders = PayloadDelta {
+        let result = PayloadDelta {
             secrets: secrets.iter().filter(|(id, _)| !self.secrets.contains(id)).map(|(_, secret)| Arc::clone(secret)).collect(),
             configs: configs.iter().filter(|(id, _)| !self.configs.contains(id)).map(|(_, config)| Arc::clone(config)).collect(),
             secrets_removed: self.secrets.iter().filter(|id| !secrets.contains_key(id)).copied().collect(),
@@ -149,73 +152,72 @@ impl Told {
         };
         self.registry_auths = auths;
         (self.secrets, self.configs) = (secrets.into_keys().collect(), configs.into_keys().collect());
-        orders
+        result
     }
 }
 
-impl Told {
-    /// Leaves tasks as they were told that are to stop and may still be sent new connections.
-    fn hold(&mut self, state: &State, wanted: &mut BTreeMap<TaskId, AssignedTask>) {
-        let mut left = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
+impl SentAssignments {
+    /// Keeps the desired state `Running` for stopping tasks that may still receive new connections.
+    fn withhold_shutdowns(&mut self, state: &State, desired: &mut BTreeMap<TaskId, AssignedTask>) {
+        let mut removal = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
         let mut tasks = Vec::new();
-        for task in wanted.values_mut() {
+        for task in desired.values_mut() {
             let serves = task.recorded_state == TaskState::Running && !task.attachments.is_empty();
             if !serves || task.desired_state <= TaskState::Complete || self.drained.contains(&task.id) {
                 continue;
             }
             let version = state.task(task.id).map_or(0, |t| t.version.index);
-            let ran = match self.tasks.get(&task.id) {
-                Some(told) => told.desired_state <= TaskState::Complete,
-                None => self.generation.is_none() && version > self.knew,
+            let was_running = match self.tasks.get(&task.id) {
+                Some(sent) => sent.desired_state <= TaskState::Complete,
+                None => self.generation.is_none() && version > self.initial_index,
             };
-            if !ran {
+            if !was_running {
                 continue;
             }
             task.desired_state = TaskState::Running;
-            if self.held.insert(task.id) {
-                left.networks.extend(task.attachments.iter().map(|a| a.network));
-                left.index = left.index.max(version);
+            if self.withheld.insert(task.id) {
+                removal.networks.extend(task.attachments.iter().map(|a| a.network));
+                removal.index = removal.index.max(version);
                 tasks.push(task.id);
             }
         }
-        self.held.retain(|id| wanted.contains_key(id));
-        self.drained.retain(|id| wanted.contains_key(id));
+        self.withheld.retain(|id| desired.contains_key(id));
+        self.drained.retain(|id| desired.contains_key(id));
         if !tasks.is_empty() {
-            self.newly_held = Some((left, tasks));
+            self.new_drain = Some((removal, tasks));
         }
     }
 }
 
-/// What the image of a template is pulled with: what its service was last given together with it.
+/// The credentials that the service last stored with this task template.
 fn registry_auth(state: &State, id: SpecId) -> Option<Arc<RegistryAuth>> {
     let service = state.service(state.spec(id)?.service_id?)?;
     let stored = std::iter::once(&service.current).chain(&service.previous).find(|stored| stored.template == id)?;
     stored.registry_auth.clone()
 }
 
-/// Whether the agent makes the task's container: not that of an attachment, which is there already.
+/// Whether the agent creates the task's container. The container of a network attachment already exists.
 fn runs_container(state: &State, task: &Task) -> bool {
     state.spec(task.spec).is_none_or(|spec| spec.template.network_attachment_spec.is_none())
 }
 
-/// Whether two versions of a task tell the agent the same. Its own reports coming back are no news.
-fn same_order(a: &AssignedTask, b: &AssignedTask) -> bool {
+/// Ignores the recorded state, which only echoes the agent's own reports.
+fn same_assignment(a: &AssignedTask, b: &AssignedTask) -> bool {
     a.desired_state == b.desired_state && a.spec == b.spec && a.slot == b.slot
 }
 
-/// Whether two orders differ in nothing but their generation.
-fn says_the_same(old: &NodeConfig, new: &NodeConfig) -> bool {
+/// Compares all fields except the generation.
+fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
     let NodeConfig { generation: _, role, managers, fallback_addrs, root_ca, issuer, task_defaults } = old;
     (role, managers, fallback_addrs) == (&new.role, &new.managers, &new.fallback_addrs)
         && (root_ca, issuer) == (&new.root_ca, &new.issuer)
         && *task_defaults == new.task_defaults
 }
 
-/// Whether a change of a task is news to its node: its own reports coming back are none, unless they begin or end what the
-/// task needs.
-pub(super) fn is_news(old: &Task, new: &Task) -> bool {
-    let told = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
-    told(old) != told(new) || old.attachments != new.attachments
+/// Whether a task change must reach the task's node. A status change counts only if it assigns or ends the task.
+pub(super) fn affects_node(old: &Task, new: &Task) -> bool {
+    let key = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
+    key(old) != key(new) || old.attachments != new.attachments
 }
 
 fn assigned(state: &State, task: &Task) -> AssignedTask {
@@ -230,7 +232,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
     }
 }
 
-fn node_orders(state: &State, node_id: NodeId) -> Option<NodeConfig> {
+fn node_config(state: &State, node_id: NodeId) -> Option<NodeConfig> {
     let node = state.node(node_id)?;
     let cluster = state.cluster()?;
     let managers = state.managers().filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr })).collect();
@@ -245,17 +247,17 @@ fn node_orders(state: &State, node_id: NodeId) -> Option<NodeConfig> {
     })
 }
 
-/// Where the first nodes that are no managers would answer if they were: on the port that the managers have. Whether they are there
-/// does not matter, so that the list seldom changes; nor do nodes that joined later than an agent heard of it.
-fn fallback_addrs(state: &State, but: NodeId) -> Vec<String> {
+/// Returns the addresses that some workers would have after a promotion, assuming the managers' port. Includes nodes that are down, so that
+/// the list rarely changes. A node that joins does not trigger an update.
+fn fallback_addrs(state: &State, except: NodeId) -> Vec<String> {
     let port = state.managers().find_map(|n| n.manager_addr.as_ref()?.rsplit_once(':').map(|(_, port)| port));
     let Some(port) = port else { return Vec::new() };
-    let could_be = state.nodes().filter(|n| n.manager_addr.is_none() && n.id() != but);
-    let addresses = could_be.filter_map(|n| n.api.status.addr.parse::<IpAddr>().ok()).map(|ip| match ip {
+    let workers = state.nodes().filter(|n| n.manager_addr.is_none() && n.id() != except);
+    let addresses = workers.filter_map(|n| n.api.status.addr.parse::<IpAddr>().ok()).map(|ip| match ip {
         IpAddr::V4(ip) => format!("{ip}:{port}"),
         IpAddr::V6(ip) => format!("[{ip}]:{port}"),
     });
-    addresses.take(STAND_INS_MAX).collect()
+    addresses.take(FALLBACK_ADDRS_MAX).collect()
 }
 
 #[cfg(test)]

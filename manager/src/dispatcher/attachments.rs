@@ -1,7 +1,7 @@
-//! Containers that attach to networks by themselves. Each request is decided on the leader, beside its loop; which network is meant,
-//! any manager tells.
+//! Attaches standalone containers to cluster networks and detaches them. The leader handles each request outside its main loop. Any manager
+//! resolves network names.
 
-use super::{leader::TRIES_MAX, leader::now, networks};
+use super::{leader::CONFLICT_RETRIES_MAX, leader::now, networks};
 use crate::store::{ProposeError, Store};
 use swarm_planner::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 use swarm_protocol::{
@@ -11,18 +11,18 @@ use swarm_state::Batch;
 use swarm_types::{Actor, NodeId};
 use tokio::sync::oneshot;
 
-/// Attaches a container and tells when that is stored.
-pub(super) fn attach(store: Store, node: NodeId, request: AttachRequest, answer: oneshot::Sender<LeaderResponse>) {
-    // Whoever asked may be gone; it asks again, and gets what was stored.
-    tokio::spawn(async move { drop(answer.send(LeaderResponse::Attached(Box::new(try_attach(&store, node, request).await)))) });
+/// Attaches a container, and responds after the commit.
+pub(super) fn attach(store: Store, node: NodeId, request: AttachRequest, response_tx: oneshot::Sender<LeaderResponse>) {
+    // A client that disconnected retries and receives the stored attachment.
+    tokio::spawn(async move { drop(response_tx.send(LeaderResponse::Attached(Box::new(try_attach(&store, node, request).await)))) });
 }
 
-/// Forgets containers and tells when that is stored.
-pub(super) fn detach(store: Store, node: NodeId, request: DetachRequest, answer: oneshot::Sender<LeaderResponse>) {
-    tokio::spawn(async move { drop(answer.send(try_detach(&store, node, &request).await)) });
+/// Detaches containers, and responds after the commit.
+pub(super) fn detach(store: Store, node: NodeId, request: DetachRequest, response_tx: oneshot::Sender<LeaderResponse>) {
+    tokio::spawn(async move { drop(response_tx.send(try_detach(&store, node, &request).await)) });
 }
 
-/// The network that is meant, by the newest state: it may have been made a moment ago, by another manager.
+/// Resolves a network with a linearizable read, because another manager may have just created it.
 pub(super) async fn find(store: &Store, request: &FindNetworkRequest) -> FindNetworkResponse {
     let state = match store.linearizable().await {
         Ok(state) => state,
@@ -38,13 +38,13 @@ pub(super) async fn find(store: &Store, request: &FindNetworkRequest) -> FindNet
 
 async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> AttachResponse {
     let AttachRequest { container, name, network, addresses, aliases } = request;
-    let asked = ContainerAttachment { container, name, network, addresses, aliases };
-    for _ in 0..TRIES_MAX {
-        let plan = match attach_container(&store.state(), node, &asked, now(), &mut rand::random::<[u8; 16]>) {
+    let requested = ContainerAttachment { container, name, network, addresses, aliases };
+    for _ in 0..CONFLICT_RETRIES_MAX {
+        let plan = match attach_container(&store.state(), node, &requested, now(), &mut rand::random::<[u8; 16]>) {
             Ok(plan) => plan,
-            // A leader that lost its office without knowing may lack the very network that is asked for.
+            // A deposed leader that has not noticed may lack the requested network.
             Err(refused) => match store.linearizable().await {
-                Ok(newest) => match attach_container(&newest, node, &asked, now(), &mut rand::random::<[u8; 16]>) {
+                Ok(newest) => match attach_container(&newest, node, &requested, now(), &mut rand::random::<[u8; 16]>) {
                     Ok(plan) => plan,
                     Err(refused) => return AttachResponse::Refused(refused.to_string()),
                 },
@@ -53,31 +53,31 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
         };
         let batch = Batch { by: Actor::Planner, guards: plan.guards.clone(), changes: plan.changes.clone() };
         if batch.changes.is_empty() {
-            return attached(plan, &asked);
+            return attached(plan, &requested);
         }
         match store.propose(batch).await {
-            Ok(_) => return attached(plan, &asked),
-            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "an attachment was overtaken; deciding anew"),
+            Ok(_) => return attached(plan, &requested),
+            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "an attachment conflicted with another write; retrying"),
             Err(error) => return AttachResponse::Unavailable(error.to_string()),
         }
     }
     AttachResponse::Unavailable("the network kept changing".into())
 }
 
-fn attached(plan: AttachPlan, asked: &ContainerAttachment) -> AttachResponse {
+fn attached(plan: AttachPlan, requested: &ContainerAttachment) -> AttachResponse {
     let attachment = TaskAttachment {
         network: plan.network.id,
         addresses: plan.attachment.addresses,
-        aliases: asked.aliases.clone(),
+        aliases: requested.aliases.clone(),
         driver_opts: std::collections::BTreeMap::new(),
     };
     AttachResponse::Attached { task: plan.task, attachment, network: Box::new(networks::node_network(&plan.network)) }
 }
 
 async fn try_detach(store: &Store, node: NodeId, request: &DetachRequest) -> LeaderResponse {
-    for _ in 0..TRIES_MAX {
+    for _ in 0..CONFLICT_RETRIES_MAX {
         let changes = detach_containers(&store.state(), node, |task| match request {
-            DetachRequest::One(gone) => task == *gone,
+            DetachRequest::One(removed) => task == *removed,
             DetachRequest::AllBut(kept) => !kept.contains(&task),
         });
         if changes.is_empty() {

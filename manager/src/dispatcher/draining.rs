@@ -1,15 +1,12 @@
-//! A task leaves names and load balancing on every node before it is told to stop.
+//! Delays the shutdown of a task until all nodes have removed it from DNS and from the load balancer.
 //!
-//! A task that is to stop is out of service with the log entry that says so, and every node that carries one of its networks
-//! is told at once. The task's own node is told to stop it only when those nodes have confirmed that ([`FromAgent::Applied`]),
-//! on whichever manager their sessions are, or after [`DRAIN_MAX`].
+//! The log entry that shuts a task down takes it out of service, and all nodes on its networks receive that change at once. The task's own
+//! node receives the shutdown after these nodes have confirmed the change, or after [`DRAIN_TIMEOUT`].
 //!
-//! Nothing of this is in the log: the manager that holds the node's session asks the other managers, and what it waits for is
-//! forgotten with the session. A node that comes back to another manager may then be told to stop a task a moment early.
-//!
-//! [`FromAgent::Applied`]: swarm_protocol::FromAgent::Applied
+//! Draining is not replicated. The manager with the node's session queries the other managers, and the wait ends with the session. A node
+//! that reconnects to another manager may therefore stop a task slightly early.
 
-use super::Inner;
+use super::DispatcherState;
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared},
@@ -22,86 +19,85 @@ use std::{
 use swarm_protocol::EndpointsRemoved;
 use swarm_types::{NetworkId, TaskId};
 
-/// A task is told to stop after this time whoever has not confirmed: Docker waits two seconds for everybody.
-pub(super) const DRAIN_MAX: Duration = Duration::from_secs(3);
+/// A task stops after this time even without all confirmations. Docker always waits two seconds.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a session told its node of networks, and what that confirmed.
+/// The network changes that a session has sent and its node has confirmed.
 #[derive(Debug, Default)]
-pub(super) struct Carried {
-    /// The networks that the node was told of.
+pub(super) struct NetworkProgress {
+    /// The networks that the node has received.
     pub(super) networks: BTreeSet<NetworkId>,
-    /// Everything that the log has on networks up to here was looked at.
-    pub(super) seen: u64,
-    /// The generation that told of networks last.
-    pub(super) told: u64,
-    /// The newest generation that the node confirmed; `None` for one that confirms nothing.
+    /// The log index up to which the session has processed network changes.
+    pub(super) processed: u64,
+    /// The last generation that contained network changes.
+    pub(super) sent: u64,
+    /// The newest generation that the node confirmed; `None` if it never confirmed one.
     pub(super) applied: Option<u64>,
 }
 
-impl Carried {
-    /// Whether the node knows, does not need to know, or will never say.
-    fn knows(&self, left: &EndpointsRemoved) -> bool {
-        let confirmed = |applied: u64| self.seen >= left.index && applied >= self.told;
-        self.networks.is_disjoint(&left.networks) || self.applied.is_none_or(confirmed)
+impl NetworkProgress {
+    /// Whether the node has applied the removal, is not affected, or sends no confirmations.
+    fn has_applied(&self, removal: &EndpointsRemoved) -> bool {
+        let confirmed = |applied: u64| self.processed >= removal.index && applied >= self.sent;
+        self.networks.is_disjoint(&removal.networks) || self.applied.is_none_or(confirmed)
     }
 }
 
-/// Ends when every node knows; goes on only as long as somebody waits.
-type Wait = WeakShared<BoxFuture<'static, ()>>;
+/// A weak handle: the wait is cancelled when its last waiter is dropped.
+type SharedWait = WeakShared<BoxFuture<'static, ()>>;
 
-/// What is waited for now. The nodes of a service that is taken down all wait for the same: it is found out once for them.
+/// The drains in progress. Sessions that wait for the same removal share one wait.
 #[derive(Debug, Default)]
-pub(super) struct Leaving(Mutex<Vec<(EndpointsRemoved, Wait)>>);
+pub(super) struct PendingDrains(Mutex<Vec<(EndpointsRemoved, SharedWait)>>);
 
-impl Leaving {
-    /// Ends when every node knows.
-    fn known_everywhere(&self, inner: &Arc<Inner>, left: EndpointsRemoved) -> Shared<BoxFuture<'static, ()>> {
-        let mut waits = self.0.lock().expect("nothing panics while holding it");
-        // Those that nobody waits for any more are over.
+impl PendingDrains {
+    /// Waits until the nodes of all managers have confirmed the removal.
+    fn wait_for_all_nodes(&self, shared: &Arc<DispatcherState>, removal: EndpointsRemoved) -> Shared<BoxFuture<'static, ()>> {
+        let mut waits = self.0.lock().expect("the lock is not poisoned");
         waits.retain(|(_, wait)| wait.upgrade().is_some());
-        if let Some(wait) = waits.iter().find(|(same, _)| *same == left).and_then(|(_, wait)| wait.upgrade()) {
+        if let Some(wait) = waits.iter().find(|(same, _)| *same == removal).and_then(|(_, wait)| wait.upgrade()) {
             return wait;
         }
-        let (inner, of) = (Arc::clone(inner), left.clone());
+        let (shared, owned) = (Arc::clone(shared), removal.clone());
         let wait = async move {
-            tokio::join!(left_here(&inner, &of), inner.link.left_elsewhere(&of));
+            tokio::join!(wait_for_local_drain(&shared, &owned), shared.link.wait_for_remote_drain(&owned));
         }
         .boxed()
         .shared();
-        waits.extend(wait.downgrade().map(|wait| (left, wait)));
+        waits.extend(wait.downgrade().map(|wait| (removal, wait)));
         wait
     }
 }
 
-/// Waits until every node knows, but no longer than [`DRAIN_MAX`]; gives back `tasks`.
-pub(super) async fn drained(inner: Arc<Inner>, left: EndpointsRemoved, tasks: Vec<TaskId>) -> Vec<TaskId> {
-    let networks = left.networks.clone();
-    let everywhere = inner.leaving.known_everywhere(&inner, left);
-    if tokio::time::timeout(DRAIN_MAX, everywhere).await.is_err() {
+/// Returns `tasks` once all nodes have confirmed the removal, or after [`DRAIN_TIMEOUT`].
+pub(super) async fn drain(shared: Arc<DispatcherState>, removal: EndpointsRemoved, tasks: Vec<TaskId>) -> Vec<TaskId> {
+    let networks = removal.networks.clone();
+    let everywhere = shared.drains.wait_for_all_nodes(&shared, removal);
+    if tokio::time::timeout(DRAIN_TIMEOUT, everywhere).await.is_err() {
         tracing::warn!(?tasks, ?networks, "tasks are stopped before every node confirmed that they left the load balancing");
     }
     tasks
 }
 
-/// Waits until the nodes with a session on this manager know. Ends early only when the manager stops.
-pub(super) async fn left_here(inner: &Inner, left: &EndpointsRemoved) {
-    let mut progress = inner.progress.subscribe();
-    let journal_has_it = || inner.journal.lock().expect("nothing panics while holding it").until() >= left.index;
+/// Waits until the nodes with a session on this manager have confirmed the removal, or the manager stops.
+pub(super) async fn wait_for_local_drain(shared: &DispatcherState, removal: &EndpointsRemoved) {
+    let mut progress = shared.progress.subscribe();
+    let is_in_journal = || shared.journal.lock().expect("the lock is not poisoned").until() >= removal.index;
     loop {
         progress.borrow_and_update();
-        if journal_has_it() {
+        if is_in_journal() {
             break;
         }
         if progress.changed().await.is_err() {
             return;
         }
     }
-    // Entries that concern none of them woke nobody, and so were not looked at.
-    inner.wake_on(&left.networks);
+    // Sessions that the entry did not affect were not woken, and have not advanced their index.
+    shared.wake_on_networks(&removal.networks);
     loop {
         progress.borrow_and_update();
-        let all_know = inner.sessions.lock().expect("nothing panics while holding it").values().all(|e| e.carried.knows(left));
-        if all_know || progress.changed().await.is_err() {
+        let all_applied = shared.sessions.lock().expect("the lock is not poisoned").values().all(|e| e.progress.has_applied(removal));
+        if all_applied || progress.changed().await.is_err() {
             return;
         }
     }
@@ -112,16 +108,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_knows_when_it_confirmed_what_it_was_told_of_what_was_looked_at() {
+    fn a_removal_counts_as_applied_once_it_is_processed_and_confirmed() {
         let (blue, green) = (NetworkId::from_random([1; 16]), NetworkId::from_random([2; 16]));
-        let left = EndpointsRemoved { networks: [blue].into(), index: 10 };
-        let carried =
-            |networks: &[NetworkId], seen, told, applied| Carried { networks: networks.iter().copied().collect(), seen, told, applied };
-        assert!(carried(&[green], 0, 0, Some(0)).knows(&left), "it does not carry the network");
-        assert!(carried(&[blue], 0, 0, None).knows(&left), "it confirms nothing");
-        assert!(!carried(&[blue], 9, 9, Some(9)).knows(&left), "the entry was not looked at");
-        assert!(!carried(&[blue, green], 10, 10, Some(9)).knows(&left), "it has not confirmed");
-        assert!(carried(&[blue], 12, 10, Some(10)).knows(&left));
-        assert!(carried(&[blue], 12, 8, Some(8)).knows(&left), "there was nothing to tell");
+        let removal = EndpointsRemoved { networks: [blue].into(), index: 10 };
+        let progress = |networks: &[NetworkId], processed, sent, applied| NetworkProgress {
+            networks: networks.iter().copied().collect(),
+            processed,
+            sent,
+            applied,
+        };
+        assert!(progress(&[green], 0, 0, Some(0)).has_applied(&removal), "the node is not on the network");
+        assert!(progress(&[blue], 0, 0, None).has_applied(&removal), "the node sends no confirmations");
+        assert!(!progress(&[blue], 9, 9, Some(9)).has_applied(&removal), "the entry is not processed");
+        assert!(!progress(&[blue, green], 10, 10, Some(9)).has_applied(&removal), "it has not confirmed");
+        assert!(progress(&[blue], 12, 10, Some(10)).has_applied(&removal));
+        assert!(progress(&[blue], 12, 8, Some(8)).has_applied(&removal), "there was nothing to send");
     }
 }

@@ -1,10 +1,9 @@
-//! Which managers' hosts are dead, as a new leader finds out by itself.
+//! Lets a new leader detect dead hosts of other managers.
 //!
-//! An agent keeps its session with the manager of its own host if there is one. So when a whole host dies, nobody else holds a
-//! session whose end would tell, and a new leader would have to wait for the agent as long as for those it knows nothing of.
-//! Whether a manager is there is easier to see than whether its agent is: one that runs takes a connection, even when it stands
-//! still. Where none is taken the manager is dead or cut off, and so is every session with it. Its agent, if it lives, is with
-//! another manager long before it is missed.
+//! An agent prefers the manager on its own host. When that host dies, no other manager sees a session end, and a new leader would wait the
+//! full grace period for the agent. So the leader probes the managers' ports. A running manager accepts connections even when it hangs. A
+//! manager that accepts none is dead or partitioned, and so are its sessions. A live agent reconnects to another manager before its
+//! shortened deadline.
 
 use super::LeaderLink;
 use crate::store::Store;
@@ -15,40 +14,38 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Between two tries.
-const TRY_EVERY: Duration = Duration::from_millis(250);
-/// A host counts as dead when no connection was taken for this time: longer than a link takes to settle, and than a supervisor
-/// needs to start its manager again.
-const SILENT_FOR: Duration = Duration::from_secs(4);
-/// Hosts found dead that may wait to be read; as many as one could have managers.
-const FOUND_MAX: usize = 64;
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// A host that accepts no connection for this long is dead. A link comes up and a supervisor restarts a manager in less time.
+const DEAD_AFTER: Duration = Duration::from_secs(4);
+/// More than any realistic number of managers.
+const DEAD_HOSTS_QUEUED_MAX: usize = 64;
 
-/// Looks at the hosts of all other managers, once each. Those that are found dead come out; dropping the receiver ends it.
-pub(super) fn find_dead(store: &Store, link: &Arc<dyn LeaderLink>) -> mpsc::Receiver<NodeId> {
-    let (found, receiver) = mpsc::channel(FOUND_MAX);
+/// Probes each other manager and reports the dead hosts. Dropping the receiver stops the probes.
+pub(super) fn find_dead_hosts(store: &Store, link: &Arc<dyn LeaderLink>) -> mpsc::Receiver<NodeId> {
+    let (dead_tx, dead_rx) = mpsc::channel(DEAD_HOSTS_QUEUED_MAX);
     for peer in store.peers().into_iter().filter(|peer| !peer.leader) {
-        let (found, link) = (found.clone(), Arc::clone(link));
+        let (dead_tx, link) = (dead_tx.clone(), Arc::clone(link));
         tokio::spawn(async move {
             // Both are cancel-safe.
             tokio::select! {
-                is_dead = is_dead(&*link, &peer.addr) => if is_dead && found.send(peer.node_id).await.is_err() {
-                    tracing::debug!(node = %peer.node_id, "a host is dead, but this manager leads no more");
+                is_dead = is_dead(&*link, &peer.addr) => if is_dead && dead_tx.send(peer.node_id).await.is_err() {
+                    tracing::debug!(node = %peer.node_id, "a host is dead, but this manager is no longer the leader");
                 },
-                () = found.closed() => {}
+                () = dead_tx.closed() => {}
             }
         });
     }
-    receiver
+    dead_rx
 }
 
-/// Whether no connection is taken for [`SILENT_FOR`]; `false` as soon as one is.
+/// Whether `addr` accepts no connection for [`DEAD_AFTER`].
 async fn is_dead(link: &dyn LeaderLink, addr: &str) -> bool {
     let begun = Instant::now();
-    while begun.elapsed() < SILENT_FOR {
+    while begun.elapsed() < DEAD_AFTER {
         if link.accepts_connections(addr).await {
             return false;
         }
-        sleep(TRY_EVERY).await;
+        sleep(PROBE_INTERVAL).await;
     }
     true
 }
@@ -59,9 +56,9 @@ mod tests {
     use crate::dispatcher::{LinkError, LinkFuture};
     use swarm_protocol::{LeaderMessage, LeaderResponse};
 
-    struct Hosts(bool);
+    struct FakeLink(bool);
 
-    impl LeaderLink for Hosts {
+    impl LeaderLink for FakeLink {
         fn send(&self, _message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
             Box::pin(async { Err(LinkError::NoLeader) })
         }
@@ -72,11 +69,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_is_dead_after_some_silence_and_alive_with_one_answer() {
+    async fn a_host_is_dead_only_if_it_accepts_no_connection_in_time() {
         let begun = Instant::now();
-        assert!(!is_dead(&Hosts(true), "10.0.0.2:2377").await);
+        assert!(!is_dead(&FakeLink(true), "10.0.0.2:2377").await);
         assert_eq!(begun.elapsed(), Duration::ZERO);
-        assert!(is_dead(&Hosts(false), "10.0.0.2:2377").await);
-        assert_eq!(begun.elapsed(), SILENT_FOR);
+        assert!(is_dead(&FakeLink(false), "10.0.0.2:2377").await);
+        assert_eq!(begun.elapsed(), DEAD_AFTER);
     }
 }

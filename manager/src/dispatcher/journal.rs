@@ -1,64 +1,63 @@
-//! What changed on cluster networks lately, as nodes are told of it.
+//! Records recent changes of cluster networks in the form that nodes receive.
 //!
-//! Every manager keeps it of the committed entries. What an entry changed is put into words once, and so is a whole network: a
-//! session adds what its node has not heard yet, so that a change costs it the same however large the network is. It also knows
-//! when an entry last concerned a node by itself, so that a session looks through its node's tasks for nothing else.
+//! Every manager builds the journal from committed entries. Each change and each full network table is encoded once and shared by all
+//! sessions, so the cost of a change does not depend on the size of the network. The journal also records which entry last affected each
+//! node. A session scans its node's tasks only after such an entry.
 
-use super::assignments::is_news;
-use super::networks::{self, Touched};
+use super::assignments::affects_node;
+use super::networks::{self, ChangedRows};
 use crate::store::Committed;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use swarm_protocol::{NetworkDelta, SharedNetworkDelta};
 use swarm_state::{Key, Object, State};
 use swarm_types::{NetworkId, NodeId};
 
-/// Entries that the journal holds. A session that is further behind is told everything again.
+/// A session that lags by more entries sends a complete assignment.
 const ENTRIES_MAX: usize = 4096;
-/// Things that the entries tell of at most, of some hundred bytes each; the newest entry is held whatever it has.
+/// Limits the changes in all entries, at a few hundred bytes each. The newest entry is always kept.
 const CHANGES_MAX: usize = 1 << 16;
 
-/// What one committed entry changed.
+/// The network changes of one committed log entry.
 #[derive(Debug)]
 struct Entry {
     index: u64,
-    /// On each network, for nodes that were told of it before.
+    /// The incremental update of each changed network.
     networks: BTreeMap<NetworkId, SharedNetworkDelta>,
-    /// The nodes that have another place in the data path, or none any more.
+    /// The nodes whose data path address changed or was removed.
     moved: BTreeSet<NodeId>,
-    /// The same for nodes that have networks.
-    places: Option<SharedNetworkDelta>,
+    /// The update for `moved`, which all nodes with networks receive.
+    data_paths: Option<SharedNetworkDelta>,
     changes: usize,
 }
 
-/// What a committed entry means to nodes.
+/// The effect of a committed log entry on the nodes.
 #[derive(Debug)]
-pub(super) struct Effect {
-    /// The nodes whose tasks or orders it changed; `None` for all.
+pub(super) struct EntryEffect {
+    /// The nodes whose tasks or configuration changed; `None` means all.
     pub(super) nodes: Option<BTreeSet<NodeId>>,
-    /// The networks on which it changed something.
     pub(super) networks: BTreeSet<NetworkId>,
     entry: Entry,
 }
 
-impl Effect {
-    /// Puts into words what an entry changed. For one that replaced everything that is nothing: it begins a new journal.
+impl EntryEffect {
+    /// The effect of a snapshot has no network changes. The caller starts a new journal instead.
     pub(super) fn of(committed: &Committed) -> Self {
-        let touched = Touched::of(committed);
-        let (changes, networks, state) = (touched.count(), touched.on(), &committed.state);
-        let on_networks = networks::changed(state, &touched).into_iter().map(|(id, orders)| (id, orders.into())).collect();
-        let places = (!touched.nodes.is_empty()).then(|| networks::places(state, &touched.nodes).into());
-        let entry = Entry { index: committed.index, networks: on_networks, moved: touched.nodes, places, changes };
-        Self { nodes: concerned(committed), networks, entry }
+        let rows = ChangedRows::of(committed);
+        let (changes, networks, state) = (rows.count(), rows.network_ids(), &committed.state);
+        let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
+        let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
+        let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
+        Self { nodes: affected_nodes(committed), networks, entry }
     }
 
-    /// Whether a node has another place in the data path.
-    pub(super) fn moves(&self) -> bool {
+    /// Whether a node's data path address changed.
+    pub(super) fn changes_data_path(&self) -> bool {
         !self.entry.moved.is_empty()
     }
 }
 
-/// The nodes that an entry concerns by themselves; `None` for all.
-fn concerned(committed: &Committed) -> Option<BTreeSet<NodeId>> {
+/// The nodes whose tasks or configuration an entry changed; `None` means all.
+fn affected_nodes(committed: &Committed) -> Option<BTreeSet<NodeId>> {
     if committed.replaced {
         return None;
     }
@@ -71,14 +70,14 @@ fn concerned(committed: &Committed) -> Option<BTreeSet<NodeId>> {
                     Some(Object::Node(n)) => n.manager_addr.clone(),
                     _ => None,
                 };
-                // The list of managers goes to everybody.
+                // Every node receives the list of managers.
                 if addr(&event.old) != addr(&event.new) {
                     return None;
                 }
                 nodes.insert(id);
             }
             Key::Task(_) => match (&event.old, &event.new) {
-                (Some(Object::Task(old)), Some(Object::Task(new))) if !is_news(old, new) => {}
+                (Some(Object::Task(old)), Some(Object::Task(new))) if !affects_node(old, new) => {}
                 (old, new) => {
                     for object in old.iter().chain(new) {
                         if let Object::Task(task) = object {
@@ -89,12 +88,12 @@ fn concerned(committed: &Committed) -> Option<BTreeSet<NodeId>> {
             },
             Key::Network(_) => {
                 let is_ingress = |o: &Option<Object>| matches!(o, Some(Object::Network(n)) if n.spec.ingress && !n.is_removed());
-                // Every node needs it, and none is woken by what happens on a network that it does not have yet.
+                // Every node needs the ingress network, and a session is not woken for a network that it lacks.
                 if is_ingress(&event.old) != is_ingress(&event.new) {
                     return None;
                 }
             }
-            // Their bytes never change, and they come and go with the tasks that use them.
+            // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
             Key::Secret(_) | Key::Config(_) => {}
             Key::Service(_) | Key::Spec(_) => {}
         }
@@ -102,66 +101,63 @@ fn concerned(committed: &Committed) -> Option<BTreeSet<NodeId>> {
     Some(nodes)
 }
 
-/// A network with everything on it, as it was at an index.
+/// The full table of a network at a log index.
 #[derive(Debug)]
-struct Whole {
+struct NetworkSnapshot {
     at: u64,
-    orders: SharedNetworkDelta,
+    delta: SharedNetworkDelta,
 }
 
-/// What changed lately, by log index.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// Everything after this index is in the entries.
+    /// `entries` has all changes after `since`, up to and including `until`.
     since: u64,
-    /// Everything up to this index is in the entries.
     until: u64,
-    /// The state after that.
+    /// The state at `until`.
     state: State,
     entries: VecDeque<Entry>,
-    /// Things that the entries tell of.
+    /// The number of changes in `entries`.
     changes: usize,
-    /// Networks as some node was told of them first.
-    wholes: BTreeMap<NetworkId, Whole>,
-    /// The last index that concerned each node by itself, if that is later than the one that concerned all.
+    /// Cached full tables, for nodes that are new to a network.
+    snapshots: BTreeMap<NetworkId, NetworkSnapshot>,
+    /// The last log index that affected each node, if it is later than `all_nodes`.
     nodes: HashMap<NodeId, u64>,
     all_nodes: u64,
 }
 
-/// What a node was told of networks.
+/// A session's position in the journal.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Heard {
-    /// The networks that it needs, each with the index up to which it knows what is on it.
+pub(super) struct NetworkCursor {
+    /// The node's networks, each with the log index up to which its changes were sent.
     pub(super) networks: BTreeMap<NetworkId, u64>,
-    /// The same for places in the data path.
-    places: u64,
-    /// The journal's index up to which changes were looked at.
+    /// The log index up to which data path addresses were sent.
+    data_paths: u64,
+    /// The log index up to which the journal was processed.
     pub(super) until: u64,
 }
 
-/// What a session has to tell of networks.
+/// The network changes that a session has to send.
 #[derive(Debug)]
-pub(super) struct NetworkNews {
-    pub(super) orders: NetworkDelta,
-    /// Nothing but networks can have changed for the node.
+pub(super) struct NetworkUpdate {
+    pub(super) delta: NetworkDelta,
+    /// Whether the node's tasks and configuration are certainly unchanged.
     pub(super) only_networks: bool,
-    /// The orders are all there is, and everything else has to be told again as well.
+    /// Whether the update replaces all of the node's tables. The rest of the assignment must then be complete too.
     pub(super) complete: bool,
-    /// What the node has heard then.
-    pub(super) heard: Heard,
+    /// The session's position after this update.
+    pub(super) cursor: NetworkCursor,
 }
 
 impl Journal {
-    /// A journal that begins with this state.
     pub(super) fn new(state: State) -> Self {
         let applied = state.applied();
         Self { since: applied, until: applied, all_nodes: applied, state, ..Self::default() }
     }
 
-    /// Adds what an entry changed; `state` is the one after it.
-    pub(super) fn push(&mut self, state: &State, Effect { nodes, entry, .. }: Effect) {
+    /// Adds a committed entry. `state` is the state after that entry.
+    pub(super) fn push(&mut self, state: &State, EntryEffect { nodes, entry, .. }: EntryEffect) {
         let index = entry.index;
-        // One that was missed when the journal began anew may come late.
+        // After a reset of the journal, older entries may still arrive.
         if index > self.until {
             (self.until, self.state) = (index, state.clone());
         }
@@ -183,7 +179,7 @@ impl Journal {
         if entry.changes == 0 {
             return;
         }
-        self.wholes.retain(|id, _| state.network(*id).is_some());
+        self.snapshots.retain(|id, _| state.network(*id).is_some());
         self.changes += entry.changes;
         self.entries.push_back(entry);
         while self.entries.len() > ENTRIES_MAX || self.changes > CHANGES_MAX && self.entries.len() > 1 {
@@ -193,82 +189,82 @@ impl Journal {
         }
     }
 
-    /// Up to where the journal knows.
     pub(super) fn until(&self) -> u64 {
         self.until
     }
 
-    /// The newest state of which the journal has every change, `newest` if that is one: what a node is told with an index is then
-    /// all that there is up to it.
+    /// Returns `newest` if the journal has all its changes, and the journal's own state otherwise. So an assignment always contains every
+    /// change up to its generation.
     pub(super) fn state(&self, newest: State) -> State {
         if newest.last_change() <= self.until { newest } else { self.state.clone() }
     }
 
-    /// What `node` has to be told besides what it heard. `heard` is `None` if it is to be told everything. `state` is
-    /// [`state`](Self::state).
-    pub(super) fn news(&mut self, state: &State, node: NodeId, heard: Option<&Heard>) -> NetworkNews {
-        let concerned = self.nodes.get(&node).copied().unwrap_or(0).max(self.all_nodes);
-        let has_same_networks = |heard: &&Heard| concerned <= heard.until && heard.networks.keys().all(|id| state.network(*id).is_some());
-        let same = heard.filter(has_same_networks);
-        let needed = same.map_or_else(|| networks::needed(state, node), |heard| heard.networks.keys().copied().collect());
-        // What changed too long ago to be known is told by telling everything. So is the first network of a node, which is told of
-        // no other nodes while it has none.
-        let known = heard.filter(|heard| heard.until >= self.since && (needed.is_empty() || !heard.networks.is_empty()));
-        let mut orders = match known {
-            Some(heard) => {
-                let gone = heard.networks.keys().filter(|id| !needed.contains(id));
+    /// Returns the update for `node` since `cursor`, or a complete update without a cursor. `state` must come from [`state`](Self::state).
+    pub(super) fn network_update(&mut self, state: &State, node: NodeId, cursor: Option<&NetworkCursor>) -> NetworkUpdate {
+        let affected_at = self.nodes.get(&node).copied().unwrap_or(0).max(self.all_nodes);
+        let has_same_networks =
+            |cursor: &&NetworkCursor| affected_at <= cursor.until && cursor.networks.keys().all(|id| state.network(*id).is_some());
+        let same = cursor.filter(has_same_networks);
+        let needed = same.map_or_else(|| networks::needed_networks(state, node), |cursor| cursor.networks.keys().copied().collect());
+        // A cursor that is older than the journal needs a complete update. So does a node's first network, because a node without networks
+        // has not received the addresses of other nodes.
+        let known = cursor.filter(|cursor| cursor.until >= self.since && (needed.is_empty() || !cursor.networks.is_empty()));
+        let mut delta = match known {
+            Some(cursor) => {
+                let gone = cursor.networks.keys().filter(|id| !needed.contains(id));
                 NetworkDelta { networks_removed: gone.copied().collect(), ..NetworkDelta::default() }
             }
-            None => networks::everybody(state, node, !needed.is_empty()),
+            None => networks::all_data_paths(state, node, !needed.is_empty()),
         };
         let complete = known.is_none();
-        let mut heard = known.cloned().unwrap_or_else(|| Heard { places: state.applied(), ..Heard::default() });
-        heard.networks.retain(|id, _| needed.contains(id));
+        let mut cursor = known.cloned().unwrap_or_else(|| NetworkCursor { data_paths: state.applied(), ..NetworkCursor::default() });
+        cursor.networks.retain(|id, _| needed.contains(id));
         for id in needed {
-            heard.networks.entry(id).or_insert_with(|| {
-                let whole = self.whole(state, id);
-                orders.shared.push(whole.orders.clone());
-                whole.at
+            cursor.networks.entry(id).or_insert_with(|| {
+                let snapshot = self.network_snapshot(state, id);
+                delta.shared.push(snapshot.delta.clone());
+                snapshot.at
             });
         }
-        self.add_changes(state, node, &heard, &mut orders);
-        for index in heard.networks.values_mut().chain([&mut heard.places]) {
+        self.add_changes(state, node, &cursor, &mut delta);
+        for index in cursor.networks.values_mut().chain([&mut cursor.data_paths]) {
             *index = self.until.max(*index);
         }
-        heard.until = self.until;
-        NetworkNews { orders, only_networks: same.is_some() && !complete, complete, heard }
+        cursor.until = self.until;
+        NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
     }
 
-    /// Adds everything that is newer than what was heard.
-    fn add_changes(&self, state: &State, node: NodeId, heard: &Heard, orders: &mut NetworkDelta) {
-        let oldest = heard.networks.values().fold(heard.places, |oldest, index| oldest.min(*index));
+    /// Adds all changes after `cursor`.
+    fn add_changes(&self, state: &State, node: NodeId, cursor: &NetworkCursor, delta: &mut NetworkDelta) {
+        let oldest = cursor.networks.values().fold(cursor.data_paths, |oldest, index| oldest.min(*index));
         let first = self.entries.partition_point(|entry| entry.index <= oldest);
         for entry in self.entries.range(first..) {
-            let is_new = |id: &NetworkId| heard.networks.get(id).is_some_and(|known| entry.index > *known);
-            orders.shared.extend(entry.networks.iter().filter(|(id, _)| is_new(id)).map(|(_, news)| news.clone()));
-            if entry.index <= heard.places {
+            let is_new = |id: &NetworkId| cursor.networks.get(id).is_some_and(|known| entry.index > *known);
+            delta.shared.extend(entry.networks.iter().filter(|(id, _)| is_new(id)).map(|(_, update)| update.clone()));
+            if entry.index <= cursor.data_paths {
                 continue;
             }
-            if !heard.networks.is_empty() {
-                orders.shared.extend(entry.places.clone());
+            if !cursor.networks.is_empty() {
+                delta.shared.extend(entry.data_paths.clone());
             } else if entry.moved.contains(&node) {
-                orders.shared.push(networks::places(state, &[node].into()).into());
+                delta.shared.push(networks::data_paths(state, &[node].into()).into());
             }
         }
     }
 
-    /// A network with everything on it, of this state or of an earlier one since which the journal has all changes.
-    fn whole(&mut self, state: &State, id: NetworkId) -> &Whole {
-        let changes_after = |whole: &Whole| -> usize {
-            let newer = self.entries.iter().rev().take_while(|entry| entry.index > whole.at);
+    /// Returns the full table of a network. A cached table is usable if the journal has all changes since.
+    fn network_snapshot(&mut self, state: &State, id: NetworkId) -> &NetworkSnapshot {
+        let changes_after = |snapshot: &NetworkSnapshot| -> usize {
+            let newer = self.entries.iter().rev().take_while(|entry| entry.index > snapshot.at);
             newer.filter(|entry| entry.networks.contains_key(&id)).map(|entry| entry.changes).sum()
         };
-        // Once there is more to tell of what changed than of what is there, it is put into words anew.
-        let is_good = |whole: &Whole| whole.at >= self.since && changes_after(whole) <= whole.orders.delta().endpoints.len();
-        if !self.wholes.get(&id).is_some_and(is_good) {
-            self.wholes.insert(id, Whole { at: state.applied(), orders: networks::whole(state, id).into() });
+        // The table is rebuilt once the changes outnumber its endpoints.
+        let is_usable =
+            |snapshot: &NetworkSnapshot| snapshot.at >= self.since && changes_after(snapshot) <= snapshot.delta.delta().endpoints.len();
+        if !self.snapshots.get(&id).is_some_and(is_usable) {
+            self.snapshots.insert(id, NetworkSnapshot { at: state.applied(), delta: networks::network_snapshot(state, id).into() });
         }
-        &self.wholes[&id]
+        &self.snapshots[&id]
     }
 }
 

@@ -1,10 +1,10 @@
-//! The leader's side: liveness verdicts, and the ways of what agents say into the replicated state.
+//! Runs the leader's side of the dispatcher: tracks node liveness, and commits the agents' reports to the replicated state.
 
 use super::{
     LeaderLink, attachments,
-    host_probe::find_dead,
-    liveness::{Liveness, Verdict},
-    node_writes::{NodeWrites, Wish},
+    host_probe::find_dead_hosts,
+    liveness::{Liveness, LivenessChange},
+    node_writes::{NodeUpdate, NodeWrites},
     statuses::{StatusRequest, commit_statuses},
 };
 use crate::{
@@ -23,20 +23,20 @@ use tokio::{
     time::Instant,
 };
 
-/// Messages that may wait for the leader's loop; more make their senders wait.
+/// A full queue makes the senders wait.
 const MESSAGES_WAITING_MAX: usize = 4096;
 /// Tries at a write when others get in between.
-pub(super) const TRIES_MAX: usize = 20;
-/// Without anything due, liveness is looked at this often.
+pub(super) const CONFLICT_RETRIES_MAX: usize = 20;
+/// The longest time between two liveness checks.
 const TICK_MAX: Duration = Duration::from_secs(1);
-/// A loop that comes round so much later than it should have stood still, and with it the reading of what agents say.
-const STOOD_STILL: Duration = Duration::from_secs(2);
+/// A tick that is this late means that the process was paused and could not read heartbeats.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 /// Docker's default period of heartbeats.
 const PERIOD_DEFAULT: Duration = Duration::from_secs(5);
 /// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small load.
 const NODES_WITHOUT_STRETCH: usize = 2000;
 
-/// How often agents beat and how long they may be silent, by the cluster's spec.
+/// Derives the heartbeat interval and the timeouts from the cluster spec.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Timing {
     /// Replaces the spec's period; for tests.
@@ -46,44 +46,43 @@ pub struct Timing {
 impl Timing {
     fn period(&self, state: &State) -> Duration {
         let spec = state.cluster().map_or(0, |c| c.api.spec.dispatcher.heartbeat_period);
-        let wish = u64::try_from(spec).ok().filter(|p| *p > 0).map_or(PERIOD_DEFAULT, Duration::from_nanos);
+        let configured = u64::try_from(spec).ok().filter(|p| *p > 0).map_or(PERIOD_DEFAULT, Duration::from_nanos);
         let stretch = u32::try_from(state.node_count() / NODES_WITHOUT_STRETCH).unwrap_or(u32::MAX).max(1);
-        self.period.unwrap_or(wish) * stretch
+        self.period.unwrap_or(configured) * stretch
     }
 
-    /// How often an agent beats: twice in each period, so that one lost beat means nothing.
+    /// Agents send two heartbeats per period, so that a single lost heartbeat is harmless.
     #[must_use]
-    pub fn beat(&self, state: &State) -> Duration {
+    pub fn heartbeat_interval(&self, state: &State) -> Duration {
         self.period(state) / 2
     }
 
-    /// How long a node may be silent: two periods, which is four beats.
+    /// How long a node may be silent before it is down: two periods, or four heartbeats.
     #[must_use]
     pub fn grace(&self, state: &State) -> Duration {
         self.period(state) * 2
     }
 
-    /// How long a session may be silent before it counts as broken. With the grace of a broken session it makes the whole.
+    /// How long a session may be silent before it counts as broken. The rest of [`grace`](Self::grace) is left for reconnecting.
     #[must_use]
-    pub fn silence(&self, state: &State) -> Duration {
+    pub fn session_timeout(&self, state: &State) -> Duration {
         let grace = self.grace(state);
         grace - Liveness::broken_grace(grace)
     }
 }
 
-struct Request {
+struct LeaderRequest {
     message: LeaderMessage,
-    answer: oneshot::Sender<LeaderResponse>,
+    response_tx: oneshot::Sender<LeaderResponse>,
 }
 
-/// Hands messages to the leader's loop.
+/// Sends messages to the leader's loop.
 #[derive(Clone)]
 pub(super) struct LeaderHandle {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<LeaderRequest>,
 }
 
 impl LeaderHandle {
-    /// Starts the loops.
     pub(super) fn start(loops: &Loops, store: Store, timing: Timing, link: Arc<dyn LeaderLink>) -> Self {
         let (requests, queue) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (statuses, status_queue) = mpsc::channel(MESSAGES_WAITING_MAX);
@@ -92,15 +91,14 @@ impl LeaderHandle {
         Self { requests }
     }
 
-    /// Handles one message.
-    pub(super) async fn take(&self, message: LeaderMessage) -> LeaderResponse {
-        let (answer, answered) = oneshot::channel();
+    pub(super) async fn handle(&self, message: LeaderMessage) -> LeaderResponse {
+        let (response_tx, response_rx) = oneshot::channel();
         let stopped = || LeaderResponse::Failed("the dispatcher stopped".into());
-        if self.requests.send(Request { message, answer }).await.is_err() {
+        if self.requests.send(LeaderRequest { message, response_tx }).await.is_err() {
             return stopped();
         }
-        // The loop drops what waits when it ceases to lead.
-        answered.await.unwrap_or(LeaderResponse::NotLeader)
+        // The loop drops pending requests when it loses leadership.
+        response_rx.await.unwrap_or(LeaderResponse::NotLeader)
     }
 }
 
@@ -112,42 +110,42 @@ async fn run(
     store: Store,
     timing: Timing,
     link: Arc<dyn LeaderLink>,
-    mut queue: mpsc::Receiver<Request>,
+    mut queue: mpsc::Receiver<LeaderRequest>,
     statuses: mpsc::Sender<StatusRequest>,
 ) {
     let mut leadership = store.leadership();
     loop {
-        let led: Leadership = leadership.borrow_and_update().clone();
-        if !led.is_own() {
+        let current: Leadership = leadership.borrow_and_update().clone();
+        if !current.is_own() {
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() { return },
                 request = queue.recv() => match request {
-                    // The asker may be gone; it asks again anyway.
-                    Some(request) => drop(request.answer.send(LeaderResponse::NotLeader)),
+                    // A sender that gave up retries anyway.
+                    Some(request) => drop(request.response_tx.send(LeaderResponse::NotLeader)),
                     None => return,
                 },
             }
             continue;
         }
-        let mut changes = store.subscribe_to_work();
-        let mut term = Term::new(&store, timing, &link, statuses.clone());
-        // Another term of our own is another view: between the two, agents spoke to somebody else.
-        while *leadership.borrow_and_update() == led {
+        let mut changes = store.subscribe_without_payloads();
+        let mut term = LeaderTerm::new(&store, timing, &link, statuses.clone());
+        // Each term starts with fresh liveness, because agents may have reported to another leader in between.
+        while *leadership.borrow_and_update() == current {
             term.writes.start(&store, &term.liveness);
-            let pause = term.pause();
+            let pause = term.time_to_next_tick();
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() { return },
                 request = queue.recv() => match request {
-                    Some(request) => term.take(request),
+                    Some(request) => term.handle(request),
                     None => return,
                 },
                 committed = changes.recv() => match committed {
-                    Ok(committed) if !committed.replaced => term.follow(&committed.events),
-                    Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => term.catch_up(),
+                    Ok(committed) if !committed.replaced => term.apply_events(&committed.events),
+                    Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => term.resync_nodes(),
                     Err(broadcast::error::RecvError::Closed) => return,
                 },
-                stored = term.writes.done() => if !stored { term.judge_again() },
-                Some(node) = term.dead_hosts.recv() => term.host_is_dead(node),
+                stored = term.writes.commit_finished() => if !stored { term.requeue_liveness() },
+                Some(node) = term.dead_hosts.recv() => term.handle_dead_host(node),
                 () = tokio::time::sleep(pause) => {}
             }
             term.tick();
@@ -155,13 +153,13 @@ async fn run(
     }
 }
 
-/// The leader's own clock: starts at the time of day, but no setting of the host's clock moves it.
-struct Clock {
+/// Starts at the wall-clock time and ignores later steps of the host's clock.
+struct MonotonicClock {
     base: Timestamp,
     started: Instant,
 }
 
-impl Clock {
+impl MonotonicClock {
     fn start() -> Self {
         Self { base: now(), started: Instant::now() }
     }
@@ -171,35 +169,34 @@ impl Clock {
     }
 }
 
-/// What one leader knows; dropped with its leadership.
-struct Term {
+/// The leader's state for one term.
+struct LeaderTerm {
     store: Store,
     timing: Timing,
-    clock: Clock,
-    began: Timestamp,
-    ticked: Timestamp,
+    clock: MonotonicClock,
+    started_at: Timestamp,
+    ticked_at: Timestamp,
     liveness: Liveness,
-    /// Hosts of managers that this leader found dead.
     dead_hosts: mpsc::Receiver<NodeId>,
     writes: NodeWrites,
     statuses: mpsc::Sender<StatusRequest>,
 }
 
-impl Term {
+impl LeaderTerm {
     fn new(store: &Store, timing: Timing, link: &Arc<dyn LeaderLink>, statuses: mpsc::Sender<StatusRequest>) -> Self {
         let state = store.state();
-        let clock = Clock::start();
+        let clock = MonotonicClock::start();
         let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
-        let liveness = Liveness::of_new_leader(nodes, timing.grace(&state), clock.now());
-        let (began, dead_hosts, writes) = (clock.now(), find_dead(store, link), NodeWrites::default());
-        Self { store: store.clone(), timing, began, ticked: began, clock, liveness, dead_hosts, writes, statuses }
+        let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now());
+        let (started_at, dead_hosts, writes) = (clock.now(), find_dead_hosts(store, link), NodeWrites::default());
+        Self { store: store.clone(), timing, started_at, ticked_at: started_at, clock, liveness, dead_hosts, writes, statuses }
     }
 
     fn grace(&self) -> Duration {
         self.timing.grace(&self.store.state())
     }
 
-    fn catch_up(&mut self) {
+    fn resync_nodes(&mut self) {
         let state = self.store.state();
         self.liveness.retain(|id| state.node(id).is_some());
         for node in state.nodes() {
@@ -207,7 +204,7 @@ impl Term {
         }
     }
 
-    fn follow(&mut self, events: &[swarm_state::Event]) {
+    fn apply_events(&mut self, events: &[swarm_state::Event]) {
         for event in events {
             if let Key::Node(id) = event.key {
                 match (&event.old, &event.new) {
@@ -219,91 +216,94 @@ impl Term {
         }
     }
 
-    fn pause(&self) -> Duration {
-        self.liveness.next_due().map_or(TICK_MAX, |due| due.since(self.clock.now()).min(TICK_MAX))
+    fn time_to_next_tick(&self) -> Duration {
+        self.liveness.next_deadline().map_or(TICK_MAX, |due| due.since(self.clock.now()).min(TICK_MAX))
     }
 
     fn tick(&mut self) {
         let now = self.clock.now();
-        let gap = now.since(self.ticked);
-        self.ticked = now;
-        if gap > TICK_MAX + STOOD_STILL {
-            tracing::warn!(?gap, "this manager stood still; nodes get that much more time to be heard of");
-            self.liveness.stood_still(gap);
+        let gap = now.since(self.ticked_at);
+        self.ticked_at = now;
+        if gap > TICK_MAX + PAUSE_THRESHOLD {
+            tracing::warn!(?gap, "this manager was paused; extending the heartbeat deadlines");
+            self.liveness.extend_deadlines(gap);
         }
-        let verdicts = self.liveness.tick(self.grace(), now);
-        self.record(verdicts);
+        let changes = self.liveness.tick(self.grace(), now);
+        self.record(changes);
     }
 
-    fn record(&mut self, verdicts: Vec<Verdict>) {
-        for verdict in verdicts {
-            tracing::info!(?verdict, "node changed");
-            match verdict {
-                Verdict::Down(id, why) => self.writes.judge(id, Wish::Down(why)),
-                Verdict::Ready(id) => self.writes.judge(id, Wish::Ready),
+    fn record(&mut self, changes: Vec<LivenessChange>) {
+        for change in changes {
+            tracing::info!(?change, "node changed");
+            match change {
+                LivenessChange::Down(id, reason) => self.writes.queue_liveness(id, NodeUpdate::Down(reason)),
+                LivenessChange::Ready(id) => self.writes.queue_liveness(id, NodeUpdate::Ready),
             }
         }
     }
 
-    /// Nothing else would have told that the host is dead. An agent that lives, and has only lost its manager, has found another
-    /// manager by then.
-    fn host_is_dead(&mut self, node: NodeId) {
-        tracing::info!(%node, "the host of another manager does not answer");
-        let silence = self.timing.silence(&self.store.state());
-        self.liveness.host_is_silent(node, self.began.after(silence));
+    /// Shortens the deadline of a dead manager's node. A live agent reconnects to another manager within that time.
+    fn handle_dead_host(&mut self, node: NodeId) {
+        tracing::info!(%node, "the host of another manager does not respond");
+        let silence = self.timing.session_timeout(&self.store.state());
+        self.liveness.shorten_deadline(node, self.started_at.after(silence));
     }
 
-    /// After a write that failed: whatever the state says otherwise than liveness is written again.
-    fn judge_again(&mut self) {
+    /// After a failed write, queues an update for each node whose stored state differs from its liveness.
+    fn requeue_liveness(&mut self) {
         let state = self.store.state();
         for node in state.nodes() {
             let recorded = node.api.status.state;
             match self.liveness.is_down(node.id()) {
-                Some(true) if recorded != NodeState::Down => self.writes.judge(node.id(), Wish::Down(super::liveness::HEARTBEAT_FAILURE)),
-                Some(false) if recorded != NodeState::Ready => self.writes.judge(node.id(), Wish::Ready),
+                Some(true) if recorded != NodeState::Down => {
+                    self.writes.queue_liveness(node.id(), NodeUpdate::Down(super::liveness::HEARTBEAT_FAILURE))
+                }
+                Some(false) if recorded != NodeState::Ready => self.writes.queue_liveness(node.id(), NodeUpdate::Ready),
                 _ => {}
             }
         }
     }
 
-    fn take(&mut self, Request { message, answer }: Request) {
+    fn handle(&mut self, LeaderRequest { message, response_tx }: LeaderRequest) {
         let (grace, at) = (self.grace(), self.clock.now());
         match message {
             LeaderMessage::Register { node_id, session_id, description, addr, data_path_addr, tunnel } => {
                 if self.store.state().node(node_id).is_none() {
-                    return drop(answer.send(LeaderResponse::Refused(CloseReason::Removed)));
+                    return drop(response_tx.send(LeaderResponse::Refused(CloseReason::Removed)));
                 }
                 self.liveness.registered(node_id, session_id, grace, at);
-                self.writes.ask(node_id, Wish::Register { description, addr, data_path_addr, tunnel }, answer);
+                self.writes.queue_request(node_id, NodeUpdate::Register { description, addr, data_path_addr, tunnel }, response_tx);
             }
-            LeaderMessage::Description { node_id, description } => self.writes.ask(node_id, Wish::Describe(description), answer),
+            LeaderMessage::Description { node_id, description } => {
+                self.writes.queue_request(node_id, NodeUpdate::Description(description), response_tx)
+            }
             LeaderMessage::Problems { node_id, problems } => {
                 let mut text = problems.join("; ");
                 cut_status_text(&mut text);
-                self.writes.ask(node_id, Wish::Complain(text), answer);
+                self.writes.queue_request(node_id, NodeUpdate::Problems(text), response_tx);
             }
             LeaderMessage::Statuses { node_id, reports } => {
-                let request = StatusRequest { node_id, reports, answer };
+                let request = StatusRequest { node_id, reports, response_tx };
                 if let Err(mpsc::error::TrySendError::Full(request) | mpsc::error::TrySendError::Closed(request)) =
                     self.statuses.try_send(request)
                 {
-                    drop(request.answer.send(LeaderResponse::Failed("too many statuses wait".into())));
+                    drop(request.response_tx.send(LeaderResponse::Failed("too many task statuses are queued".into())));
                 }
             }
             LeaderMessage::Digest { connected, closed } => {
-                let verdicts = self.liveness.digest(&connected, grace, at);
-                self.record(verdicts);
+                let changes = self.liveness.digest(&connected, grace, at);
+                self.record(changes);
                 for ended in closed {
                     self.liveness.closed(ended.node_id, ended.session_id, ended.announced, grace, at);
                 }
-                drop(answer.send(LeaderResponse::Done));
+                drop(response_tx.send(LeaderResponse::Done));
             }
-            LeaderMessage::Attach { node_id, request } => attachments::attach(self.store.clone(), node_id, request, answer),
-            LeaderMessage::Detach { node_id, request } => attachments::detach(self.store.clone(), node_id, request, answer),
+            LeaderMessage::Attach { node_id, request } => attachments::attach(self.store.clone(), node_id, request, response_tx),
+            LeaderMessage::Detach { node_id, request } => attachments::detach(self.store.clone(), node_id, request, response_tx),
             LeaderMessage::NodeLeft { node_id } => {
-                let verdicts = self.liveness.left(node_id, grace, at);
-                self.record(verdicts);
-                drop(answer.send(LeaderResponse::Done));
+                let changes = self.liveness.left(node_id, grace, at);
+                self.record(changes);
+                drop(response_tx.send(LeaderResponse::Done));
             }
         }
     }

@@ -1,88 +1,84 @@
-//! Whether agents could find a leader with another manager while this one knows none.
+//! Finds out whether other managers know a leader while this manager knows none.
 //!
-//! Where nobody leads they are best off as they are: an election that takes long is nothing that an agent should notice. So this
-//! manager asks the others, and agents go elsewhere only if one of them may know a leader.
+//! Agents gain nothing by reconnecting during an election, however long it takes. So this manager redirects its agents only if another
+//! manager may know a leader.
 
-use super::Inner;
+use super::DispatcherState;
 use crate::store::Leadership;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Between two questions to the other managers.
-const ASK_EVERY: Duration = Duration::from_millis(500);
-/// An agent that asks for a session is not kept waiting for a leader that has been missing here for this time, about as long as
-/// an election takes: it has only the short grace of a broken session to find a manager that knows it.
-const ELECTION: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long new sessions wait for a missing leader: about one election. A reconnecting agent has only a short grace period to find a
+/// manager with a leader.
+const LEADER_WAIT: Duration = Duration::from_secs(1);
 
-/// Who leads, as far as agents are concerned.
+/// Whether an agent can reach a leader through this or another manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WhoLeads {
-    /// This manager knows.
+pub(super) enum LeaderStatus {
+    /// This manager knows the leader.
     Known,
-    /// This manager has not known since then, but others may.
-    Unknown {
-        /// When that began.
-        since: Instant,
-    },
-    /// Nobody, as a majority of the managers says.
-    Nobody,
+    /// This manager knows no leader, but other managers may.
+    Unknown { since: Instant },
+    /// A quorum of the managers reports that there is no leader.
+    NoLeader,
 }
 
-impl Inner {
-    /// Ends when no leader has been known here for [`ELECTION`], though others may know one.
-    pub(super) async fn leader_elsewhere(&self) {
-        let mut who_leads = self.who_leads.subscribe();
+impl DispatcherState {
+    /// Waits until the status has been [`LeaderStatus::Unknown`] for [`LEADER_WAIT`].
+    pub(super) async fn until_leader_unreachable(&self) {
+        let mut leader_status = self.leader_status.subscribe();
         loop {
-            let since = match *who_leads.borrow_and_update() {
-                WhoLeads::Unknown { since } => Some(since),
-                WhoLeads::Known | WhoLeads::Nobody => None,
+            let since = match *leader_status.borrow_and_update() {
+                LeaderStatus::Unknown { since } => Some(since),
+                LeaderStatus::Known | LeaderStatus::NoLeader => None,
             };
-            // Both are cancel-safe. Without its sender the dispatcher is gone, and this session with it.
+            // Both are cancel-safe. The sender lives as long as the dispatcher.
             tokio::select! {
-                Ok(()) = who_leads.changed() => {}
-                () = tokio::time::sleep_until(since.unwrap_or_else(Instant::now) + ELECTION), if since.is_some() => return,
+                Ok(()) = leader_status.changed() => {}
+                () = tokio::time::sleep_until(since.unwrap_or_else(Instant::now) + LEADER_WAIT), if since.is_some() => return,
                 else => std::future::pending().await,
             }
         }
     }
 
-    fn note_unknown(&self) {
-        self.who_leads.send_if_modified(|who| {
-            let is_new = !matches!(who, WhoLeads::Unknown { .. });
+    fn set_unknown(&self) {
+        self.leader_status.send_if_modified(|status| {
+            let is_new = !matches!(status, LeaderStatus::Unknown { .. });
             if is_new {
-                *who = WhoLeads::Unknown { since: Instant::now() };
+                *status = LeaderStatus::Unknown { since: Instant::now() };
             }
             is_new
         });
     }
 
-    /// Asks the others again and again. Never ends.
-    async fn ask_others(&self) {
+    /// Polls the other managers forever.
+    async fn poll_managers(&self) {
         loop {
-            if self.link.nobody_leads().await {
-                self.who_leads.send_replace(WhoLeads::Nobody);
+            if self.link.is_leaderless().await {
+                self.leader_status.send_replace(LeaderStatus::NoLeader);
             } else {
-                self.note_unknown();
+                self.set_unknown();
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
         }
     }
 }
 
-/// Keeps [`WhoLeads`] until consensus stops.
-pub(super) async fn watch(inner: Arc<Inner>) {
-    let mut leadership = inner.store.leadership();
+/// Updates the [`LeaderStatus`] until Raft stops.
+pub(super) async fn watch(shared: Arc<DispatcherState>) {
+    let mut leadership = shared.store.leadership();
     loop {
-        let is_led = *leadership.borrow_and_update() != Leadership::None;
-        if is_led {
-            inner.who_leads.send_replace(WhoLeads::Known);
+        let has_leader = *leadership.borrow_and_update() != Leadership::None;
+        if has_leader {
+            shared.leader_status.send_replace(LeaderStatus::Known);
         } else {
-            inner.note_unknown();
+            shared.set_unknown();
         }
         // Both are cancel-safe.
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
-            () = inner.ask_others(), if !is_led => {}
+            () = shared.poll_managers(), if !has_leader => {}
         }
     }
 }

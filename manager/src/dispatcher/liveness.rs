@@ -1,156 +1,151 @@
-//! Which nodes live, as a pure state machine of the leader: what was heard and the time in, verdicts out.
+//! Decides which nodes are down. This is a pure state machine on the leader.
 //!
-//! Every node has a time by which it must be heard of. A session that broke shortens it to a short grace, one that ended on
-//! purpose or a silent one leaves it. When more than half of the nodes are overdue at once, the leader rather suspects itself
-//! and waits for several graces before it moves so much.
+//! Each node has a deadline for its next heartbeat. The grace period is two heartbeat periods, 10 s by default.
+//!
+//! - A broken session leaves the node 3 s to reconnect. A silent session counts as broken after 7 s.
+//! - An announced disconnect, such as an agent restart, leaves the full grace period.
+//! - A new leader grants two grace periods, but only 7 s on hosts that [`super::host_probe`] finds dead.
+//! - When more than half of at least four nodes vanish at once, the leader suspects its own connectivity and waits six more grace periods.
 
 use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{NodeId, SessionId, Timestamp};
 
-/// A broken session makes the node down after this time without a new one: long enough for an agent to be restarted or to
-/// find another manager, short enough that a dead host's tasks run elsewhere within six seconds.
+/// A node is down this long after its session broke. That is enough for the agent to restart or to find another manager, and a dead host's
+/// tasks still run elsewhere within six seconds.
 pub(super) const BROKEN_GRACE: Duration = Duration::from_secs(3);
-/// A session that its manager confirmed within this time wins over another one of the same node: managers confirm once a
-/// second. Later the other one counts, because its manager still speaks.
+/// A session that a digest listed within this time takes precedence over another session of the same node. Digests arrive once a second.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
-/// When most nodes vanish at once, each gets this many graces.
-pub(super) const CAUTION_GRACES: u32 = 6;
-/// Clusters below this size show no pattern in how many nodes vanish.
-const CAUTION_NODES_MIN: usize = 4;
+/// The number of additional grace periods when most nodes vanish at once.
+pub(super) const MASS_OUTAGE_GRACES: u32 = 6;
+/// In a smaller cluster the loss of most nodes is not suspicious.
+const MASS_OUTAGE_NODES_MIN: usize = 4;
 
-/// How a node stands.
+/// The liveness of one node. The node is down when its `deadline` passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Life {
-    /// In a session with this manager; must be heard of by `due`.
-    Live {
-        /// The session.
-        session: SessionId,
-        /// When it was confirmed last.
-        heard: Timestamp,
-        /// When it counts as down.
-        due: Timestamp,
+pub(super) enum NodeLiveness {
+    /// The node has a session.
+    Connected { session: SessionId, confirmed_at: Timestamp, deadline: Timestamp },
+    /// The node has no session.
+    Disconnected {
+        deadline: Timestamp,
+        /// Whether the deadline was extended for a mass outage.
+        extended: bool,
     },
-    /// Without a session; must open one by `due`.
-    Awaited {
-        /// When it counts as down.
-        due: Timestamp,
-        /// Whether the time was stretched because most nodes were gone.
-        stretched: bool,
-    },
-    /// Down.
     Down {
-        /// The session of a node that said that it leaves, and until when digests of this session are ignored: its manager may list it for
-        /// a while after it ended. A session that is listed for longer is alive, and the node is ready again.
+        /// The session of a node that left the swarm, and the time until which digests of it are ignored. Its manager may list the session
+        /// briefly after it ended. If it is listed for longer, the node is ready again.
         ended: Option<(SessionId, Timestamp)>,
     },
 }
 
-/// What the leader has to write.
+/// A change of a node's state that the leader must commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The node is down, and why.
+pub(super) enum LivenessChange {
+    /// The node is down for the given reason.
     Down(NodeId, &'static str),
-    /// The node was heard of again through a session that this leader did not see begin.
+    /// A digest lists a session of a node that was down.
     Ready(NodeId),
 }
 
-/// Docker's words for a node that was not heard of.
+/// Docker's status message for a node that missed its heartbeats.
 pub(super) const HEARTBEAT_FAILURE: &str = "heartbeat failure";
 
-/// All nodes.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    nodes: BTreeMap<NodeId, Life>,
-    /// No node is due before this: so that nothing needs to be looked through for each of thousands of messages. May be too
-    /// early, as a node that was heard of since is due later.
-    due_from: Option<Timestamp>,
+    nodes: BTreeMap<NodeId, NodeLiveness>,
+    /// A lower bound of all deadlines, which avoids a scan of all nodes per message.
+    earliest_deadline: Option<Timestamp>,
 }
 
 impl Liveness {
-    /// How long a broken session may be without a successor.
+    /// The time that a node has to reconnect after its session broke.
     #[must_use]
     pub(super) fn broken_grace(grace: Duration) -> Duration {
         BROKEN_GRACE.min(grace / 2)
     }
 
-    /// A new leader's view: nodes that are not down have their whole grace, twice, to be heard of.
+    /// Gives two grace periods to every node that is not down. `nodes` yields each id and whether the node is down.
     #[must_use]
-    pub(super) fn of_new_leader(nodes: impl Iterator<Item = (NodeId, bool)>, grace: Duration, now: Timestamp) -> Self {
-        let due = now.after(grace * 2);
-        let life = |down| if down { Life::Down { ended: None } } else { Life::Awaited { due, stretched: false } };
-        Self { nodes: nodes.map(|(id, down)| (id, life(down))).collect(), due_from: Some(due) }
+    pub(super) fn for_new_leader(nodes: impl Iterator<Item = (NodeId, bool)>, grace: Duration, now: Timestamp) -> Self {
+        let deadline = now.after(grace * 2);
+        let entry = |down| if down { NodeLiveness::Down { ended: None } } else { NodeLiveness::Disconnected { deadline, extended: false } };
+        Self { nodes: nodes.map(|(id, down)| (id, entry(down))).collect(), earliest_deadline: Some(deadline) }
     }
 
     /// A node opened a session.
     pub(super) fn registered(&mut self, node: NodeId, session: SessionId, grace: Duration, now: Timestamp) {
-        self.set(node, Life::Live { session, heard: now, due: now.after(grace) });
+        self.set(node, NodeLiveness::Connected { session, confirmed_at: now, deadline: now.after(grace) });
     }
 
-    fn set(&mut self, node: NodeId, life: Life) {
-        self.nodes.insert(node, life);
-        self.note_due(due_of(&life));
+    fn set(&mut self, node: NodeId, entry: NodeLiveness) {
+        self.nodes.insert(node, entry);
+        self.track_deadline(deadline_of(&entry));
     }
 
-    fn note_due(&mut self, due: Option<Timestamp>) {
-        self.due_from = self.due_from.into_iter().chain(due).min();
+    fn track_deadline(&mut self, deadline: Option<Timestamp>) {
+        self.earliest_deadline = self.earliest_deadline.into_iter().chain(deadline).min();
     }
 
-    /// A manager tells who is connected to it.
-    pub(super) fn digest(&mut self, connected: &[(NodeId, SessionId)], grace: Duration, now: Timestamp) -> Vec<Verdict> {
-        let mut verdicts = Vec::new();
+    /// Applies a manager's list of connected sessions.
+    pub(super) fn digest(&mut self, connected: &[(NodeId, SessionId)], grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
+        let mut changes = Vec::new();
         for (node, session) in connected {
-            let Some(life) = self.nodes.get_mut(node) else { continue };
-            match life {
-                Life::Live { session: known, heard, .. } if known != session && now.since(*heard) < CONFIRMED_FOR => continue,
-                Life::Down { ended: Some((ended, until)) } if ended == session && now < *until => continue,
-                Life::Down { .. } => verdicts.push(Verdict::Ready(*node)),
-                Life::Live { .. } | Life::Awaited { .. } => {}
+            let Some(entry) = self.nodes.get_mut(node) else { continue };
+            match entry {
+                NodeLiveness::Connected { session: known, confirmed_at, .. }
+                    if known != session && now.since(*confirmed_at) < CONFIRMED_FOR =>
+                {
+                    continue;
+                }
+                NodeLiveness::Down { ended: Some((ended, until)) } if ended == session && now < *until => continue,
+                NodeLiveness::Down { .. } => changes.push(LivenessChange::Ready(*node)),
+                NodeLiveness::Connected { .. } | NodeLiveness::Disconnected { .. } => {}
             }
-            *life = Life::Live { session: *session, heard: now, due: now.after(grace) };
+            *entry = NodeLiveness::Connected { session: *session, confirmed_at: now, deadline: now.after(grace) };
         }
-        self.note_due(Some(now.after(grace)).filter(|_| !connected.is_empty()));
-        verdicts
+        self.track_deadline(Some(now.after(grace)).filter(|_| !connected.is_empty()));
+        changes
     }
 
-    /// A session ended. `announced`: the agent said so, as before a restart; it gets its whole grace.
+    /// A session ended. If the agent `announced` that, it gets the full grace period.
     pub(super) fn closed(&mut self, node: NodeId, session: SessionId, announced: bool, grace: Duration, now: Timestamp) {
-        if let Some(life @ Life::Live { .. }) = self.nodes.get_mut(&node)
-            && matches!(life, Life::Live { session: known, .. } if *known == session)
+        if let Some(entry @ NodeLiveness::Connected { .. }) = self.nodes.get_mut(&node)
+            && matches!(entry, NodeLiveness::Connected { session: known, .. } if *known == session)
         {
-            let due = now.after(if announced { grace } else { Self::broken_grace(grace) });
-            *life = Life::Awaited { due, stretched: false };
-            self.note_due(Some(due));
+            let deadline = now.after(if announced { grace } else { Self::broken_grace(grace) });
+            *entry = NodeLiveness::Disconnected { deadline, extended: false };
+            self.track_deadline(Some(deadline));
         }
     }
 
-    /// The node says that it leaves. It is down at once.
-    pub(super) fn left(&mut self, node: NodeId, grace: Duration, now: Timestamp) -> Vec<Verdict> {
+    /// The node left the swarm and is down at once.
+    pub(super) fn left(&mut self, node: NodeId, grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
         let ended = match self.nodes.get(&node) {
-            Some(Life::Live { session, .. }) => Some((*session, now.after(grace))),
-            Some(Life::Down { ended }) => *ended,
-            Some(Life::Awaited { .. }) => None,
-            // Not in the cluster, or not any more.
+            Some(NodeLiveness::Connected { session, .. }) => Some((*session, now.after(grace))),
+            Some(NodeLiveness::Down { ended }) => *ended,
+            Some(NodeLiveness::Disconnected { .. }) => None,
+            // The node is not in the cluster.
             None => return Vec::new(),
         };
-        match self.nodes.insert(node, Life::Down { ended }) {
-            Some(Life::Down { .. }) => Vec::new(),
-            _ => vec![Verdict::Down(node, "node left the swarm")],
+        match self.nodes.insert(node, NodeLiveness::Down { ended }) {
+            Some(NodeLiveness::Down { .. }) => Vec::new(),
+            _ => vec![LivenessChange::Down(node, "node left the swarm")],
         }
     }
 
-    /// The node's host was found dead: without a session it need not be waited for longer than until `due`.
-    pub(super) fn host_is_silent(&mut self, node: NodeId, until: Timestamp) {
-        if let Some(Life::Awaited { due, stretched: false }) = self.nodes.get_mut(&node) {
-            *due = until.min(*due);
-            self.note_due(Some(until));
+    /// Shortens the deadline of a disconnected node whose host is dead.
+    pub(super) fn shorten_deadline(&mut self, node: NodeId, until: Timestamp) {
+        if let Some(NodeLiveness::Disconnected { deadline, extended: false }) = self.nodes.get_mut(&node) {
+            *deadline = until.min(*deadline);
+            self.track_deadline(Some(until));
         }
     }
 
     /// A node appeared in the state.
     pub(super) fn added(&mut self, node: NodeId, grace: Duration, now: Timestamp) {
-        let due = now.after(grace * 2);
-        self.nodes.entry(node).or_insert(Life::Awaited { due, stretched: false });
-        self.note_due(Some(due));
+        let deadline = now.after(grace * 2);
+        self.nodes.entry(node).or_insert(NodeLiveness::Disconnected { deadline, extended: false });
+        self.track_deadline(Some(deadline));
     }
 
     /// A node is gone from the state.
@@ -158,75 +153,77 @@ impl Liveness {
         self.nodes.remove(&node);
     }
 
-    /// Only nodes for which this holds are still in the state.
+    /// Removes the nodes that no longer exist.
     pub(super) fn retain(&mut self, exists: impl Fn(NodeId) -> bool) {
         self.nodes.retain(|id, _| exists(*id));
     }
 
-    /// Whether the node is down, or `Some(false)` while it has a session. `None`: not known, or awaited.
+    /// Returns `None` for a node that is unknown or may still reconnect.
     #[must_use]
     pub(super) fn is_down(&self, node: NodeId) -> Option<bool> {
         match self.nodes.get(&node)? {
-            Life::Down { .. } => Some(true),
-            Life::Live { .. } => Some(false),
-            Life::Awaited { .. } => None,
+            NodeLiveness::Down { .. } => Some(true),
+            NodeLiveness::Connected { .. } => Some(false),
+            NodeLiveness::Disconnected { .. } => None,
         }
     }
 
-    /// The leader itself stood still for `gap`: what came meanwhile is unread, so everybody gets that much more time.
-    pub(super) fn stood_still(&mut self, gap: Duration) {
-        for life in self.nodes.values_mut() {
-            match life {
-                Life::Live { heard, due, .. } => (*heard, *due) = (heard.after(gap), due.after(gap)),
-                Life::Awaited { due, .. } => *due = due.after(gap),
-                Life::Down { .. } => {}
+    /// Extends all deadlines after the leader itself was paused for `gap` and read no heartbeats.
+    pub(super) fn extend_deadlines(&mut self, gap: Duration) {
+        for entry in self.nodes.values_mut() {
+            match entry {
+                NodeLiveness::Connected { confirmed_at, deadline, .. } => {
+                    (*confirmed_at, *deadline) = (confirmed_at.after(gap), deadline.after(gap))
+                }
+                NodeLiveness::Disconnected { deadline, .. } => *deadline = deadline.after(gap),
+                NodeLiveness::Down { .. } => {}
             }
         }
     }
 
-    /// Declares down what is overdue.
-    pub(super) fn tick(&mut self, grace: Duration, now: Timestamp) -> Vec<Verdict> {
-        if self.due_from.is_none_or(|due| due > now) {
+    /// Marks overdue nodes as down.
+    pub(super) fn tick(&mut self, grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
+        if self.earliest_deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
-        let verdicts = self.judge(grace, now);
-        self.due_from = self.nodes.values().filter_map(due_of).min();
-        verdicts
+        let changes = self.expire(grace, now);
+        self.earliest_deadline = self.nodes.values().filter_map(deadline_of).min();
+        changes
     }
 
-    fn judge(&mut self, grace: Duration, now: Timestamp) -> Vec<Verdict> {
-        let overdue: Vec<NodeId> = self.nodes.iter().filter(|(_, l)| due_of(l).is_some_and(|d| d <= now)).map(|(n, _)| *n).collect();
+    fn expire(&mut self, grace: Duration, now: Timestamp) -> Vec<LivenessChange> {
+        let overdue: Vec<NodeId> = self.nodes.iter().filter(|(_, l)| deadline_of(l).is_some_and(|d| d <= now)).map(|(n, _)| *n).collect();
         if overdue.is_empty() {
             return Vec::new();
         }
-        let standing = self.nodes.values().filter(|l| !matches!(l, Life::Down { .. })).count();
-        let gone = self.nodes.values().filter(|l| matches!(l, Life::Awaited { .. })).count().max(overdue.len());
-        let cautious = standing >= CAUTION_NODES_MIN && gone * 2 > standing;
-        let mut verdicts = Vec::new();
+        let up = self.nodes.values().filter(|l| !matches!(l, NodeLiveness::Down { .. })).count();
+        let missing = self.nodes.values().filter(|l| matches!(l, NodeLiveness::Disconnected { .. })).count().max(overdue.len());
+        let is_mass_outage = up >= MASS_OUTAGE_NODES_MIN && missing * 2 > up;
+        let mut changes = Vec::new();
         for node in overdue {
-            let Some(life) = self.nodes.get_mut(&node) else { continue };
-            let waited = matches!(life, Life::Awaited { stretched: true, .. });
-            if cautious && !waited {
-                *life = Life::Awaited { due: now.after(grace * CAUTION_GRACES), stretched: true };
+            let Some(entry) = self.nodes.get_mut(&node) else { continue };
+            let waited = matches!(entry, NodeLiveness::Disconnected { extended: true, .. });
+            if is_mass_outage && !waited {
+                *entry = NodeLiveness::Disconnected { deadline: now.after(grace * MASS_OUTAGE_GRACES), extended: true };
             } else {
-                *life = Life::Down { ended: None };
-                verdicts.push(Verdict::Down(node, HEARTBEAT_FAILURE));
+                *entry = NodeLiveness::Down { ended: None };
+                changes.push(LivenessChange::Down(node, HEARTBEAT_FAILURE));
             }
         }
-        verdicts
+        changes
     }
 
     /// When [`tick`](Self::tick) is due next, or earlier.
     #[must_use]
-    pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.due_from
+    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
+        self.earliest_deadline
     }
 }
 
-fn due_of(life: &Life) -> Option<Timestamp> {
-    match life {
-        Life::Live { due, .. } | Life::Awaited { due, .. } => Some(*due),
-        Life::Down { .. } => None,
+fn deadline_of(entry: &NodeLiveness) -> Option<Timestamp> {
+    match entry {
+        NodeLiveness::Connected { deadline, .. } | NodeLiveness::Disconnected { deadline, .. } => Some(*deadline),
+        NodeLiveness::Down { .. } => None,
     }
 }
 
@@ -257,14 +254,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_session_is_down_after_the_short_grace_and_an_announced_one_after_the_whole() {
+    fn a_broken_session_gets_the_short_grace_and_an_announced_end_the_full_one() {
         let mut liveness = live(3);
         liveness.closed(node(1), session(1), false, GRACE, at(0));
         liveness.closed(node(2), session(2), true, GRACE, at(0));
         assert_eq!(liveness.tick(GRACE, at(2)), []);
-        assert_eq!(liveness.tick(GRACE, at(3)), [Verdict::Down(node(1), HEARTBEAT_FAILURE)]);
+        assert_eq!(liveness.tick(GRACE, at(3)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
         liveness.digest(&[(node(3), session(3))], GRACE, at(9));
-        assert_eq!(liveness.tick(GRACE, at(10)), [Verdict::Down(node(2), HEARTBEAT_FAILURE)]);
+        assert_eq!(liveness.tick(GRACE, at(10)), [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]);
         assert_eq!(liveness.tick(GRACE, at(18)), []);
     }
 
@@ -279,25 +276,25 @@ mod tests {
     #[test]
     fn a_new_leader_gives_every_node_its_whole_grace() {
         let nodes = [(node(1), false), (node(2), true)].into_iter();
-        let mut liveness = Liveness::of_new_leader(nodes, GRACE, at(0));
+        let mut liveness = Liveness::for_new_leader(nodes, GRACE, at(0));
         assert_eq!(liveness.tick(GRACE, at(19)), []);
-        assert_eq!(liveness.tick(GRACE, at(20)), [Verdict::Down(node(1), HEARTBEAT_FAILURE)]);
+        assert_eq!(liveness.tick(GRACE, at(20)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
         let back = liveness.digest(&[(node(2), session(2))], GRACE, at(21));
-        assert_eq!(back, [Verdict::Ready(node(2))]);
+        assert_eq!(back, [LivenessChange::Ready(node(2))]);
     }
 
     #[test]
     fn a_new_leader_waits_less_for_a_host_that_it_found_dead() {
-        let mut liveness = Liveness::of_new_leader((1..=3).map(|n| (node(n), false)), GRACE, at(0));
+        let mut liveness = Liveness::for_new_leader((1..=3).map(|n| (node(n), false)), GRACE, at(0));
         liveness.registered(node(2), session(2), GRACE, at(1));
         for dead in [1, 2] {
-            liveness.host_is_silent(node(dead), at(7));
+            liveness.shorten_deadline(node(dead), at(7));
         }
         assert_eq!(liveness.tick(GRACE, at(6)), []);
-        // The second has a session: its agent lives, whatever became of its manager.
-        assert_eq!(liveness.tick(GRACE, at(7)), [Verdict::Down(node(1), HEARTBEAT_FAILURE)]);
-        liveness.host_is_silent(node(3), at(30));
-        assert_eq!(liveness.tick(GRACE, at(20)).len(), 2, "never longer than without");
+        // Node 2 has a session, so its agent is alive although its manager is dead.
+        assert_eq!(liveness.tick(GRACE, at(7)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
+        liveness.shorten_deadline(node(3), at(30));
+        assert_eq!(liveness.tick(GRACE, at(20)).len(), 2, "the deadline is never extended");
     }
 
     #[test]
@@ -318,8 +315,8 @@ mod tests {
         let mut liveness = live(1);
         liveness.digest(&[(node(1), session(9))], GRACE, at(1));
         liveness.closed(node(1), session(9), false, GRACE, at(1));
-        assert_eq!(liveness.is_down(node(1)), Some(false), "an older session's end says nothing");
-        // The manager of the first session is gone: the other one takes over before the node is missed.
+        assert_eq!(liveness.is_down(node(1)), Some(false), "the end of another session is ignored");
+        // The manager of the first session is gone. The second session takes over before the deadline.
         for second in 3..20 {
             assert_eq!(liveness.digest(&[(node(1), session(9))], GRACE, at(second)), []);
             assert_eq!(liveness.tick(GRACE, at(second)), []);
@@ -335,7 +332,7 @@ mod tests {
         assert_eq!(liveness.left(node(1), GRACE, at(1)), []);
         assert_eq!(liveness.left(node(7), GRACE, at(1)), [], "not in the cluster");
         let back = liveness.digest(&[(node(1), session(8))], GRACE, at(2));
-        assert_eq!(back, [Verdict::Ready(node(1))]);
+        assert_eq!(back, [LivenessChange::Ready(node(1))]);
     }
 
     #[test]
@@ -343,16 +340,16 @@ mod tests {
         let mut liveness = live(1);
         liveness.left(node(1), GRACE, at(0));
         assert_eq!(liveness.digest(&[(node(1), session(1))], GRACE, at(9)), []);
-        assert_eq!(liveness.digest(&[(node(1), session(1))], GRACE, at(10)), [Verdict::Ready(node(1))]);
+        assert_eq!(liveness.digest(&[(node(1), session(1))], GRACE, at(10)), [LivenessChange::Ready(node(1))]);
         assert_eq!(liveness.is_down(node(1)), Some(false));
     }
 
     #[test]
-    fn a_leader_that_stood_still_blames_nobody() {
+    fn a_paused_leader_extends_all_deadlines() {
         let mut liveness = live(2);
         liveness.closed(node(2), session(2), false, GRACE, at(0));
-        liveness.stood_still(Duration::from_secs(30));
+        liveness.extend_deadlines(Duration::from_secs(30));
         assert_eq!(liveness.tick(GRACE, at(30)), []);
-        assert_eq!(liveness.tick(GRACE, at(33)), [Verdict::Down(node(2), HEARTBEAT_FAILURE)]);
+        assert_eq!(liveness.tick(GRACE, at(33)), [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]);
     }
 }

@@ -1,13 +1,13 @@
-//! Agents: their sessions, the orders they get, what they report, and whether they live.
+//! Manages the sessions of agents: sends assignments, receives status reports, and detects dead nodes.
 //!
-//! Any manager holds sessions and streams orders from its own applied state; only the leader writes. So a leader change
-//! leaves sessions alone: a follower hands reports and a digest of who is connected to whoever leads.
+//! Every manager serves sessions from its own applied state, and only the leader writes. A follower forwards reports and a digest of its
+//! sessions to the leader. Sessions therefore survive a leader change.
 //!
-//! What always holds:
-//! - A node speaks only for itself: the node of a session is the one in its certificate.
-//! - Heartbeats and sessions stay out of the log; only their verdicts go in.
-//! - A manager that has applied less than an agent already knows catches up before it speaks.
-//! - A new leader declares no node down before the node had its whole grace to speak.
+//! Invariants:
+//! - A session acts only for the node in its certificate.
+//! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
+//! - A manager that has applied less than the agent knows catches up before it sends an assignment.
+//! - A new leader gives every node time to reconnect before it marks the node as down.
 
 mod assignments;
 mod attachments;
@@ -33,7 +33,7 @@ use crate::{
     store::{Committed, Leadership, Store},
 };
 use axum::{body::Body, response::Response};
-use leader_probe::WhoLeads;
+use leader_probe::LeaderStatus;
 use std::{
     collections::{BTreeSet, HashMap},
     future::Future,
@@ -53,128 +53,116 @@ use tokio::{
     time::Instant,
 };
 
-/// Every manager tells the leader at least this often who is connected to it, and as often as agents send heartbeats if that is
-/// more often. It does so at once when a session ends or the leader changes.
+/// Digests are sent at the heartbeat interval, but at least this often. A closed session or a new leader triggers one at once.
 const DIGEST_PERIOD_MAX: Duration = Duration::from_secs(1);
-/// After a leader did not take a digest: one that was just elected may not know yet that it leads.
-const DIGEST_AGAIN: Duration = Duration::from_millis(100);
-/// A node's new place in the data path is told to the others after this time, together with those of all that came meanwhile:
-/// otherwise a thousand nodes that join at once would wake a thousand sessions each. Who shares a network with a task of the
-/// node is told with that.
-const PLACES_TOLD_EVERY: Duration = Duration::from_millis(200);
-/// A manager that does not reach the leader for this time sends its agents elsewhere: another manager may, and the leader must
-/// hear of them within two heartbeat periods. Time in which nobody leads does not count, however long an election takes, and
-/// another leader, who gives the nodes all of their time anew, is given all of this as well.
+/// The delay after a failed digest. A newly elected leader may not be ready yet.
+const DIGEST_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Changes of data path addresses are batched for this long. Otherwise each of a thousand joining nodes would wake a thousand sessions. A
+/// session that wakes for another reason sends the addresses earlier.
+const DATA_PATH_BATCH_DELAY: Duration = Duration::from_millis(200);
+/// A manager that cannot reach the leader for this long redirects its agents, so that they can report through another manager within their
+/// grace period. The time restarts with each new leader, and does not run while the cluster has no leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
-/// Calls for logs that wait for one agent at most. More are dropped: whoever calls does so again.
-const LOG_CALLS_WAITING_MAX: usize = 64;
+/// Limits the queued log requests per agent. Further requests are dropped, and the caller retries.
+const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
 
-/// Why a message did not get to the leader.
+/// A message did not reach the leader.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LinkError {
-    /// Nobody leads.
     #[error("the swarm does not have a leader")]
     NoLeader,
-    /// The leader did not answer.
-    #[error("the leader did not answer: {0}")]
+    #[error("the leader did not respond: {0}")]
     Failed(String),
 }
 
-/// A future of [`LeaderLink`].
 pub type LinkFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The way to the leader, over the network or back into this dispatcher, and to the hosts of other managers.
+/// The dispatcher's connection to the leader, which may be this manager, and to the other managers.
 pub trait LeaderLink: Send + Sync {
-    /// Sends one message.
     fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>>;
 
-    /// Whether another manager takes a connection; `false` when it is refused, or nothing is heard for some seconds.
+    /// Whether another manager accepts a connection within a few seconds.
     fn accepts_connections<'a>(&'a self, addr: &'a str) -> LinkFuture<'a, bool>;
 
-    /// Whether nobody leads, this manager included, as a majority of the managers says. `false` also when too few answer.
-    fn nobody_leads(&self) -> LinkFuture<'_, bool> {
+    /// Whether a quorum of the managers, including this one, reports that there is no leader.
+    fn is_leaderless(&self) -> LinkFuture<'_, bool> {
         Box::pin(std::future::ready(false))
     }
 
-    /// What this manager's clock says; `None` if the other managers contradict it.
+    /// This manager's time; `None` if the other managers contradict its clock.
     fn clock(&self) -> Option<Timestamp> {
         None
     }
 
-    /// Ends when the nodes with sessions on the other managers know that something left; at once without other managers.
-    fn left_elsewhere<'a>(&'a self, _left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
+    /// Waits until the nodes with sessions on other managers have confirmed the removal.
+    fn wait_for_remote_drain<'a>(&'a self, _removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
 }
 
-/// The room's handle. Cheap to clone.
+/// A handle to the dispatcher. Cheap to clone.
 #[derive(Clone)]
 pub struct Dispatcher {
-    inner: Arc<Inner>,
+    shared: Arc<DispatcherState>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct DispatcherState {
     pub(crate) store: Store,
     pub(crate) link: Arc<dyn LeaderLink>,
     pub(crate) timing: Timing,
-    sessions: Mutex<HashMap<NodeId, Entry>>,
+    sessions: Mutex<HashMap<NodeId, SessionHandle>>,
     /// Sessions that are being opened, by the node of the certificate.
     opening: Quota<String>,
     /// Bytes of frames that each node has not read.
     unread: Quota<String>,
-    /// What changed on networks lately.
     journal: Mutex<journal::Journal>,
-    /// Changes when the journal grew, and when a session told or heard something of networks, or ended.
+    /// Signals that the journal grew, or that a session sent or confirmed network changes, or ended.
     progress: watch::Sender<()>,
-    /// A node's place in the data path changed.
-    moved: Notify,
-    leaving: draining::Leaving,
-    /// Questions to nodes about what they hold.
-    asked: diagnostics::Asked,
+    /// Signals that a node's data path address changed.
+    data_path_changed: Notify,
+    drains: draining::PendingDrains,
+    diagnoses: diagnostics::PendingDiagnoses,
     closed: Mutex<Vec<ClosedSession>>,
     digest_now: Notify,
     leader: leader::LeaderHandle,
-    who_leads: watch::Sender<WhoLeads>,
+    leader_status: watch::Sender<LeaderStatus>,
     loops: Loops,
     stopping: watch::Sender<bool>,
 }
 
-/// Numbered questions of what a node holds, all of it or of one network.
-type Questions = mpsc::Sender<(u64, Option<NetworkId>)>;
+/// Carries a request id and the network to diagnose; `None` means all networks.
+type DiagnoseSender = mpsc::Sender<(u64, Option<NetworkId>)>;
 
-/// What reaches a session from outside.
-struct Reached {
+/// The receiving ends of a [`SessionHandle`].
+struct SessionInbox {
     wake: Arc<Notify>,
     closing: watch::Receiver<Option<CloseReason>>,
-    questions: mpsc::Receiver<(u64, Option<NetworkId>)>,
-    /// Managers want to read the node's logs.
-    log_calls: mpsc::Receiver<LogSubscription>,
+    diagnose_rx: mpsc::Receiver<(u64, Option<NetworkId>)>,
+    log_subscriptions: mpsc::Receiver<LogSubscription>,
 }
 
-/// A session that runs here.
-struct Entry {
+/// Controls a session on this manager.
+struct SessionHandle {
     session_id: SessionId,
-    /// Something that concerns the node changed.
+    /// Signals a change that affects the node.
     wake: Arc<Notify>,
-    /// Set to end the session from outside.
+    /// Closes the session when set.
     close: watch::Sender<Option<CloseReason>>,
-    questions: Questions,
-    /// What the node knows of networks.
-    carried: draining::Carried,
-    /// What to call the node for.
-    log_calls: mpsc::Sender<LogSubscription>,
+    diagnose_tx: DiagnoseSender,
+    progress: draining::NetworkProgress,
+    log_subscriptions: mpsc::Sender<LogSubscription>,
 }
 
 impl Dispatcher {
-    /// Starts the room's loops.
+    /// Starts the dispatcher's loops.
     #[must_use]
     pub fn start(store: Store, link: Arc<dyn LeaderLink>, timing: Timing) -> Self {
         let loops = Loops::default();
         let leader = leader::LeaderHandle::start(&loops, store.clone(), timing, Arc::clone(&link));
-        // Subscribed before the state is read: no entry is in neither.
+        // Subscribing before reading the state ensures that no entry is missed.
         let changes = store.subscribe();
         let journal = journal::Journal::new(store.state());
-        let inner = Inner {
+        let shared = DispatcherState {
             store,
             link,
             timing,
@@ -183,93 +171,89 @@ impl Dispatcher {
             unread: Quota::new(session::UNREAD_BYTES_MAX),
             journal: Mutex::new(journal),
             progress: watch::Sender::new(()),
-            moved: Notify::new(),
-            leaving: draining::Leaving::default(),
-            asked: diagnostics::Asked::default(),
+            data_path_changed: Notify::new(),
+            drains: draining::PendingDrains::default(),
+            diagnoses: diagnostics::PendingDiagnoses::default(),
             closed: Mutex::default(),
             digest_now: Notify::new(),
             leader,
-            who_leads: watch::Sender::new(WhoLeads::Unknown { since: Instant::now() }),
+            leader_status: watch::Sender::new(LeaderStatus::Unknown { since: Instant::now() }),
             loops: loops.clone(),
             stopping: watch::Sender::new(false),
         };
-        let inner = Arc::new(inner);
-        loops.spawn("session wake-ups", wake_sessions(Arc::clone(&inner), changes));
-        loops.spawn("data path addresses", tell_places(Arc::clone(&inner)));
-        loops.spawn("session digests", send_digests(Arc::clone(&inner)));
-        loops.spawn("leader probe", leader_probe::watch(Arc::clone(&inner)));
-        Self { inner }
+        let shared = Arc::new(shared);
+        loops.spawn("session wake-ups", wake_sessions(Arc::clone(&shared), changes));
+        loops.spawn("data path addresses", announce_data_paths(Arc::clone(&shared)));
+        loops.spawn("session digests", send_digests(Arc::clone(&shared)));
+        loops.spawn("leader probe", leader_probe::watch(Arc::clone(&shared)));
+        Self { shared }
     }
 
-    /// Waits until one of the dispatcher's loops has ended, and returns its name. The loops end only when consensus stops.
+    /// Waits until one of the dispatcher's loops has ended, and returns its name. The loops end only when Raft stops.
     pub async fn ended(&self) -> &'static str {
-        self.inner.loops.ended().await
+        self.shared.loops.ended().await
     }
 
-    /// Answers `POST /session`: the request body is the agent's side, the response body ours.
+    /// Opens a session. The request body carries the agent's frames, and the response body carries the manager's.
     pub async fn session(&self, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
-        session::open(Arc::clone(&self.inner), peer, from, body)
+        session::open(Arc::clone(&self.shared), peer, from, body)
     }
 
     /// Whether this manager knows a leader.
     #[must_use]
-    pub fn is_led(&self) -> bool {
-        *self.inner.store.leadership().borrow() != Leadership::None
+    pub fn has_leader(&self) -> bool {
+        *self.shared.store.leadership().borrow() != Leadership::None
     }
 
-    /// Takes a message for the leader, from this manager or another one.
-    pub async fn take(&self, from: NodeId, message: LeaderMessage) -> LeaderResponse {
+    /// Handles a message for the leader, from this manager or another one.
+    pub async fn handle_leader_message(&self, from: NodeId, message: LeaderMessage) -> LeaderResponse {
         tracing::trace!(%from, ?message, "message for the leader");
-        self.inner.leader.take(message).await
+        self.shared.leader.handle(message).await
     }
 
-    /// Ends when the nodes with sessions here know that something left names and load balancing, or after some seconds.
-    pub async fn left(&self, left: &EndpointsRemoved) {
-        // Whoever asks waits no longer either.
-        let _ = tokio::time::timeout(draining::DRAIN_MAX, draining::left_here(&self.inner, left)).await;
+    /// Waits until the nodes with sessions on this manager have confirmed the removal, or the drain times out.
+    pub async fn wait_for_drain(&self, removal: &EndpointsRemoved) {
+        // The requesting manager has the same timeout.
+        let _ = tokio::time::timeout(draining::DRAIN_TIMEOUT, draining::wait_for_local_drain(&self.shared, removal)).await;
     }
 
-    /// Tells which network is meant that containers may attach to.
+    /// Resolves the name or id of an attachable network.
     pub async fn find_network(&self, request: &FindNetworkRequest) -> FindNetworkResponse {
-        attachments::find(&self.inner.store, request).await
+        attachments::find(&self.shared.store, request).await
     }
 
-    /// What the nodes with sessions here hold of cluster networks. Those that do not answer in time are left out.
-    pub async fn diagnose(&self, asked: DiagnoseRequest) -> Vec<NodeDiagnosis> {
-        diagnostics::diagnose_here(&self.inner, asked).await
+    /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do not respond in time.
+    pub async fn diagnose(&self, request: DiagnoseRequest) -> Vec<NodeDiagnosis> {
+        diagnostics::diagnose_local(&self.shared, request).await
     }
 
-    /// Attaches a container of a node, wherever the leader is.
+    /// Asks the leader to attach a standalone container to a network.
     pub async fn attach(&self, node_id: NodeId, request: AttachRequest) -> AttachResponse {
-        match self.inner.link.send(LeaderMessage::Attach { node_id, request }).await {
-            Ok(LeaderResponse::Attached(answer)) => *answer,
-            Ok(other) => AttachResponse::Unavailable(format!("the leader did not decide: {other:?}")),
+        match self.shared.link.send(LeaderMessage::Attach { node_id, request }).await {
+            Ok(LeaderResponse::Attached(response)) => *response,
+            Ok(other) => AttachResponse::Unavailable(format!("the leader did not handle the request: {other:?}")),
             Err(error) => AttachResponse::Unavailable(error.to_string()),
         }
     }
 
-    /// Notes that containers of a node are on networks no more, wherever the leader is.
-    ///
-    /// # Errors
-    /// Why it is not noted yet.
+    /// Asks the leader to remove attachments of standalone containers.
     pub async fn detach(&self, node_id: NodeId, request: DetachRequest) -> Result<(), LinkError> {
-        match self.inner.link.send(LeaderMessage::Detach { node_id, request }).await? {
+        match self.shared.link.send(LeaderMessage::Detach { node_id, request }).await? {
             LeaderResponse::Done => Ok(()),
             LeaderResponse::NotLeader => Err(LinkError::NoLeader),
             other => Err(LinkError::Failed(format!("{other:?}"))),
         }
     }
 
-    /// Calls nodes to come to a manager with their logs. Gives those that have no session here. Whether one that has does come
-    /// is for the caller to see.
+    /// Requests that `nodes` connect to a manager and send logs. Returns the nodes without a session here. Delivery is not guaranteed.
     #[must_use]
-    pub fn call_for_logs(&self, nodes: &[NodeId], call: &LogSubscription) -> Vec<NodeId> {
-        let sessions = self.inner.sessions.lock().expect("nothing panics while holding it");
+    pub fn request_logs(&self, nodes: &[NodeId], subscription: &LogSubscription) -> Vec<NodeId> {
+        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
         let mut elsewhere = nodes.to_vec();
         elsewhere.retain(|node| match sessions.get(node) {
             Some(entry) => {
-                // With so many waiting it is the agent that is slow, and it is called again.
-                let _ = entry.log_calls.try_send(call.clone());
+                // A full queue means a slow agent. The caller retries.
+                let _ = entry.log_subscriptions.try_send(subscription.clone());
                 false
             }
             None => true,
@@ -277,74 +261,76 @@ impl Dispatcher {
         elsewhere
     }
 
-    /// A node said that it leaves the swarm. Best effort: an unreachable leader finds out by the missing session.
+    /// Reports that a node left the swarm. If that fails, the leader notices the missing session.
     pub async fn node_left(&self, node_id: NodeId) {
-        if let Err(error) = self.inner.link.send(LeaderMessage::NodeLeft { node_id }).await {
-            tracing::debug!(%node_id, %error, "could not tell the leader that a node left");
+        if let Err(error) = self.shared.link.send(LeaderMessage::NodeLeft { node_id }).await {
+            tracing::debug!(%node_id, %error, "could not notify the leader that a node left");
         }
     }
 
-    /// Ends every session, telling the agents to go elsewhere; no new one is taken.
+    /// Redirects all agents to other managers and rejects new sessions.
     pub fn stop(&self) {
-        self.inner.stopping.send_replace(true);
-        self.inner.send_elsewhere("this manager stops");
+        self.shared.stopping.send_replace(true);
+        self.shared.redirect_agents("this manager stops");
     }
 }
 
-impl Inner {
-    /// Notes a session that runs here from now on; an older one of the node ends.
-    fn enter(&self, node_id: NodeId, session_id: SessionId) -> Reached {
+impl DispatcherState {
+    /// Adds a session, and closes the node's previous one.
+    fn add_session(&self, node_id: NodeId, session_id: SessionId) -> SessionInbox {
         let wake = Arc::new(Notify::new());
         let close = watch::Sender::new(None);
-        let (questions, asked) = mpsc::channel(diagnostics::QUESTIONS_MAX);
-        let (log_calls, called) = mpsc::channel(LOG_CALLS_WAITING_MAX);
-        let reached = Reached { wake: Arc::clone(&wake), closing: close.subscribe(), questions: asked, log_calls: called };
-        let entry = Entry { session_id, wake, close, questions, carried: draining::Carried::default(), log_calls };
-        let old = self.sessions.lock().expect("nothing panics while holding it").insert(node_id, entry);
+        let (diagnose_tx, diagnose_rx) = mpsc::channel(diagnostics::REQUESTS_QUEUED_MAX);
+        let (log_subscriptions, subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
+        let reached =
+            SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), diagnose_rx, log_subscriptions: subscriptions_rx };
+        let entry =
+            SessionHandle { session_id, wake, close, diagnose_tx, progress: draining::NetworkProgress::default(), log_subscriptions };
+        let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {
             old.close.send_replace(Some(CloseReason::Replaced));
         }
         reached
     }
 
-    /// Notes that a session ended, unless a newer one of the node took its place, and tells the leader soon.
-    fn exit(&self, closed: ClosedSession) {
-        let mut sessions = self.sessions.lock().expect("nothing panics while holding it");
+    /// Removes a session and triggers a digest, unless a newer session replaced it.
+    fn remove_session(&self, closed: ClosedSession) {
+        let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
         if sessions.get(&closed.node_id).is_some_and(|e| e.session_id == closed.session_id) {
             sessions.remove(&closed.node_id);
             drop(sessions);
             self.progress.send_replace(());
-            self.closed.lock().expect("nothing panics while holding it").push(closed);
+            self.closed.lock().expect("the lock is not poisoned").push(closed);
             self.digest_now.notify_one();
         }
     }
 
-    /// Ends every session.
-    fn send_elsewhere(&self, reason: &str) {
-        let sessions = self.sessions.lock().expect("nothing panics while holding it");
+    /// Closes all sessions, so that their agents connect to another manager.
+    fn redirect_agents(&self, reason: &str) {
+        let sessions = self.sessions.lock().expect("the lock is not poisoned");
         for entry in sessions.values() {
             entry.close.send_replace(Some(CloseReason::TryAnotherManager(reason.into())));
         }
     }
 
-    /// Notes which networks a session tells of, so that it is woken when something changes on them, and how far it looked.
-    /// `told` is the generation of an assignment that says something of networks.
-    fn note_networks<'a>(
+    /// Records a session's networks, whose changes wake it, and the log index that it has `processed`. `sent` is the generation of an
+    /// assignment with network changes.
+    fn record_networks<'a>(
         &self,
         node_id: NodeId,
         session_id: SessionId,
         networks: impl Iterator<Item = &'a NetworkId> + Clone,
-        seen: u64,
-        told: Option<u64>,
+        processed: u64,
+        sent: Option<u64>,
     ) {
-        let mut sessions = self.sessions.lock().expect("nothing panics while holding it");
+        let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
         if let Some(entry) = sessions.get_mut(&node_id).filter(|e| e.session_id == session_id) {
-            let carried = &mut entry.carried;
-            carried.seen = carried.seen.max(seen);
-            carried.told = told.unwrap_or(carried.told);
-            if !carried.networks.iter().eq(networks.clone()) {
-                carried.networks = networks.copied().collect();
-                // What changed on them before they were noted woke nobody.
+            let progress = &mut entry.progress;
+            progress.processed = progress.processed.max(processed);
+            progress.sent = sent.unwrap_or(progress.sent);
+            if !progress.networks.iter().eq(networks.clone()) {
+                progress.networks = networks.copied().collect();
+                // Earlier changes of the new networks did not wake this session.
                 entry.wake.notify_one();
             }
         }
@@ -352,24 +338,24 @@ impl Inner {
         self.progress.send_replace(());
     }
 
-    /// Notes what the node of a session confirmed.
-    fn note_applied(&self, node_id: NodeId, session_id: SessionId, generation: u64) {
-        let mut sessions = self.sessions.lock().expect("nothing panics while holding it");
+    /// Records the generation that a node has confirmed.
+    fn record_applied(&self, node_id: NodeId, session_id: SessionId, generation: u64) {
+        let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
         if let Some(entry) = sessions.get_mut(&node_id).filter(|e| e.session_id == session_id) {
-            entry.carried.applied = entry.carried.applied.max(Some(generation));
+            entry.progress.applied = entry.progress.applied.max(Some(generation));
         }
         drop(sessions);
         self.progress.send_replace(());
     }
 
-    /// Wakes the sessions that tell of one of the networks.
-    fn wake_on(&self, networks: &BTreeSet<NetworkId>) {
-        let sessions = self.sessions.lock().expect("nothing panics while holding it");
-        sessions.values().filter(|e| !e.carried.networks.is_disjoint(networks)).for_each(|e| e.wake.notify_one());
+    /// Wakes the sessions whose node is on one of the networks.
+    fn wake_on_networks(&self, networks: &BTreeSet<NetworkId>) {
+        let sessions = self.sessions.lock().expect("the lock is not poisoned");
+        sessions.values().filter(|e| !e.progress.networks.is_disjoint(networks)).for_each(|e| e.wake.notify_one());
     }
 
     fn wake(&self, nodes: Option<&BTreeSet<NodeId>>) {
-        let sessions = self.sessions.lock().expect("nothing panics while holding it");
+        let sessions = self.sessions.lock().expect("the lock is not poisoned");
         match nodes {
             None => sessions.values().for_each(|e| e.wake.notify_one()),
             Some(nodes) => nodes.iter().filter_map(|n| sessions.get(n)).for_each(|e| e.wake.notify_one()),
@@ -377,92 +363,92 @@ impl Inner {
     }
 }
 
-/// Wakes the sessions that a committed entry concerns, and no others.
-async fn wake_sessions(inner: Arc<Inner>, mut changes: broadcast::Receiver<Arc<Committed>>) {
+/// Adds each committed entry to the journal, and wakes only the affected sessions.
+async fn wake_sessions(shared: Arc<DispatcherState>, mut changes: broadcast::Receiver<Arc<Committed>>) {
     loop {
         match changes.recv().await {
             Ok(committed) => {
-                // Before the journal is locked: sessions wait for that.
-                let effect = journal::Effect::of(&committed);
-                let (nodes, networks, moves) = (effect.nodes.clone(), effect.networks.clone(), effect.moves());
-                let mut journal = inner.journal.lock().expect("nothing panics while holding it");
+                // Computed outside the journal's lock, which the sessions need.
+                let effect = journal::EntryEffect::of(&committed);
+                let (nodes, networks, changes_data_path) = (effect.nodes.clone(), effect.networks.clone(), effect.changes_data_path());
+                let mut journal = shared.journal.lock().expect("the lock is not poisoned");
                 if committed.replaced {
                     *journal = journal::Journal::new(committed.state.clone());
                 } else {
                     journal.push(&committed.state, effect);
                 }
                 drop(journal);
-                inner.progress.send_replace(());
-                inner.wake(nodes.as_ref());
-                inner.wake_on(&networks);
-                if moves {
-                    inner.moved.notify_one();
+                shared.progress.send_replace(());
+                shared.wake(nodes.as_ref());
+                shared.wake_on_networks(&networks);
+                if changes_data_path {
+                    shared.data_path_changed.notify_one();
                 }
             }
             Err(broadcast::error::RecvError::Lagged(_)) => {
-                *inner.journal.lock().expect("nothing panics while holding it") = journal::Journal::new(inner.store.state());
-                inner.progress.send_replace(());
-                inner.wake(None);
+                *shared.journal.lock().expect("the lock is not poisoned") = journal::Journal::new(shared.store.state());
+                shared.progress.send_replace(());
+                shared.wake(None);
             }
             Err(broadcast::error::RecvError::Closed) => return,
         }
     }
 }
 
-/// Wakes the sessions that tell of networks when nodes have new places in the data path, every so often.
-async fn tell_places(inner: Arc<Inner>) {
+/// Wakes all sessions with networks after data path addresses changed.
+async fn announce_data_paths(shared: Arc<DispatcherState>) {
     loop {
-        inner.moved.notified().await;
-        tokio::time::sleep(PLACES_TOLD_EVERY).await;
-        let sessions = inner.sessions.lock().expect("nothing panics while holding it");
-        sessions.values().filter(|e| !e.carried.networks.is_empty()).for_each(|e| e.wake.notify_one());
+        shared.data_path_changed.notified().await;
+        tokio::time::sleep(DATA_PATH_BATCH_DELAY).await;
+        let sessions = shared.sessions.lock().expect("the lock is not poisoned");
+        sessions.values().filter(|e| !e.progress.networks.is_empty()).for_each(|e| e.wake.notify_one());
     }
 }
 
-/// Keeps the leader informed of who is connected here.
-async fn send_digests(inner: Arc<Inner>) {
-    let mut leadership = inner.store.leadership();
+/// Runs until Raft stops.
+async fn send_digests(shared: Arc<DispatcherState>) {
+    let mut leadership = shared.store.leadership();
     let mut reached = Instant::now();
     let mut leader = Leadership::None;
     loop {
-        let closed = std::mem::take(&mut *inner.closed.lock().expect("nothing panics while holding it"));
+        let closed = std::mem::take(&mut *shared.closed.lock().expect("the lock is not poisoned"));
         let connected = {
-            let sessions = inner.sessions.lock().expect("nothing panics while holding it");
+            let sessions = shared.sessions.lock().expect("the lock is not poisoned");
             sessions.iter().map(|(n, e)| (*n, e.session_id)).collect()
         };
-        let now_leads = leadership.borrow_and_update().clone();
-        let led = now_leads != Leadership::None;
-        if led && now_leads != leader {
-            (leader, reached) = (now_leads, Instant::now());
+        let current = leadership.borrow_and_update().clone();
+        let has_leader = current != Leadership::None;
+        if has_leader && current != leader {
+            (leader, reached) = (current, Instant::now());
         }
         let sent = async {
             let digest = LeaderMessage::Digest { connected, closed: closed.clone() };
-            led && matches!(inner.link.send(digest).await, Ok(LeaderResponse::Done))
+            has_leader && matches!(shared.link.send(digest).await, Ok(LeaderResponse::Done))
         };
-        // A leader that fell silent must not keep its successor waiting for this digest.
+        // An unresponsive leader must not delay the digest for its successor.
         let sent = tokio::select! {
             sent = tokio::time::timeout(LEADERLESS_MAX, sent) => sent.unwrap_or(false),
             changed = leadership.changed() => if changed.is_err() { return } else { false },
         };
-        if sent || *inner.who_leads.borrow() == WhoLeads::Nobody {
+        if sent || *shared.leader_status.borrow() == LeaderStatus::NoLeader {
             reached = Instant::now();
         }
         if !sent {
-            // The next digest says it again.
-            inner.closed.lock().expect("nothing panics while holding it").extend(closed);
+            // The next digest repeats the closed sessions.
+            shared.closed.lock().expect("the lock is not poisoned").extend(closed);
         }
         if reached.elapsed() >= LEADERLESS_MAX {
-            inner.send_elsewhere("this manager reaches no leader");
-            // Their ends matter to nobody who could not be told; a new leader starts from who is connected.
-            inner.closed.lock().expect("nothing panics while holding it").clear();
+            shared.redirect_agents("this manager reaches no leader");
+            // A new leader needs only the connected sessions.
+            shared.closed.lock().expect("the lock is not poisoned").clear();
         }
         if !sent && leadership.has_changed().unwrap_or(true) {
             continue;
         }
-        let period = inner.timing.beat(&inner.store.state()).min(DIGEST_PERIOD_MAX);
+        let period = shared.timing.heartbeat_interval(&shared.store.state()).min(DIGEST_PERIOD_MAX);
         tokio::select! {
-            () = tokio::time::sleep(if led && !sent { DIGEST_AGAIN } else { period }) => {}
-            () = inner.digest_now.notified() => {}
+            () = tokio::time::sleep(if has_leader && !sent { DIGEST_RETRY_DELAY } else { period }) => {}
+            () = shared.digest_now.notified() => {}
             changed = leadership.changed() => if changed.is_err() { return },
         }
     }

@@ -1,4 +1,4 @@
-//! What nodes are told of cluster networks, out of the state and of what an entry changed.
+//! Builds the network tables and updates that nodes receive.
 
 use super::task_aliases::{short_id, task_aliases};
 use crate::store::Committed;
@@ -13,34 +13,34 @@ use swarm_types::{
     TaskId, TaskState,
 };
 
-/// What one committed entry changed on networks.
+/// The keys of the network table rows that one committed entry changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Touched {
+pub(super) struct ChangedRows {
     pub(super) networks: BTreeSet<NetworkId>,
     pub(super) endpoints: BTreeSet<(NetworkId, TaskId)>,
     pub(super) services: BTreeSet<(NetworkId, ServiceId)>,
     pub(super) nodes: BTreeSet<NodeId>,
 }
 
-impl Touched {
-    /// What an entry changed, statuses that tell no other node anything left out.
+impl ChangedRows {
+    /// Ignores task status changes that are invisible to other nodes.
     pub(super) fn of(committed: &Committed) -> Self {
-        let mut touched = Self::default();
+        let mut rows = Self::default();
         for event in &committed.events {
-            touched.take(event, &committed.state);
+            rows.add_event(event, &committed.state);
         }
-        touched
+        rows
     }
 
-    fn take(&mut self, event: &Event, state: &State) {
+    fn add_event(&mut self, event: &Event, state: &State) {
         match (&event.key, &event.old, &event.new) {
             (Key::Task(id), old, new) => {
                 let (old, new) = (as_task(old.as_ref()), as_task(new.as_ref()));
-                if old.map(visible) != new.map(visible) {
+                if old.map(visible_fields) != new.map(visible_fields) {
                     let service = old.or(new).and_then(|t| t.service_id);
                     for network in old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network) {
                         self.endpoints.insert((network, *id));
-                        // A service without virtual addresses is on a network as long as its tasks are.
+                        // A service without VIPs is on a network as long as its tasks are.
                         self.services.extend(service.map(|service| (network, service)));
                     }
                 }
@@ -68,11 +68,11 @@ impl Touched {
                 }
             }
             (Key::Node(id), old, new) => {
-                let place = |o: &Option<Object>| match o {
+                let data_path_of = |o: &Option<Object>| match o {
                     Some(Object::Node(node)) => data_path(node),
                     _ => None,
                 };
-                if place(old) != place(new) {
+                if data_path_of(old) != data_path_of(new) {
                     self.nodes.insert(*id);
                 }
             }
@@ -80,28 +80,26 @@ impl Touched {
         }
     }
 
-    /// How many things.
     pub(super) fn count(&self) -> usize {
         self.networks.len() + self.endpoints.len() + self.services.len() + self.nodes.len()
     }
 
     /// The networks on which something changed.
-    pub(super) fn on(&self) -> BTreeSet<NetworkId> {
+    pub(super) fn network_ids(&self) -> BTreeSet<NetworkId> {
         let endpoints = self.endpoints.iter().map(|(network, _)| *network);
         endpoints.chain(self.services.iter().map(|(network, _)| *network)).chain(self.networks.iter().copied()).collect()
     }
 }
 
 /// The networks a node needs: those of its tasks that have not ended, and the ingress network.
-pub(super) fn needed(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
+pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
     let tasks = state.tasks_of_node(node).filter(|t| !t.status.state.is_terminal());
     let of_tasks = tasks.flat_map(|t| &t.attachments).map(|a| a.network);
     of_tasks.chain(state.ingress().map(|n| n.id)).filter(|id| state.network(*id).is_some()).collect()
 }
 
-/// Where packets are taken: by every node, or by `node` alone if it needs no network. It then sends to nobody, and in a large
-/// cluster everybody's place is much to tell.
-pub(super) fn everybody(state: &State, node: NodeId, needs_networks: bool) -> NetworkDelta {
+/// Returns the data path addresses of all nodes. A `node` without networks gets only its own, because the full list can be large.
+pub(super) fn all_data_paths(state: &State, node: NodeId, needs_networks: bool) -> NetworkDelta {
     let nodes = match needs_networks {
         true => state.nodes().filter_map(|n| data_path(n)).collect(),
         false => state.node(node).and_then(|n| data_path(n)).into_iter().collect(),
@@ -109,44 +107,43 @@ pub(super) fn everybody(state: &State, node: NodeId, needs_networks: bool) -> Ne
     NetworkDelta { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkDelta::default() }
 }
 
-/// The places of these nodes in the data path.
-pub(super) fn places(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkDelta {
-    let mut orders = NetworkDelta::default();
+/// Returns the current data path addresses of `nodes`, or their removal.
+pub(super) fn data_paths(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkDelta {
+    let mut delta = NetworkDelta::default();
     for id in nodes {
         match state.node(*id).and_then(|n| data_path(n)) {
-            Some(node) => orders.nodes.push(node),
-            None => orders.nodes_removed.push(*id),
+            Some(node) => delta.nodes.push(node),
+            None => delta.nodes_removed.push(*id),
         }
     }
-    orders
+    delta
 }
 
-/// What was touched, by network, as it is now.
-pub(super) fn changed(state: &State, touched: &Touched) -> BTreeMap<NetworkId, NetworkDelta> {
+/// Returns the current values of the changed rows, by network.
+pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, NetworkDelta> {
     let mut changed = BTreeMap::<NetworkId, NetworkDelta>::new();
-    // Whoever was told of a network that is gone is told that it is gone, and nothing of what was on it.
-    let is_there = |id: &&NetworkId| state.network(**id).is_some();
-    for id in touched.networks.iter().filter(is_there) {
+    // The removal of a network implies the removal of its rows.
+    let exists = |id: &&NetworkId| state.network(**id).is_some();
+    for id in rows.networks.iter().filter(exists) {
         changed.entry(*id).or_default().networks.extend(state.network(*id).map(|n| node_network(n)));
     }
-    for (network, task) in touched.endpoints.iter().filter(|(network, _)| is_there(&network)) {
-        let orders = changed.entry(*network).or_default();
+    for (network, task) in rows.endpoints.iter().filter(|(network, _)| exists(&network)) {
+        let delta = changed.entry(*network).or_default();
         match state.task(*task).and_then(|t| endpoint(state, *network, t)) {
-            Some(endpoint) => orders.endpoints.push(endpoint),
-            None => orders.endpoints_removed.push((*network, *task)),
+            Some(endpoint) => delta.endpoints.push(endpoint),
+            None => delta.endpoints_removed.push((*network, *task)),
         }
     }
-    for (network, id) in touched.services.iter().filter(|(network, _)| is_there(&network)) {
-        let orders = changed.entry(*network).or_default();
+    for (network, id) in rows.services.iter().filter(|(network, _)| exists(&network)) {
+        let delta = changed.entry(*network).or_default();
         match state.service(*id).and_then(|s| service_on(state, *network, s)) {
-            Some(service) => orders.services.push(service),
-            None => orders.services_removed.push((*network, *id)),
+            Some(service) => delta.services.push(service),
+            None => delta.services_removed.push((*network, *id)),
         }
     }
     changed
 }
 
-/// A task's places on cluster networks.
 pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
     let spec = state.spec(task.spec);
     let attached = task.attachments.iter().map(|a| {
@@ -161,11 +158,11 @@ pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
     attached.collect()
 }
 
-/// A network with everything on it.
-pub(super) fn whole(state: &State, id: NetworkId) -> NetworkDelta {
-    let mut orders = NetworkDelta::default();
-    let Some(network) = state.network(id) else { return orders };
-    orders.networks.push(node_network(network));
+/// Returns a network with all its endpoints and services.
+pub(super) fn network_snapshot(state: &State, id: NetworkId) -> NetworkDelta {
+    let mut delta = NetworkDelta::default();
+    let Some(network) = state.network(id) else { return delta };
+    delta.networks.push(node_network(network));
     let mut tasks = BTreeSet::new();
     let mut services = BTreeSet::new();
     for (_, holder) in state.addresses_of(id) {
@@ -177,11 +174,11 @@ pub(super) fn whole(state: &State, id: NetworkId) -> NetworkDelta {
     }
     for task in tasks.iter().filter_map(|t| state.task(*t)) {
         services.extend(task.service_id);
-        orders.endpoints.extend(endpoint(state, id, task));
+        delta.endpoints.extend(endpoint(state, id, task));
     }
     let on_it = services.iter().filter_map(|s| service_on(state, id, state.service(*s)?));
-    orders.services.extend(on_it);
-    orders
+    delta.services.extend(on_it);
+    delta
 }
 
 pub(super) fn node_network(network: &Network) -> NodeNetwork {
@@ -201,9 +198,9 @@ pub(super) fn node_network(network: &Network) -> NodeNetwork {
     }
 }
 
-/// What other nodes see of a task; equal values tell them nothing new.
-fn visible(task: &std::sync::Arc<Task>) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
-    // Its container's id is known a little before it is in service, and tells nothing new until then.
+/// The parts of a task that other nodes see.
+fn visible_fields(task: &std::sync::Arc<Task>) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
+    // The container id is known earlier, but becomes a DNS name only when the task is in service.
     let named = in_service(task).then(|| short_id(task).unwrap_or_default());
     (is_endpoint(task), named, task.node_id, &task.attachments, task.open_ports())
 }
@@ -221,9 +218,9 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
     let node = task.node_id.filter(|_| is_endpoint(task))?;
     let spec = state.spec(task.spec)?;
     let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
-    // Once it runs, its node has told the numbers that nobody chose.
-    let asked = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    let ports = if task.open_ports().is_empty() { asked } else { task.open_ports() };
+    // A running task reports its ports, including the dynamically assigned ones.
+    let configured = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    let ports = if task.open_ports().is_empty() { configured } else { task.open_ports() };
     let ports = ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Host);
     Some(NetworkEndpoint {
         network,
@@ -234,7 +231,7 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         service_name: spec.service_name.clone(),
         name: task.full_name(spec),
         aliases: config_of(spec, network).map(|c| c.aliases.clone()).unwrap_or_default(),
-        // Not on the ingress network, which services share that know nothing of each other.
+        // Unrelated services share the ingress network, so it has no task aliases.
         task_aliases: if !is_ingress && task.service_id.is_some() && in_service(task) {
             task_aliases(state, task, spec)
         } else {
@@ -249,7 +246,7 @@ fn config_of(spec: &SharedSpec, network: NetworkId) -> Option<&NetworkAttachment
     spec.template.networks.iter().find(|n| n.target == network.as_str())
 }
 
-/// The service as it is on a network; `None` if it is not there, neither by an address of its own nor by a task.
+/// Returns `None` if the service has no VIP, no attachment config and no task on the network.
 fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<NetworkService> {
     let vips: Vec<IpAddr> = service.virtual_addresses().filter(|(id, _)| *id == network).map(|(_, address)| address).collect();
     let spec = &service.current.spec;
@@ -277,7 +274,7 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
     named.chain(service.virtual_addresses().map(|(network, _)| network))
 }
 
-/// Where a node takes packets; `None` as long as it has no number or no address.
+/// Returns `None` until the node has a data path index and an address.
 fn data_path(node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
     (node.data_path_index != 0).then_some(DataPathNode { node: node.id(), index: node.data_path_index, vtep, tunnel: node.tunnel })

@@ -1,9 +1,9 @@
-//! What the leader writes into node objects: registrations, descriptions and verdicts, in the order they were decided.
+//! Commits registrations, descriptions and liveness changes to node objects, in order.
 //!
-//! One write is under way at a time and takes all that waits, so a verdict never overtakes a registration that came after it,
-//! and a thousand nodes that come back at once cost a few commits.
+//! One commit is in flight at a time and includes the queued updates. So an older liveness change never overwrites a newer registration,
+//! and a thousand reconnecting nodes cost only a few commits.
 
-use super::{leader::TRIES_MAX, leader::now, liveness::Liveness};
+use super::{leader::CONFLICT_RETRIES_MAX, leader::now, liveness::Liveness};
 use crate::store::{ProposeError, Store};
 use futures_util::future::BoxFuture;
 use std::{
@@ -16,38 +16,33 @@ use swarm_state::{Change, Node, Object};
 use swarm_types::{Actor, NodeDescription, NodeId, NodeState, Timestamp};
 use tokio::sync::oneshot;
 
-/// Nodes written in one commit at most.
 const WRITES_PER_COMMIT_MAX: usize = 500;
-/// Writes that may wait; more are refused and asked for again.
+/// Further requests are rejected, and their senders retry.
 const WRITES_WAITING_MAX: usize = 16_384;
 /// Pause after a commit that failed.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What to write into a node.
 #[derive(Debug)]
-pub(super) enum Wish {
-    /// It opened a session.
+pub(super) enum NodeUpdate {
+    /// The node opened a session.
     Register {
-        /// What the host says of itself.
         description: Box<NodeDescription>,
-        /// Its address as the manager sees it.
+        /// The source address of the session.
         addr: String,
-        /// Where it takes packets of cluster networks; `None` is `addr`.
+        /// The address for cluster network traffic; `None` means `addr`.
         data_path_addr: Option<std::net::IpAddr>,
-        /// Its end of the tunnels of encrypted networks.
+        /// The node's WireGuard endpoint for encrypted networks.
         tunnel: Option<swarm_types::TunnelEnd>,
     },
-    /// Its description changed.
-    Describe(Box<NodeDescription>),
-    /// What its host cannot have, in words; empty if there is nothing.
-    Complain(String),
-    /// It is down, and why.
+    Description(Box<NodeDescription>),
+    /// The host's problems, for the status message; empty if there are none.
+    Problems(String),
+    /// The node is down for the given reason.
     Down(&'static str),
-    /// It was heard of again.
     Ready,
 }
 
-impl Wish {
+impl NodeUpdate {
     fn apply(&self, node: &mut Node, at: Timestamp) {
         match self {
             Self::Register { description, addr, data_path_addr, tunnel } => {
@@ -57,20 +52,20 @@ impl Wish {
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);
             }
-            Self::Describe(description) => node.api.description = with_tls_info(description, &node.api.description),
-            // Of a node that is down the message says why.
-            Self::Complain(problems) if node.api.status.state == NodeState::Ready => problems.clone_into(&mut node.api.status.message),
-            Self::Complain(_) => {}
-            Self::Down(why) => set_state(node, NodeState::Down, why, at),
+            Self::Description(description) => node.api.description = with_tls_info(description, &node.api.description),
+            // A node that is down keeps the reason as its status message.
+            Self::Problems(problems) if node.api.status.state == NodeState::Ready => problems.clone_into(&mut node.api.status.message),
+            Self::Problems(_) => {}
+            Self::Down(reason) => set_state(node, NodeState::Down, reason, at),
             Self::Ready if node.api.status.state == NodeState::Ready => {}
             Self::Ready => set_state(node, NodeState::Ready, "", at),
         }
     }
 
-    /// Whether what liveness knows by now still asks for it.
-    fn still_holds(&self, node: NodeId, liveness: &Liveness) -> bool {
+    /// Whether the update still matches the node's liveness.
+    fn is_current(&self, node: NodeId, liveness: &Liveness) -> bool {
         match self {
-            Self::Register { .. } | Self::Describe(_) | Self::Complain(_) => true,
+            Self::Register { .. } | Self::Description(_) | Self::Problems(_) => true,
             Self::Down(_) => liveness.is_down(node) == Some(true),
             Self::Ready => liveness.is_down(node) == Some(false),
         }
@@ -97,107 +92,107 @@ fn set_state(node: &mut Node, state: NodeState, message: &str, at: Timestamp) {
 #[derive(Debug)]
 struct NodeWrite {
     id: NodeId,
-    wish: Wish,
-    /// Nobody waits for a verdict.
-    answer: Option<oneshot::Sender<LeaderResponse>>,
+    update: NodeUpdate,
+    /// `None` for a liveness change.
+    response_tx: Option<oneshot::Sender<LeaderResponse>>,
 }
 
-/// Writes that wait, and the one under way. Dropped with leadership; whoever waits for an answer then gets none.
+/// The queued updates and the commit in flight. Losing leadership drops them without a response.
 #[derive(Default)]
 pub(super) struct NodeWrites {
     waiting: Vec<NodeWrite>,
-    under_way: Option<BoxFuture<'static, bool>>,
+    in_flight: Option<BoxFuture<'static, bool>>,
 }
 
 impl NodeWrites {
-    /// Writes what a node asked for; the answer is sent when it is stored.
-    pub(super) fn ask(&mut self, id: NodeId, wish: Wish, answer: oneshot::Sender<LeaderResponse>) {
+    /// Queues an update from an agent. The response is sent after the commit.
+    pub(super) fn queue_request(&mut self, id: NodeId, update: NodeUpdate, response_tx: oneshot::Sender<LeaderResponse>) {
         if self.waiting.len() < WRITES_WAITING_MAX {
-            self.waiting.push(NodeWrite { id, wish, answer: Some(answer) });
+            self.waiting.push(NodeWrite { id, update, response_tx: Some(response_tx) });
         } else {
-            // The asker may be gone; it asks again anyway.
-            drop(answer.send(LeaderResponse::Failed("too many writes wait".into())));
+            // A sender that gave up retries anyway.
+            drop(response_tx.send(LeaderResponse::Failed("too many node updates are queued".into())));
         }
     }
 
-    /// Writes a verdict: at most one waits per node, the newest.
-    pub(super) fn judge(&mut self, id: NodeId, wish: Wish) {
-        self.waiting.retain(|w| w.id != id || !matches!(w.wish, Wish::Down(_) | Wish::Ready));
-        self.waiting.push(NodeWrite { id, wish, answer: None });
+    /// Queues a liveness change, which replaces any queued one for the same node.
+    pub(super) fn queue_liveness(&mut self, id: NodeId, update: NodeUpdate) {
+        self.waiting.retain(|w| w.id != id || !matches!(w.update, NodeUpdate::Down(_) | NodeUpdate::Ready));
+        self.waiting.push(NodeWrite { id, update, response_tx: None });
     }
 
-    /// Starts on what waits, unless a write is under way. Verdicts that liveness has revised are dropped.
+    /// Starts a commit unless one is in flight. Drops outdated liveness changes.
     pub(super) fn start(&mut self, store: &Store, liveness: &Liveness) {
-        if self.under_way.is_some() || self.waiting.is_empty() {
+        if self.in_flight.is_some() || self.waiting.is_empty() {
             return;
         }
         let count = self.waiting.len().min(WRITES_PER_COMMIT_MAX);
-        let writes: Vec<NodeWrite> = self.waiting.drain(..count).filter(|w| w.wish.still_holds(w.id, liveness)).collect();
+        let writes: Vec<NodeWrite> = self.waiting.drain(..count).filter(|w| w.update.is_current(w.id, liveness)).collect();
         if !writes.is_empty() {
-            self.under_way = Some(Box::pin(commit(store.clone(), writes)));
+            self.in_flight = Some(Box::pin(commit(store.clone(), writes)));
         }
     }
 
-    /// Waits for the write under way; whether it was stored. Never ends without one. Dropping it leaves the write under way.
-    pub(super) async fn done(&mut self) -> bool {
-        let Some(under_way) = &mut self.under_way else { return std::future::pending().await };
-        let stored = under_way.await;
-        self.under_way = None;
+    /// Waits for the commit in flight, and returns whether it succeeded. Stays pending without a commit. Cancel-safe.
+    pub(super) async fn commit_finished(&mut self) -> bool {
+        let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
+        let stored = in_flight.await;
+        self.in_flight = None;
         stored
     }
 }
 
-/// Stores all writes in one batch, again when others get in between, and answers those who wait.
+/// Commits the updates, retrying on conflicts, and sends the responses.
 async fn commit(store: Store, writes: Vec<NodeWrite>) -> bool {
-    let (outcome, gone) = propose(&store, &writes).await;
+    let (outcome, removed) = propose(&store, &writes).await;
     let stored = outcome == LeaderResponse::Done;
-    for NodeWrite { id, answer, .. } in writes {
-        let Some(answer) = answer else { continue };
-        let said = if gone.contains(&id) { LeaderResponse::Refused(CloseReason::Removed) } else { outcome.clone() };
-        drop(answer.send(said));
+    for NodeWrite { id, response_tx, .. } in writes {
+        let Some(response_tx) = response_tx else { continue };
+        let response = if removed.contains(&id) { LeaderResponse::Refused(CloseReason::Removed) } else { outcome.clone() };
+        drop(response_tx.send(response));
     }
     if !stored {
-        tracing::warn!(?outcome, "could not record what became of nodes");
-        tokio::time::sleep(RETRY_AFTER).await;
+        tracing::warn!(?outcome, "could not commit node updates");
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     stored
 }
 
 /// The outcome for nodes that exist, and the nodes that do not.
 async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeSet<NodeId>) {
-    let mut gone = BTreeSet::new();
-    // A leader that has lost the others does not know it at once, and what it wrote then would be stored when they are back: nodes
-    // would be down that had nobody to speak to.
-    if writes.iter().any(|write| matches!(write.wish, Wish::Down(_)))
+    let mut removed = BTreeSet::new();
+    // A partitioned leader does not notice the partition at once. Its entries could commit after the partition heals, and mark nodes as
+    // down that had no leader to report to. So it confirms its quorum first.
+    if writes.iter().any(|write| matches!(write.update, NodeUpdate::Down(_)))
         && let Err(error) = store.linearizable().await
     {
-        return (LeaderResponse::Failed(error.to_string()), gone);
+        return (LeaderResponse::Failed(error.to_string()), removed);
     }
-    for _ in 0..TRIES_MAX {
+    for _ in 0..CONFLICT_RETRIES_MAX {
         let (state, at) = (store.state(), now());
         let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
-        gone.clear();
+        removed.clear();
         for write in writes {
             let Some(stored) = state.node(write.id) else {
-                gone.insert(write.id);
+                removed.insert(write.id);
                 continue;
             };
-            write.wish.apply(nodes.entry(write.id).or_insert_with(|| (**stored).clone()), at);
+            write.update.apply(nodes.entry(write.id).or_insert_with(|| (**stored).clone()), at);
         }
         nodes.retain(|id, node| state.node(*id).is_none_or(|stored| **stored != *node));
         if nodes.is_empty() {
-            return (LeaderResponse::Done, gone);
+            return (LeaderResponse::Done, removed);
         }
         let update = |mut node: Node| {
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
         match store.propose_in_parts(Actor::Operator, nodes.into_values().map(update).collect()).await {
-            Ok(()) => return (LeaderResponse::Done, gone),
+            Ok(()) => return (LeaderResponse::Done, removed),
             Err(ProposeError::Conflict(_)) => {}
-            Err(ProposeError::NotLeader(_)) => return (LeaderResponse::NotLeader, gone),
-            Err(error) => return (LeaderResponse::Failed(error.to_string()), gone),
+            Err(ProposeError::NotLeader(_)) => return (LeaderResponse::NotLeader, removed),
+            Err(error) => return (LeaderResponse::Failed(error.to_string()), removed),
         }
     }
-    (LeaderResponse::Failed("the nodes kept changing".into()), gone)
+    (LeaderResponse::Failed("the nodes kept changing".into()), removed)
 }

@@ -1,21 +1,20 @@
-//! What a session has to bring to the leader: statuses, descriptions and problems, each repeated until it is taken.
+//! Forwards a session's statuses, descriptions and problems to the leader, and retries until the leader accepts them.
 
-use super::Inner;
+use super::DispatcherState;
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_protocol::{LeaderMessage, LeaderResponse, StatusReport};
 use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus};
 
-/// What the leader did not take is handed to it again after this pause.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// One message under way, and the newest of what waits: a status per task, one description. So what an agent says takes
-/// no more room than what it has to say, however often it says it.
+/// Has one message in flight, and queues only the newest status per task and the newest description. Its size therefore does not depend on
+/// how often the agent reports.
 pub(super) struct Outbox {
-    inner: Arc<Inner>,
+    shared: Arc<DispatcherState>,
     node_id: NodeId,
-    /// Gives the number of a batch that was taken; none for a description.
-    under_way: Option<BoxFuture<'static, Option<u64>>>,
+    /// Yields the sequence number of a status batch, or `None` for other messages.
+    in_flight: Option<BoxFuture<'static, Option<u64>>>,
     seq: Option<u64>,
     statuses: BTreeMap<TaskId, TaskStatus>,
     description: Option<Box<NodeDescription>>,
@@ -23,15 +22,15 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn new(inner: Arc<Inner>, node_id: NodeId) -> Self {
-        Self { inner, node_id, under_way: None, seq: None, statuses: BTreeMap::new(), description: None, problems: None }
+    pub(super) fn new(shared: Arc<DispatcherState>, node_id: NodeId) -> Self {
+        Self { shared, node_id, in_flight: None, seq: None, statuses: BTreeMap::new(), description: None, problems: None }
     }
 
-    /// Batches that wait are joined: the agent resends nothing older than the last acknowledged number.
+    /// Merges a batch into the queue. An acknowledgement covers all earlier sequence numbers.
     pub(super) fn report(&mut self, seq: u64, reports: Vec<StatusReport>) {
         self.seq = Some(seq);
         // The leader checks this again. Here it bounds the memory that a node can take with invented tasks and long texts.
-        let state = self.inner.store.state();
+        let state = self.shared.store.state();
         for StatusReport { task_id, status } in reports {
             if let Some(task) = state.task(task_id).filter(|task| task.node_id == Some(self.node_id)) {
                 self.statuses.insert(task_id, swarm_planner::bounded_status(&status, &state, task));
@@ -39,26 +38,24 @@ impl Outbox {
         }
     }
 
-    /// The host changed.
-    pub(super) fn describe(&mut self, description: Box<NodeDescription>) {
+    pub(super) fn set_description(&mut self, description: Box<NodeDescription>) {
         self.description = Some(description);
     }
 
-    /// What the host cannot have changed.
-    pub(super) fn complain(&mut self, problems: Vec<String>) {
+    pub(super) fn set_problems(&mut self, problems: Vec<String>) {
         self.problems = Some(problems);
     }
 
-    /// The number of the next batch that the leader has taken. Never ends without one; dropping it loses nothing.
-    pub(super) async fn next_taken(&mut self) -> u64 {
+    /// Waits until the leader accepts a status batch, and returns its sequence number. Cancel-safe.
+    pub(super) async fn next_acked(&mut self) -> u64 {
         loop {
-            if self.under_way.is_none() {
-                self.under_way = self.next_message();
+            if self.in_flight.is_none() {
+                self.in_flight = self.next_message();
             }
-            let Some(under_way) = &mut self.under_way else { return std::future::pending().await };
-            let taken = under_way.await;
-            self.under_way = None;
-            if let Some(seq) = taken {
+            let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
+            let acked = in_flight.await;
+            self.in_flight = None;
+            if let Some(seq) = acked {
                 return seq;
             }
         }
@@ -68,36 +65,36 @@ impl Outbox {
         let node_id = self.node_id;
         if let Some(description) = self.description.take() {
             let message = LeaderMessage::Description { node_id, description };
-            return Some(Box::pin(deliver(Arc::clone(&self.inner), node_id, message, None)));
+            return Some(Box::pin(deliver(Arc::clone(&self.shared), node_id, message, None)));
         }
         if let Some(problems) = self.problems.take() {
             let message = LeaderMessage::Problems { node_id, problems };
-            return Some(Box::pin(deliver(Arc::clone(&self.inner), node_id, message, None)));
+            return Some(Box::pin(deliver(Arc::clone(&self.shared), node_id, message, None)));
         }
         let seq = self.seq.take()?;
         let reports = std::mem::take(&mut self.statuses);
         let reports = reports.into_iter().map(|(task_id, status)| StatusReport { task_id, status }).collect();
-        Some(Box::pin(deliver(Arc::clone(&self.inner), node_id, LeaderMessage::Statuses { node_id, reports }, Some(seq))))
+        Some(Box::pin(deliver(Arc::clone(&self.shared), node_id, LeaderMessage::Statuses { node_id, reports }, Some(seq))))
     }
 }
 
-/// Ends when a leader has taken the message. Goes on at once with a new leader.
-async fn deliver(inner: Arc<Inner>, node_id: NodeId, message: LeaderMessage, seq: Option<u64>) -> Option<u64> {
-    let mut leadership = inner.store.leadership();
+/// Retries until a leader accepts the message. A leader change triggers a retry at once.
+async fn deliver(shared: Arc<DispatcherState>, node_id: NodeId, message: LeaderMessage, seq: Option<u64>) -> Option<u64> {
+    let mut leadership = shared.store.leadership();
     loop {
         leadership.borrow_and_update();
         let sent = tokio::select! {
-            sent = inner.link.send(message.clone()) => sent,
-            // It may have been taken or not; taking it twice changes nothing.
+            sent = shared.link.send(message.clone()) => sent,
+            // The old leader may have accepted the message. Messages are idempotent.
             changed = leadership.changed() => if changed.is_ok() { continue } else { std::future::pending().await },
         };
         match sent {
-            // Of a node that is gone nothing is stored; its session ends by itself.
+            // The leader refuses messages of a removed node, whose session then closes.
             Ok(LeaderResponse::Done | LeaderResponse::Refused(_)) => return seq,
-            Ok(answer) => tracing::debug!(%node_id, ?answer, "the leader did not take a message"),
+            Ok(response) => tracing::debug!(%node_id, ?response, "the leader rejected a message"),
             Err(error) => tracing::debug!(%node_id, %error, "a message did not reach the leader"),
         }
         // A new leader ends the wait early.
-        let _ = tokio::time::timeout(RETRY_AFTER, leadership.changed()).await;
+        let _ = tokio::time::timeout(RETRY_DELAY, leadership.changed()).await;
     }
 }

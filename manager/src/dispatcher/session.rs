@@ -1,6 +1,6 @@
-//! One session on this manager: the hello, the registration with the leader, then orders out and reports in.
+//! Runs one session: checks the hello, registers the node with the leader, then sends assignments and receives reports.
 
-use super::{Inner, LinkError, Reached, assignments::Told, draining::drained, outbox::Outbox};
+use super::{DispatcherState, LinkError, SessionInbox, assignments::SentAssignments, draining::drain, outbox::Outbox};
 use crate::quota::guard_bytes;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -25,11 +25,10 @@ use swarm_types::{
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// An agent that has not said hello by then is turned away.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// Sessions of one node that are being opened at a time. An agent opens one, and more only when managers were slow to answer it.
+/// Limits the concurrent handshakes per node. An agent opens several only when managers respond slowly.
 pub(super) const OPENING_MAX: usize = 8;
-/// A manager that does not catch up with what the agent knows by then sends it elsewhere.
+/// A manager that does not catch up with the agent's generation within this time redirects the agent.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Frames that may wait for a slow agent; when it does not read for [`SEND_TIMEOUT`], the session ends.
 const FRAMES_WAITING_MAX: usize = 16;
@@ -37,39 +36,38 @@ const FRAMES_WAITING_MAX: usize = 16;
 pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
 /// See [`FRAMES_WAITING_MAX`].
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of secrets and configs in one message, about. A node may need more than a message can have.
-const PAYLOAD_BYTES_AT_ONCE: usize = 4 << 20;
+/// The approximate limit for secrets and configs in one message. The rest follows in further messages.
+const PAYLOAD_BYTES_PER_MESSAGE: usize = 4 << 20;
 
-/// The newest state lacks what a node knows by no more than entries without changes, which are applied by then.
+/// After a linearizable read the agent can be ahead only by entries without changes. They are applied within this time.
 const LAST_ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
-/// What that means if it is otherwise.
-const BEHIND: &str = "a node knows more than the managers; if their state was put back from an older copy, \
-                      `swarm init --force-new-cluster` makes a cluster of it that nodes follow";
+/// The error for an agent that is still ahead after [`LAST_ENTRIES_TIMEOUT`].
+const AGENT_AHEAD: &str = "a node knows a newer state than the managers; if their state was restored from a backup, \
+                      run `swarm init --force-new-cluster` so that the nodes accept it";
 
-/// Why a session ends, from inside.
-enum End {
-    /// The agent is told why.
+enum SessionEnd {
+    /// The manager closes the session and sends the reason.
     Close(CloseReason),
-    /// The agent said that it ends on purpose.
+    /// The agent announced the end.
     Goodbye,
     /// The connection broke or was silent for too long.
     Lost(String),
 }
 
-/// Answers at once with a streaming body and runs the session beside.
-pub(super) fn open(inner: Arc<Inner>, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
+/// Spawns the session and returns its streaming response.
+pub(super) fn open(shared: Arc<DispatcherState>, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
     let (frames, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(FRAMES_WAITING_MAX);
     tokio::spawn(async move {
         let mut session =
-            Session { inner, node_id: peer.node_id.clone(), frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
+            Session { shared, node_id: peer.node_id.clone(), frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
         let end = session.run(&peer, from, body).await;
-        if let End::Close(mut reason) = end {
+        if let SessionEnd::Close(mut reason) = end {
             // A refusal quotes what the agent sent.
             if let CloseReason::Refused(text) = &mut reason {
                 cut_status_text(text);
             }
             tracing::debug!(node = %peer.node_id, ?reason, "session closed");
-            // The agent may be gone already; it then finds out by the end of the stream.
+            // An agent that misses this frame sees the end of the stream.
             let _ = session.send(&FromManager::Close(reason)).await;
         }
     });
@@ -77,7 +75,7 @@ pub(super) fn open(inner: Arc<Inner>, peer: NodeIdentity, from: SocketAddr, body
 }
 
 struct Session {
-    inner: Arc<Inner>,
+    shared: Arc<DispatcherState>,
     /// From the certificate.
     node_id: String,
     frames: mpsc::Sender<Result<Bytes, Infallible>>,
@@ -86,22 +84,22 @@ struct Session {
     epoch: u64,
 }
 
-/// Tasks that are being taken out of the load balancing everywhere; each ends with those that may stop.
-type Draining = FuturesUnordered<BoxFuture<'static, Vec<TaskId>>>;
+/// The drains in progress. Each yields the tasks that may then stop.
+type DrainFutures = FuturesUnordered<BoxFuture<'static, Vec<TaskId>>>;
 
 type Frames = futures_util::stream::BoxStream<'static, Result<Bytes, axum::Error>>;
 
 impl Session {
-    async fn run(&mut self, peer: &NodeIdentity, from: SocketAddr, body: Body) -> End {
-        let Some(opening) = self.inner.opening.reserve(peer.node_id.clone(), 1) else {
-            return End::Close(CloseReason::TryAnotherManager("too many sessions of this node are being opened".into()));
+    async fn run(&mut self, peer: &NodeIdentity, from: SocketAddr, body: Body) -> SessionEnd {
+        let Some(opening) = self.shared.opening.reserve(peer.node_id.clone(), 1) else {
+            return SessionEnd::Close(CloseReason::TryAnotherManager("too many sessions of this node are being opened".into()));
         };
         let mut frames = body.into_data_stream().boxed();
         let mut hello = match tokio::time::timeout(HELLO_TIMEOUT, self.next(&mut frames)).await {
             Ok(Ok(FromAgent::Hello(hello))) => hello,
-            Ok(Ok(_)) => return End::Close(CloseReason::Refused("a session begins with a hello".into())),
+            Ok(Ok(_)) => return SessionEnd::Close(CloseReason::Refused("a session must begin with a hello".into())),
             Ok(Err(end)) => return end,
-            Err(_) => return End::Close(CloseReason::Refused("no hello came in time".into())),
+            Err(_) => return SessionEnd::Close(CloseReason::Refused("timed out waiting for the hello".into())),
         };
         let node_id = hello.node_id;
         if let Err(end) = self.check_hello(&mut hello, peer).await {
@@ -111,68 +109,69 @@ impl Session {
         if let Err(end) = self.register(&hello, session_id, from).await {
             return end;
         }
-        let reached = self.inner.enter(node_id, session_id);
+        let inbox = self.shared.add_session(node_id, session_id);
         drop(opening);
-        // A stop that came between the check and the entry would otherwise be missed.
-        if *self.inner.stopping.borrow() {
-            self.inner.exit(ClosedSession { node_id, session_id, announced: true });
-            return End::Close(CloseReason::TryAnotherManager("this manager stops".into()));
+        // A stop before the session was added has not closed it.
+        if *self.shared.stopping.borrow() {
+            self.shared.remove_session(ClosedSession { node_id, session_id, announced: true });
+            return SessionEnd::Close(CloseReason::TryAnotherManager("this manager stops".into()));
         }
         tracing::info!(%node_id, %session_id, %from, "session opened");
         let valid_for = peer.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         let end = tokio::select! {
-            end = self.stream((node_id, session_id), &hello, frames, reached) => Some(end),
+            end = self.stream((node_id, session_id), &hello, frames, inbox) => Some(end),
             () = tokio::time::sleep(valid_for) => None,
         };
-        // Requests are checked when they begin; this one may outlive the certificate it began with.
-        let end = end.unwrap_or_else(|| End::Close(CloseReason::TryAnotherManager("the certificate of this session has expired".into())));
-        // One that does not read is as good as lost.
-        let announced = !matches!(end, End::Lost(_) | End::Close(CloseReason::TooSlow));
-        if let End::Lost(reason) = &end {
+        // Certificates are checked at the start of a request, and a session could outlive its certificate.
+        let end =
+            end.unwrap_or_else(|| SessionEnd::Close(CloseReason::TryAnotherManager("the certificate of this session has expired".into())));
+        // An agent that does not read counts as lost.
+        let announced = !matches!(end, SessionEnd::Lost(_) | SessionEnd::Close(CloseReason::TooSlow));
+        if let SessionEnd::Lost(reason) = &end {
             tracing::info!(%node_id, %session_id, %reason, "session lost");
         }
-        self.inner.exit(ClosedSession { node_id, session_id, announced });
+        self.shared.remove_session(ClosedSession { node_id, session_id, announced });
         end
     }
 
-    /// The hello must be this certificate's, in our protocol, of a node in the cluster; and this manager must know at
-    /// least what the agent knows. Its generation becomes the log index up to which it knows this cluster.
-    async fn check_hello(&mut self, hello: &mut Hello, peer: &NodeIdentity) -> Result<(), End> {
-        let refused = |text: String| Err(End::Close(CloseReason::Refused(text)));
+    /// Checks the protocol version and the node's identity and membership, and waits until this manager has caught up with the agent.
+    /// Replaces the hello's generation with a log index of the current epoch.
+    async fn check_hello(&mut self, hello: &mut Hello, peer: &NodeIdentity) -> Result<(), SessionEnd> {
+        let refused = |text: String| Err(SessionEnd::Close(CloseReason::Refused(text)));
         if hello.protocol != PROTOCOL_VERSION {
             return refused(format!("this manager speaks protocol {PROTOCOL_VERSION}, not {}", hello.protocol));
         }
         if hello.node_id.as_str() != peer.node_id {
-            return refused("a node may only speak for itself".into());
+            return refused("the node id in the hello does not match the certificate".into());
         }
         check_description(&hello.description)?;
-        let elsewhere = |reason: &str| End::Close(CloseReason::TryAnotherManager(reason.into()));
+        let redirect = |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
         let known = async {
-            let newest = self.inner.store.linearizable().await.map_err(|e| elsewhere(&e.to_string()))?;
-            let mut states = self.inner.store.watch_state();
-            let has_it = states.wait_for(|state| known_of(state, hello.generation).is_some());
-            match tokio::time::timeout(LAST_ENTRIES_TIMEOUT, has_it).await {
-                Ok(state) => state.map(|state| state.clone()).map_err(|_| elsewhere("this manager stops")),
+            let newest = self.shared.store.linearizable().await.map_err(|e| redirect(&e.to_string()))?;
+            let mut states = self.shared.store.watch_state();
+            let caught_up = states.wait_for(|state| known_index(state, hello.generation).is_some());
+            match tokio::time::timeout(LAST_ENTRIES_TIMEOUT, caught_up).await {
+                Ok(state) => state.map(|state| state.clone()).map_err(|_| redirect("this manager stops")),
                 Err(_) => {
-                    tracing::warn!(node_id = %hello.node_id, known = ?hello.generation, applied = newest.applied(), "{BEHIND}");
-                    Err(elsewhere(BEHIND))
+                    tracing::warn!(node_id = %hello.node_id, known = ?hello.generation, applied = newest.applied(), "{AGENT_AHEAD}");
+                    Err(redirect(AGENT_AHEAD))
                 }
             }
         };
         let state = tokio::select! {
             state = tokio::time::timeout(CATCH_UP_TIMEOUT, known) => state,
-            () = self.inner.leader_elsewhere() => return Err(elsewhere("this manager knows no leader")),
+            () = self.shared.until_leader_unreachable() => return Err(redirect("this manager knows no leader")),
         };
-        let state = state.map_err(|_| elsewhere("this manager does not have the newest state yet"))??;
+        let state = state.map_err(|_| redirect("this manager does not have the newest state yet"))??;
         self.epoch = epoch(&state);
-        hello.generation = Generation::of(known_of(&state, hello.generation).unwrap_or(0));
+        hello.generation = Generation::of(known_index(&state, hello.generation).unwrap_or(0));
         if state.node(hello.node_id).is_none() {
-            return Err(End::Close(CloseReason::Removed));
+            return Err(SessionEnd::Close(CloseReason::Removed));
         }
         Ok(())
     }
 
-    async fn register(&self, hello: &Hello, session_id: SessionId, from: SocketAddr) -> Result<(), End> {
+    async fn register(&self, hello: &Hello, session_id: SessionId, from: SocketAddr) -> Result<(), SessionEnd> {
         let message = LeaderMessage::Register {
             node_id: hello.node_id,
             session_id,
@@ -181,88 +180,96 @@ impl Session {
             data_path_addr: hello.data_path_addr,
             tunnel: hello.tunnel,
         };
-        match self.inner.link.send(message).await {
+        match self.shared.link.send(message).await {
             Ok(LeaderResponse::Done | LeaderResponse::Attached(_)) => Ok(()),
-            Ok(LeaderResponse::Refused(reason)) => Err(End::Close(reason)),
-            Ok(LeaderResponse::NotLeader) => Err(End::Close(CloseReason::TryAnotherManager("the leader is changing".into()))),
-            Ok(LeaderResponse::Failed(reason)) | Err(LinkError::Failed(reason)) => Err(End::Close(CloseReason::TryAnotherManager(reason))),
-            Err(error @ LinkError::NoLeader) => Err(End::Close(CloseReason::TryAnotherManager(error.to_string()))),
+            Ok(LeaderResponse::Refused(reason)) => Err(SessionEnd::Close(reason)),
+            Ok(LeaderResponse::NotLeader) => Err(SessionEnd::Close(CloseReason::TryAnotherManager("the leader is changing".into()))),
+            Ok(LeaderResponse::Failed(reason)) | Err(LinkError::Failed(reason)) => {
+                Err(SessionEnd::Close(CloseReason::TryAnotherManager(reason)))
+            }
+            Err(error @ LinkError::NoLeader) => Err(SessionEnd::Close(CloseReason::TryAnotherManager(error.to_string()))),
         }
     }
 
-    async fn stream(&mut self, (node_id, session_id): (NodeId, SessionId), hello: &Hello, mut frames: Frames, reached: Reached) -> End {
-        let Reached { wake, mut closing, mut questions, mut log_calls } = reached;
-        let mut told = Told::nothing_since(hello.generation);
-        let mut draining = Draining::new();
-        let mut beat = self.inner.timing.beat(&self.inner.store.state());
+    async fn stream(
+        &mut self,
+        (node_id, session_id): (NodeId, SessionId),
+        hello: &Hello,
+        mut frames: Frames,
+        inbox: SessionInbox,
+    ) -> SessionEnd {
+        let SessionInbox { wake, mut closing, mut diagnose_rx, mut log_subscriptions } = inbox;
+        let mut sent = SentAssignments::new(hello.generation);
+        let mut draining = DrainFutures::new();
+        let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
         if let Err(end) =
-            self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(beat), clock: self.inner.link.clock() }).await
+            self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(interval), clock: self.shared.link.clock() }).await
         {
             return end;
         }
-        self.journal_knows(hello.generation).await;
-        if let Err(end) = self.send_orders(&mut told, &mut draining, node_id, session_id).await {
+        self.wait_for_journal(hello.generation).await;
+        if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
             return end;
         }
-        let mut outbox = Outbox::new(Arc::clone(&self.inner), node_id);
-        // Counted from the agent's last word, not from whatever else this loop does meanwhile.
-        let mut heard = Instant::now();
+        let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
+        // Only messages from the agent reset the timeout.
+        let mut received_at = Instant::now();
         loop {
-            let silence = self.inner.timing.silence(&self.inner.store.state());
+            let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
             tokio::select! {
-                reason = close_asked(&mut closing) => return End::Close(reason),
+                reason = close_requested(&mut closing) => return SessionEnd::Close(reason),
                 // Dropping `next` loses nothing: whole frames stay in the decoder.
-                frame = tokio::time::timeout_at(heard + silence, self.next(&mut frames)) => match frame {
-                    Err(_) => return End::Lost("no heartbeat in time".into()),
+                frame = tokio::time::timeout_at(received_at + timeout, self.next(&mut frames)) => match frame {
+                    Err(_) => return SessionEnd::Lost("no heartbeat in time".into()),
                     Ok(Err(end)) => return end,
                     Ok(Ok(message)) => {
-                        heard = Instant::now();
+                        received_at = Instant::now();
                         match message {
                             FromAgent::Applied { generation } => {
-                                // Whatever it has in place of earlier epochs is nothing of this one.
+                                // A generation of another epoch confirms nothing in this one.
                                 let index = if generation.epoch == self.epoch { generation.index } else { 0 };
-                                self.inner.note_applied(node_id, session_id, index);
+                                self.shared.record_applied(node_id, session_id, index);
                             }
-                            FromAgent::Diagnosis { request_id: question, diagnosis } => self.inner.asked.answer(question, node_id, *diagnosis),
+                            FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
                             message => {
-                                if let Err(end) = take(node_id, message, &mut outbox) {
+                                if let Err(end) = handle_report(node_id, message, &mut outbox) {
                                     return end;
                                 }
                             }
                         }
                     }
                 },
-                Some((question, network)) = questions.recv() => {
-                    if let Err(end) = self.send(&FromManager::Diagnose { request_id: question, network }).await {
+                Some((request_id, network)) = diagnose_rx.recv() => {
+                    if let Err(end) = self.send(&FromManager::Diagnose { request_id, network }).await {
                         return end;
                     }
                 }
                 () = wake.notified() => {
-                    if let Err(end) = self.send_orders(&mut told, &mut draining, node_id, session_id).await {
+                    if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
                         return end;
                     }
-                    let new_beat = self.inner.timing.beat(&self.inner.store.state());
-                    if new_beat != beat {
-                        beat = new_beat;
-                        if let Err(end) = self.send(&FromManager::HeartbeatPeriod(nanos(beat))).await {
+                    let new_interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
+                    if new_interval != interval {
+                        interval = new_interval;
+                        if let Err(end) = self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await {
                             return end;
                         }
                     }
                 }
                 Some(tasks) = draining.next(), if !draining.is_empty() => {
-                    told.release(&tasks);
-                    if let Err(end) = self.send_orders(&mut told, &mut draining, node_id, session_id).await {
+                    sent.release(&tasks);
+                    if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
                         return end;
                     }
                 }
-                // An agent that knows nothing of it would not understand the message.
-                Some(call) = log_calls.recv(), if hello.has_logs => {
-                    if let Err(end) = self.send(&FromManager::ReadLogs(call)).await {
+                // An agent without log support could not decode the message.
+                Some(subscription) = log_subscriptions.recv(), if hello.has_logs => {
+                    if let Err(end) = self.send(&FromManager::ReadLogs(subscription)).await {
                         return end;
                     }
                 }
-                taken = outbox.next_taken() => {
-                    if let Err(end) = self.send(&FromManager::StatusesAcked { seq: taken }).await {
+                acked = outbox.next_acked() => {
+                    if let Err(end) = self.send(&FromManager::StatusesAcked { seq: acked }).await {
                         return end;
                     }
                 }
@@ -270,15 +277,15 @@ impl Session {
         }
     }
 
-    /// Ends when the state that orders are written from has all that the agent and this manager know now.
-    async fn journal_knows(&self, generation: Generation) {
-        let least = generation.index.max(self.inner.store.state().last_change());
-        let mut progress = self.inner.progress.subscribe();
+    /// Waits until the journal has caught up with the agent's generation and with this manager's state.
+    async fn wait_for_journal(&self, generation: Generation) {
+        let least = generation.index.max(self.shared.store.state().last_change());
+        let mut progress = self.shared.progress.subscribe();
         loop {
             progress.borrow_and_update();
             let applied = {
-                let journal = self.inner.journal.lock().expect("nothing panics while holding it");
-                journal.state(self.inner.store.state()).applied()
+                let journal = self.shared.journal.lock().expect("the lock is not poisoned");
+                journal.state(self.shared.store.state()).applied()
             };
             if applied >= least || progress.changed().await.is_err() {
                 return;
@@ -286,36 +293,42 @@ impl Session {
         }
     }
 
-    async fn send_orders(&mut self, told: &mut Told, draining: &mut Draining, node_id: NodeId, session_id: SessionId) -> Result<(), End> {
-        let (state, news) = {
-            let mut journal = self.inner.journal.lock().expect("nothing panics while holding it");
-            let state = journal.state(self.inner.store.state());
-            let news = told.news(&mut journal, &state, node_id);
-            (state, news)
+    async fn send_updates(
+        &mut self,
+        sent: &mut SentAssignments,
+        draining: &mut DrainFutures,
+        node_id: NodeId,
+        session_id: SessionId,
+    ) -> Result<(), SessionEnd> {
+        let (state, update) = {
+            let mut journal = self.shared.journal.lock().expect("the lock is not poisoned");
+            let state = journal.state(self.shared.store.state());
+            let update = sent.network_update(&mut journal, &state, node_id);
+            (state, update)
         };
         if state.node(node_id).is_none() {
-            return Err(End::Close(CloseReason::Removed));
+            return Err(SessionEnd::Close(CloseReason::Removed));
         }
         if epoch(&state) != self.epoch {
-            // It began before the new cluster was complete, and what it is told would count for older than what it knows.
-            return Err(End::Close(CloseReason::TryAnotherManager("the cluster was made anew".into())));
+            // The session began before `--force-new-cluster` finished. The agent would reject its assignments as outdated.
+            return Err(SessionEnd::Close(CloseReason::TryAnotherManager("the cluster started a new epoch".into())));
         }
-        if !news.only_networks
-            && let Some(mut orders) = told.node_orders(&state, node_id)
+        if !update.only_networks
+            && let Some(mut config) = sent.node_config(&state, node_id)
         {
-            orders.generation = self.in_epoch(orders.generation);
-            self.send(&FromManager::Node(orders)).await?;
+            config.generation = self.in_epoch(config.generation);
+            self.send(&FromManager::Node(config)).await?;
         }
-        let assign = told.assign(&state, node_id, news);
-        // Before it is sent: what the node confirms must be known to have been told.
+        let assign = sent.assign(&state, node_id, update);
+        // Recorded before sending, so that the confirmation cannot arrive first.
         let on_networks = assign.as_ref().filter(|a| a.from.is_none() || !a.networks.is_empty()).map(|a| a.generation.index);
-        self.inner.note_networks(node_id, session_id, told.networks(), told.seen(), on_networks);
-        if let Some((left, tasks)) = told.newly_held() {
-            draining.push(Box::pin(drained(Arc::clone(&self.inner), left, tasks)));
+        self.shared.record_networks(node_id, session_id, sent.networks(), sent.processed(), on_networks);
+        if let Some((removal, tasks)) = sent.take_new_drain() {
+            draining.push(Box::pin(drain(Arc::clone(&self.shared), removal, tasks)));
         }
         if let Some(mut assign) = assign {
             (assign.generation, assign.from) = (self.in_epoch(assign.generation), assign.from.map(|from| self.in_epoch(from)));
-            let (generation, rest) = (assign.generation, assign.payloads.split_off(PAYLOAD_BYTES_AT_ONCE));
+            let (generation, rest) = (assign.generation, assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE));
             self.send(&FromManager::Assign(Box::new(assign))).await?;
             for payloads in rest {
                 let more = Assignment { payloads, ..Assignment::empty(Some(generation), generation) };
@@ -325,32 +338,32 @@ impl Session {
         Ok(())
     }
 
-    /// As agents know it.
+    /// Adds the session's epoch to a generation.
     fn in_epoch(&self, generation: Generation) -> Generation {
         Generation { epoch: self.epoch, ..generation }
     }
 
-    async fn send(&self, message: &FromManager) -> Result<(), End> {
-        let frame = encode(message).map_err(|e| End::Close(CloseReason::Refused(crate::chain(&e))))?;
-        let reservation = self.inner.unread.reserve(self.node_id.clone(), frame.len()).ok_or(End::Close(CloseReason::TooSlow))?;
+    async fn send(&self, message: &FromManager) -> Result<(), SessionEnd> {
+        let frame = encode(message).map_err(|e| SessionEnd::Close(CloseReason::Refused(crate::chain(&e))))?;
+        let reservation = self.shared.unread.reserve(self.node_id.clone(), frame.len()).ok_or(SessionEnd::Close(CloseReason::TooSlow))?;
         match tokio::time::timeout(SEND_TIMEOUT, self.frames.send(Ok(guard_bytes(frame, reservation)))).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(End::Lost("the connection broke".into())),
-            Err(_) => Err(End::Close(CloseReason::TooSlow)),
+            Ok(Err(_)) => Err(SessionEnd::Lost("the connection broke".into())),
+            Err(_) => Err(SessionEnd::Close(CloseReason::TooSlow)),
         }
     }
 
-    async fn next(&mut self, frames: &mut (impl Stream<Item = Result<Bytes, axum::Error>> + Unpin)) -> Result<FromAgent, End> {
+    async fn next(&mut self, frames: &mut (impl Stream<Item = Result<Bytes, axum::Error>> + Unpin)) -> Result<FromAgent, SessionEnd> {
         loop {
             match self.decoder.next_value() {
                 Ok(Some(message)) => return Ok(message),
                 Ok(None) => {}
-                Err(error) => return Err(End::Close(CloseReason::Refused(crate::chain(&error)))),
+                Err(error) => return Err(SessionEnd::Close(CloseReason::Refused(crate::chain(&error)))),
             }
             match frames.next().await {
                 Some(Ok(bytes)) => self.decoder.extend(&bytes),
-                Some(Err(error)) => return Err(End::Lost(error.to_string())),
-                None => return Err(End::Lost("the agent closed the connection".into())),
+                Some(Err(error)) => return Err(SessionEnd::Lost(error.to_string())),
+                None => return Err(SessionEnd::Lost("the agent closed the connection".into())),
             }
         }
     }
@@ -360,17 +373,17 @@ fn epoch(state: &State) -> u64 {
     state.cluster().map_or(0, |cluster| cluster.epoch)
 }
 
-/// Up to which log index a node of this generation knows the cluster; `None` as long as the state has less.
-fn known_of(state: &State, generation: Generation) -> Option<u64> {
+/// The log index that an agent with `generation` has reached in this epoch; `None` while the agent is ahead of `state`.
+fn known_index(state: &State, generation: Generation) -> Option<u64> {
     match generation.epoch.cmp(&epoch(state)) {
-        // What it knows of the cluster before may never have come to this one.
+        // The entries of an earlier epoch may have been lost.
         Ordering::Less => Some(0),
         Ordering::Equal => Some(generation.index).filter(|index| *index <= state.applied()),
         Ordering::Greater => None,
     }
 }
 
-fn take(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), End> {
+fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), SessionEnd> {
     match message {
         FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } => Ok(()),
         FromAgent::Statuses { seq, mut reports } => {
@@ -383,26 +396,28 @@ fn take(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), 
         }
         FromAgent::Description(description) => {
             check_description(&description)?;
-            outbox.describe(description);
+            outbox.set_description(description);
             Ok(())
         }
         FromAgent::Problems(mut problems) => {
             problems.iter_mut().for_each(replace_control);
-            outbox.complain(problems);
+            outbox.set_problems(problems);
             Ok(())
         }
         FromAgent::Goodbye { reason } => {
             tracing::info!(%node_id, %reason, "agent ends its session");
-            Err(End::Goodbye)
+            Err(SessionEnd::Goodbye)
         }
-        FromAgent::Hello(_) => Err(End::Close(CloseReason::Refused("a session has one hello".into()))),
+        FromAgent::Hello(_) => Err(SessionEnd::Close(CloseReason::Refused("received a second hello".into()))),
     }
 }
 
 /// Refuses a description with control characters. Clients print descriptions, and terminals interpret control characters.
-fn check_description(description: &NodeDescription) -> Result<(), End> {
+fn check_description(description: &NodeDescription) -> Result<(), SessionEnd> {
     match description.texts().find(|(_, text)| text.contains(char::is_control)) {
-        Some((what, text)) => Err(End::Close(CloseReason::Refused(format!("the {what} {text:?} of this host has control characters")))),
+        Some((what, text)) => {
+            Err(SessionEnd::Close(CloseReason::Refused(format!("the {what} {text:?} of this host has control characters"))))
+        }
         None => Ok(()),
     }
 }
@@ -415,10 +430,10 @@ fn replace_control(text: &mut String) {
     }
 }
 
-/// Ends when the session is to be closed from outside.
-async fn close_asked(closing: &mut tokio::sync::watch::Receiver<Option<CloseReason>>) -> CloseReason {
-    let asked = closing.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-    asked.unwrap_or(CloseReason::Replaced)
+/// Waits until the dispatcher closes the session.
+async fn close_requested(closing: &mut tokio::sync::watch::Receiver<Option<CloseReason>>) -> CloseReason {
+    let requested = closing.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+    requested.unwrap_or(CloseReason::Replaced)
 }
 
 fn nanos(span: Duration) -> i64 {

@@ -1,9 +1,8 @@
-//! The statuses of all agents in few commits, on the leader.
+//! Batches the task statuses of all agents into few commits on the leader.
 //!
-//! One commit is under way at a time, so what a node said earlier never overtakes what it said later, whichever managers
-//! brought it.
+//! One commit is in flight at a time. So a node's earlier report never overwrites a later one, even if different managers forward them.
 
-use super::{leader::TRIES_MAX, leader::now};
+use super::{leader::CONFLICT_RETRIES_MAX, leader::now};
 use crate::store::{ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_protocol::{LeaderResponse, StatusReport};
@@ -11,22 +10,19 @@ use swarm_state::Conflict;
 use swarm_types::{Actor, NodeId, TaskId, TaskStatus};
 use tokio::sync::{mpsc, oneshot};
 
-/// Reports of all nodes that come within this time go into one commit.
+/// Reports that arrive within this time share a commit.
 const STATUS_WINDOW: Duration = Duration::from_millis(20);
-/// Reports in one commit at most, unless one node brings more.
+/// A commit accepts no further requests once it has this many reports.
 const STATUSES_PER_COMMIT_MAX: usize = 2000;
 
-/// A node's reports, and who waits for them to be stored.
 pub(super) struct StatusRequest {
-    /// The node; only its own tasks count.
+    /// Reports about tasks of other nodes are ignored.
     pub(super) node_id: NodeId,
-    /// The reports.
     pub(super) reports: Vec<StatusReport>,
-    /// Told when they are stored, or why not.
-    pub(super) answer: oneshot::Sender<LeaderResponse>,
+    pub(super) response_tx: oneshot::Sender<LeaderResponse>,
 }
 
-/// Packs the reports of all nodes into few commits until the sending end is gone.
+/// Runs until the sender is dropped.
 pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<StatusRequest>) {
     while let Some(first) = queue.recv().await {
         let mut count = first.reports.len();
@@ -35,7 +31,7 @@ pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<Stat
         tokio::pin!(window);
         while count < STATUSES_PER_COMMIT_MAX {
             tokio::select! {
-                // What came while the last commit was under way is taken first.
+                // Queued requests take precedence over the end of the window.
                 biased;
                 next = queue.recv() => match next {
                     Some(next) => {
@@ -47,23 +43,23 @@ pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<Stat
                 () = &mut window => break,
             }
         }
-        // Whoever gave up repeats what it said through another request.
-        requests.retain(|r| !r.answer.is_closed());
-        let answer = commit_reports(&store, &requests).await;
+        // A sender that gave up repeats its reports in a new request.
+        requests.retain(|r| !r.response_tx.is_closed());
+        let response_tx = commit_reports(&store, &requests).await;
         for request in requests {
-            drop(request.answer.send(answer.clone()));
+            drop(request.response_tx.send(response_tx.clone()));
         }
     }
 }
 
 async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderResponse {
-    // A node may be here twice, as after a change of its session: of each task its last word counts.
+    // A node can appear twice after a reconnect. Its last report of each task wins.
     let mut by_node: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     for request in requests {
         let reports = request.reports.iter().map(|r| (r.task_id, r.status.clone()));
         by_node.entry(request.node_id).or_default().extend(reports);
     }
-    for _ in 0..TRIES_MAX {
+    for _ in 0..CONFLICT_RETRIES_MAX {
         let state = store.state();
         let mut changes = Vec::new();
         for (node_id, reports) in &by_node {
@@ -79,7 +75,7 @@ async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderResp
         match store.propose_in_parts(Actor::Agent, changes).await {
             Ok(()) => return LeaderResponse::Done,
             Err(ProposeError::Conflict(Conflict::Move { task, from, to })) => {
-                tracing::warn!(%task, %from, %to, "a report asked for a move that is not allowed");
+                tracing::warn!(%task, %from, %to, "a status report contains an invalid task state transition");
             }
             Err(ProposeError::Conflict(_)) => {}
             Err(ProposeError::NotLeader(_)) => return LeaderResponse::NotLeader,

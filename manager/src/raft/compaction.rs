@@ -1,30 +1,29 @@
-//! Keeps the log small by its bytes. openraft counts entries, and ten thousand of them are some megabytes as a rule but ten
-//! gigabytes when each holds a config of a megabyte.
+//! Triggers snapshots and purges by the log's size in bytes. openraft only counts entries, and ten thousand entries can take anything from
+//! a few megabytes to ten gigabytes.
 //!
-//! On a disk with little room a snapshot is also made when it frees some: after removals the state is smaller than its newest
-//! snapshot and the log behind it.
+//! On a nearly full disk it also triggers a snapshot if that frees space, as it does after removals.
 
 use super::{RaftNode, Tuning};
-use crate::{blocking, disk_space::Purpose};
+use crate::{blocking, disk_space::WriteClass};
 use openraft::error::Fatal;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Between two looks. In that time a busy log grows by some ten megabytes.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// On a disk with little room the state is measured no more often than this: it takes as long as writing a snapshot to memory.
-const MEASURE_EVERY: Duration = Duration::from_secs(5);
-/// A snapshot is worth its writing if it frees this many bytes, and this part of what it takes.
+/// A busy log grows by tens of megabytes in this time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Measuring the state costs as much as encoding a snapshot, so it is rate-limited.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+/// A snapshot must free this many bytes plus an eighth of its own size.
 const FREED_BYTES_MIN: u64 = 1 << 20;
-const FREED_PART_MIN: u64 = 8;
+const FREED_DIVISOR: u64 = 8;
 
-/// Runs until consensus stops.
-pub(super) async fn keep_small(node: RaftNode, tuning: Tuning) {
+/// Runs until Raft stops.
+pub(super) async fn run(node: RaftNode, tuning: Tuning) {
     let metrics = node.raft.metrics();
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    let mut compaction = Compaction { node, tuning, asked_at: 0, measured_at: None };
+    let mut ticker = tokio::time::interval(CHECK_INTERVAL);
+    let mut compaction = Compaction { node, tuning, triggered_at: 0, measured_at: None };
     loop {
-        look.tick().await;
+        ticker.tick().await;
         if metrics.has_changed().is_err() {
             return;
         }
@@ -32,8 +31,8 @@ pub(super) async fn keep_small(node: RaftNode, tuning: Tuning) {
             let metrics = metrics.borrow();
             (metrics.snapshot.map_or(0, |s| s.index + 1), metrics.last_log_index.map_or(0, |index| index + 1))
         };
-        if let Err(stopped) = compaction.look_once(snapshot, end).await {
-            tracing::debug!(%stopped, "the log is not kept small any more");
+        if let Err(stopped) = compaction.check(snapshot, end).await {
+            tracing::debug!(%stopped, "log compaction stops");
             return;
         }
     }
@@ -42,58 +41,58 @@ pub(super) async fn keep_small(node: RaftNode, tuning: Tuning) {
 struct Compaction {
     node: RaftNode,
     tuning: Tuning,
-    /// The end of the log at which a snapshot was last asked for.
-    asked_at: u64,
+    /// The end of the log when a snapshot was last triggered.
+    triggered_at: u64,
     /// When the state was last measured.
     measured_at: Option<Instant>,
 }
 
 impl Compaction {
     /// `snapshot`: the index after the last entry in the newest snapshot; `end`: the index after the last one in the log.
-    async fn look_once(&mut self, snapshot: u64, end: u64) -> Result<(), Fatal<u64>> {
+    async fn check(&mut self, snapshot: u64, end: u64) -> Result<(), Fatal<u64>> {
         let Some(newest) = self.newest_bytes().await else { return Ok(()) };
         let next_bytes = newest + self.node.log_usage.bytes(snapshot..end);
-        self.node.room.expect_snapshot(next_bytes);
-        let is_short = self.node.room.check(Purpose::Addition, next_bytes).is_err();
-        let kept_bytes = if is_short { 0 } else { self.tuning.bytes_for_slow_followers };
+        self.node.disk_space.expect_snapshot(next_bytes);
+        let is_low_on_space = self.node.disk_space.check(WriteClass::Addition, next_bytes).is_err();
+        let kept_bytes = if is_low_on_space { 0 } else { self.tuning.bytes_for_slow_followers };
         let kept_from = self.node.log_usage.suffix_start(kept_bytes, snapshot);
         if kept_from > 0 && self.node.log_usage.bytes(0..kept_from) > 0 {
             self.node.raft.trigger().purge_log(kept_from - 1).await?;
         }
-        // One that is being built is not in the metrics yet; what came after it was asked for waits its turn.
-        let since = self.node.log_usage.bytes(snapshot.max(self.asked_at)..end);
+        // The metrics omit a snapshot in progress, so only entries after the last trigger count.
+        let since = self.node.log_usage.bytes(snapshot.max(self.triggered_at)..end);
         let is_due = since >= self.tuning.snapshot_interval_bytes && since >= newest;
-        if is_due || (is_short && self.would_free_room(newest).await) {
-            tracing::debug!(since, newest, is_short, "a snapshot is due");
+        if is_due || (is_low_on_space && self.would_free_space(newest).await) {
+            tracing::debug!(since, newest, is_low_on_space, "a snapshot is due");
             self.node.raft.trigger().snapshot().await?;
-            self.asked_at = end;
+            self.triggered_at = end;
         }
         Ok(())
     }
 
-    /// `None` when that is not known now.
+    /// The size of the newest snapshot; `None` on error.
     async fn newest_bytes(&self) -> Option<u64> {
         let snapshots = Arc::clone(&self.node.snapshots);
-        // It is not run when the runtime is shutting down.
+        // The closure does not run when the runtime is shutting down.
         match blocking::run(move || snapshots.newest_bytes()).await.ok()? {
             Ok(bytes) => Some(bytes),
             Err(error) => {
-                tracing::warn!(error = crate::chain(&error), "could not look at the newest snapshot");
+                tracing::warn!(error = crate::chain(&error), "could not read the size of the newest snapshot");
                 None
             }
         }
     }
 
-    /// Whether a snapshot of the present state has room, and takes less than what it replaces.
-    async fn would_free_room(&mut self, newest: u64) -> bool {
-        if self.measured_at.is_some_and(|at| at.elapsed() < MEASURE_EVERY) {
+    /// Whether a new snapshot fits on the disk and is smaller than the files that it replaces.
+    async fn would_free_space(&mut self, newest: u64) -> bool {
+        if self.measured_at.is_some_and(|at| at.elapsed() < MEASURE_INTERVAL) {
             return false;
         }
         self.measured_at = Some(Instant::now());
         let state = self.node.store().state();
-        // One that cannot be encoded fails when it is written.
+        // An encoding error is reported when the snapshot is written.
         let Ok(Ok(bytes)) = blocking::run(move || state.snapshot_bytes()).await else { return false };
         let replaced = newest + self.node.log_usage.bytes(0..u64::MAX);
-        replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_PART_MIN && self.node.room.check(Purpose::Recovery, bytes).is_ok()
+        replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_DIVISOR && self.node.disk_space.check(WriteClass::Recovery, bytes).is_ok()
     }
 }

@@ -1,12 +1,12 @@
-//! Decides when this manager stands for election.
+//! Decides when this manager starts an election.
 //!
-//! openraft 0.9 has one fixed range of election timeouts. Where a vote takes longer to sync, each manager would stand again before the
-//! others have responded. So openraft's timer is off. This timer adds the sync time of the local disk, and doubles after each election
-//! that ended before all responses had arrived.
+//! openraft 0.9 has one fixed range of election timeouts. If syncing a vote takes longer, each candidate restarts its election before the
+//! responses arrive. So this timer replaces openraft's. It adds the sync time of the local disk, and doubles after each election that ended
+//! with responses outstanding.
 //!
-//! What always holds:
-//! - A heartbeat that waits behind a slow write counts: openraft handles it before it reports when it last heard from a leader.
-//! - On fast disks the timeouts are those of [`super::Tuning`], also after a long time in which the other managers were down.
+//! Invariants:
+//! - A heartbeat that is queued behind a slow write counts, because openraft handles it before it reports the last leader contact.
+//! - Fast disks get the timeouts of [`super::Tuning`], even after the other managers were down for long.
 //! - A candidate that has seen a longer log waits. Otherwise it would keep raising the term above that of the manager that can win.
 
 use super::RaftNode;
@@ -23,7 +23,6 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// The timeout does not double more often than this.
 const DOUBLINGS_MAX: u32 = 4;
 /// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its first entry.
 const SYNCS_PER_ELECTION: u32 = 3;
@@ -57,7 +56,7 @@ impl VoteRequests {
 #[derive(Debug)]
 struct ElectionTimeout {
     range_ms: (u64, u64),
-    /// Chosen anew for each election, so that two managers do not keep standing at the same time.
+    /// Random for each election, to avoid repeated split votes.
     base: Duration,
     doublings: u32,
     requests: VoteRequests,
@@ -89,39 +88,39 @@ impl ElectionTimeout {
     }
 }
 
-/// Runs until consensus stops.
-pub(super) async fn stand_without_leader(node: RaftNode, election_ms: (u64, u64), requests: VoteRequests) {
-    // The other managers refuse to vote for this long after they heard from a leader.
+/// Runs until Raft stops.
+pub(super) async fn run(node: RaftNode, election_ms: (u64, u64), requests: VoteRequests) {
+    // Managers reject vote requests for this long after their last contact with a leader.
     let lease = Duration::from_millis(election_ms.1);
     let mut timeout = ElectionTimeout::new(election_ms, requests);
     let mut roles = node.raft.server_metrics();
-    let mut stands = node.stands.subscribe();
-    while stands.wait_for(|stands| *stands).await.is_ok() {
+    let mut may_campaign = node.may_campaign.subscribe();
+    while may_campaign.wait_for(|may_campaign| *may_campaign).await.is_ok() {
         roles.mark_unchanged();
         let observed = node.raft.with_raft_state(|state| {
-            let is_alone = state.membership_state.effective().voter_ids().take(2).count() == 1;
-            (state.server_state, is_alone, state.vote_ref().is_committed(), state.vote_last_modified())
+            let is_only_voter = state.membership_state.effective().voter_ids().take(2).count() == 1;
+            (state.server_state, is_only_voter, state.vote_ref().is_committed(), state.vote_last_modified())
         });
-        let Ok((role, is_alone, has_leader, heard_at)) = observed.await else { return };
+        let Ok((role, is_only_voter, has_leader, last_contact)) = observed.await else { return };
         if has_leader {
             timeout.reset();
         }
-        let may_stand = matches!(role, ServerState::Follower | ServerState::Candidate);
+        let is_eligible = matches!(role, ServerState::Follower | ServerState::Candidate);
         let wait = match role {
-            ServerState::Follower if is_alone => Duration::ZERO,
+            ServerState::Follower if is_only_voter => Duration::ZERO,
             _ => timeout.get(node.sync_time.average()) + if has_leader { lease } else { Duration::ZERO },
         };
-        let due = heard_at.map_or_else(Instant::now, |heard_at| heard_at + wait);
-        if may_stand && due <= Instant::now() {
+        let due = last_contact.map_or_else(Instant::now, |last_contact| last_contact + wait);
+        if is_eligible && due <= Instant::now() {
             timeout.begin_election();
             if node.raft.trigger().elect().await.is_err() {
                 return;
             }
             continue;
         }
-        // Both are cancel-safe. The next turn notices that consensus has stopped.
+        // Both are cancel-safe. The next iteration notices that Raft has stopped.
         tokio::select! {
-            () = tokio::time::sleep_until(due), if may_stand => {}
+            () = tokio::time::sleep_until(due), if is_eligible => {}
             _ = roles.changed() => {}
         }
     }

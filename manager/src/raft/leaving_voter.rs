@@ -43,7 +43,7 @@ mod tests {
     use super::*;
     use crate::{
         peer::Peers,
-        raft::{Member, Tuning, TypeConfig, tests::Slow},
+        raft::{Member, Tuning, TypeConfig, tests::StalledPeer},
     };
     use openraft::{
         CommittedLeaderId, Entry, EntryPayload, Membership, Vote,
@@ -62,13 +62,13 @@ mod tests {
             let members: BTreeMap<_, _> = voters.iter().flatten().map(|id| (*id, Member::default())).collect();
             Entry { log_id: log_id(index), payload: EntryPayload::Membership(Membership::new(voters, members)) }
         };
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let keys = Keys::open(dir.path(), None).expect("keys");
         let mut log = RaftLog::<TypeConfig>::open(dir.path(), &keys).await.expect("opens");
         log.save_vote(&Vote::new_committed(1, 1)).await.expect("is stored");
         let entries = [entry(0, vec![[1, 2].into()]), entry(1, vec![[1, 2].into(), [2].into()]), entry(2, vec![[2].into()])];
         log.blocking_append(entries).await.expect("are stored");
-        let peers = Arc::new(Peers::with_transport(Arc::new(Slow)));
+        let peers = Arc::new(Peers::with_transport(Arc::new(StalledPeer)));
         let node = RaftNode::open_on(log, dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
         let is_granted = async |index| node.vote(VoteRequest::new(Vote::new(2, 2), Some(log_id(index)))).await.expect("runs").vote_granted;
         assert!(!is_granted(0).await, "the candidate lacks a committed entry");

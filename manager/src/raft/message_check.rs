@@ -1,8 +1,8 @@
-//! Refuses Raft messages that no member of the group can have sent.
+//! Rejects Raft messages that a correct member cannot have sent.
 //!
-//! openraft takes over whatever term a message names and stores the entries that it brings. After the highest possible term there can
-//! be no further election, and entries with a gap between them end the log. These checks come after the check of the sender: they
-//! bound the damage that a member with damaged memory or a modified program can do.
+//! openraft adopts any term and stores any entries. The highest possible term would prevent all further elections, and entries with a gap
+//! would stop the log. These checks follow the authentication of the sender. They limit the damage from a member with corrupt memory or a
+//! modified binary.
 
 use super::{Member, TypeConfig};
 use openraft::{
@@ -10,71 +10,43 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
 
-/// A member that was cut off returns with a higher term, because each of its attempts at an election raises it. With ten elections
-/// per second it takes thirteen years to get this far ahead.
+/// A partitioned member raises its term with each election. At ten elections per second it needs thirteen years to get this far ahead.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
 /// A log grows by less than a million entries per second, so this difference takes eight years.
 const INDEXES_AHEAD_MAX: u64 = 1 << 48;
 
-/// Why a message cannot be a member's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ImpossibleMessage {
-    /// The term is too high.
     #[error("term {term} cannot be reached from term {known}")]
-    Term {
-        /// The term in the message.
-        term: u64,
-        /// The term that this member knows.
-        known: u64,
-    },
-    /// The log index is too high.
+    Term { term: u64, known: u64 },
     #[error("log index {index} cannot be reached from log index {known}")]
-    Index {
-        /// The index in the message.
-        index: u64,
-        /// The last index of this member's log.
-        known: u64,
-    },
-    /// A log entry is of a later term than the message.
+    Index { index: u64, known: u64 },
     #[error("a log entry of term {entry} is newer than the message of term {term}")]
-    NewerEntry {
-        /// The entry's term.
-        entry: u64,
-        /// The message's term.
-        term: u64,
-    },
-    /// The entries have a gap, or go back.
-    #[error("log entry {index} does not follow on entry {before}")]
-    Gap {
-        /// Index of the entry.
-        index: u64,
-        /// Index of the entry before it.
-        before: u64,
-    },
+    NewerEntry { entry: u64, term: u64 },
+    #[error("log entry {index} does not follow entry {before}")]
+    Gap { index: u64, before: u64 },
     /// Only an elected leader sends entries and snapshots, and only a candidate asks for votes.
-    #[error("the vote {0} does not belong into this message")]
+    #[error("the vote {0} is invalid for this message type")]
     Vote(String),
 }
 
-/// What this member knows of terms and indexes.
+/// This member's current term and last log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct KnownLog {
+pub(super) struct LogPosition {
     term: u64,
     last_index: Option<u64>,
 }
 
-impl KnownLog {
+impl LogPosition {
     pub(super) fn of(metrics: &RaftMetrics<u64, Member>) -> Self {
         Self { term: metrics.current_term, last_index: metrics.last_log_index }
     }
 
-    /// Checks a candidate's request.
     pub(super) fn check_vote_request(self, rpc: &VoteRequest<u64>) -> Result<(), ImpossibleMessage> {
         self.check_vote(&rpc.vote, false)?;
         self.check_log_id(&rpc.vote, rpc.last_log_id)
     }
 
-    /// Checks a leader's entries, or its heartbeat.
     pub(super) fn check_append(self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), ImpossibleMessage> {
         self.check_vote(&rpc.vote, true)?;
         self.check_log_id(&rpc.vote, rpc.prev_log_id)?;
@@ -90,7 +62,6 @@ impl KnownLog {
         Ok(())
     }
 
-    /// Checks the description of a leader's snapshot.
     pub(super) fn check_snapshot(self, vote: &Vote<u64>, meta: &SnapshotMeta<u64, Member>) -> Result<(), ImpossibleMessage> {
         self.check_vote(vote, true)?;
         self.check_log_id(vote, meta.last_log_id)?;
@@ -117,13 +88,12 @@ impl KnownLog {
     }
 }
 
-/// An answer in which a member may name a vote that is higher than that of the message.
-pub(super) trait NamesVote {
-    /// The vote.
+/// A response that may carry a higher vote than its request.
+pub(super) trait ResponseVote {
     fn vote(&self) -> Option<&Vote<u64>>;
 
-    /// Checks the answer to a message of the vote `sent`: the sender takes over a higher term.
-    fn check_answer(&self, sent: &Vote<u64>) -> Result<(), ImpossibleMessage> {
+    /// Checks the term of a response before this member adopts it. `sent` is the vote of the request.
+    fn check_response(&self, sent: &Vote<u64>) -> Result<(), ImpossibleMessage> {
         let known = sent.leader_id().term;
         match self.vote().map(|vote| vote.leader_id().term) {
             Some(term) if term > known.saturating_add(TERMS_AHEAD_MAX) => Err(ImpossibleMessage::Term { term, known }),
@@ -132,7 +102,7 @@ pub(super) trait NamesVote {
     }
 }
 
-impl NamesVote for AppendEntriesResponse<u64> {
+impl ResponseVote for AppendEntriesResponse<u64> {
     fn vote(&self) -> Option<&Vote<u64>> {
         match self {
             Self::HigherVote(vote) => Some(vote),
@@ -141,13 +111,13 @@ impl NamesVote for AppendEntriesResponse<u64> {
     }
 }
 
-impl NamesVote for VoteResponse<u64> {
+impl ResponseVote for VoteResponse<u64> {
     fn vote(&self) -> Option<&Vote<u64>> {
         Some(&self.vote)
     }
 }
 
-impl NamesVote for SnapshotResponse<u64> {
+impl ResponseVote for SnapshotResponse<u64> {
     fn vote(&self) -> Option<&Vote<u64>> {
         Some(&self.vote)
     }
@@ -158,7 +128,7 @@ mod tests {
     use super::*;
     use openraft::{CommittedLeaderId, Entry, EntryPayload};
 
-    const KNOWN: KnownLog = KnownLog { term: 5, last_index: Some(100) };
+    const KNOWN: LogPosition = LogPosition { term: 5, last_index: Some(100) };
 
     fn id(term: u64, index: u64) -> LogId<u64> {
         LogId::new(CommittedLeaderId::new(term, 2), index)
@@ -169,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn requests_for_votes() {
-        let check = |known: KnownLog, term, last| text(known.check_vote_request(&VoteRequest::new(Vote::new(term, 2), Some(last))));
+    fn impossible_vote_requests_are_rejected() {
+        let check = |known: LogPosition, term, last| text(known.check_vote_request(&VoteRequest::new(Vote::new(term, 2), Some(last))));
         assert_eq!(check(KNOWN, 6, id(5, 100)), "ok");
-        assert_eq!(check(KNOWN, 5_000_000, id(5, 1_000_000)), "ok", "a member that was cut off for long, or this one was");
+        assert_eq!(check(KNOWN, 5_000_000, id(5, 1_000_000)), "ok", "one of the members was partitioned for long");
         assert_eq!(check(KNOWN, u64::MAX, id(5, 100)), format!("term {} cannot be reached from term 5", u64::MAX));
         assert_eq!(check(KNOWN, 6, id(5, u64::MAX)), format!("log index {} cannot be reached from log index 100", u64::MAX));
         assert_eq!(check(KNOWN, 6, id(7, 100)), "a log entry of term 7 is newer than the message of term 6");
-        let new = KnownLog { term: 0, last_index: None };
+        let new = LogPosition { term: 0, last_index: None };
         assert_eq!(check(new, TERMS_AHEAD_MAX + 9, id(5, 100)), "ok");
         assert_eq!(check(new, u64::MAX, id(5, 100)), format!("term {} cannot be reached from term 0", u64::MAX));
         let as_leader = VoteRequest::new(Vote::new_committed(6, 2), None);
@@ -184,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_follow_on_each_other() {
+    fn entries_must_be_consecutive() {
         let check = |prev: Option<LogId<u64>>, ids: &[LogId<u64>]| {
             let entries = ids.iter().map(|id| Entry { log_id: *id, payload: EntryPayload::Blank }).collect();
             text(KNOWN.check_append(&AppendEntriesRequest {
@@ -197,14 +167,14 @@ mod tests {
         assert_eq!(check(Some(id(5, 100)), &[]), "ok");
         assert_eq!(check(Some(id(5, 100)), &[id(5, 101), id(6, 102)]), "ok");
         assert_eq!(check(None, &[id(0, 0), id(1, 1)]), "ok");
-        assert_eq!(check(Some(id(5, 100)), &[id(5, 102)]), "log entry 102 does not follow on entry 100");
-        assert_eq!(check(Some(id(5, 100)), &[id(4, 101)]), "log entry 101 does not follow on entry 100");
+        assert_eq!(check(Some(id(5, 100)), &[id(5, 102)]), "log entry 102 does not follow entry 100");
+        assert_eq!(check(Some(id(5, 100)), &[id(4, 101)]), "log entry 101 does not follow entry 100");
         assert_eq!(check(Some(id(5, 100)), &[id(5, 101), id(7, 102)]), "a log entry of term 7 is newer than the message of term 6");
     }
 
     #[test]
-    fn an_answer_may_name_a_higher_term_but_not_any() {
-        let check = |term| text(AppendEntriesResponse::HigherVote(Vote::new(term, 2)).check_answer(&Vote::new_committed(5, 1)));
+    fn a_response_with_an_impossible_term_is_rejected() {
+        let check = |term| text(AppendEntriesResponse::HigherVote(Vote::new(term, 2)).check_response(&Vote::new_committed(5, 1)));
         assert_eq!(check(9), "ok");
         assert_eq!(check(u64::MAX), format!("term {} cannot be reached from term 5", u64::MAX));
     }

@@ -1,13 +1,11 @@
-//! Consensus: openraft over the sealed log, the replicated state as its state machine, and HTTP/2 between managers.
+//! Replicates the cluster state with openraft, over the encrypted log and HTTP/2 between managers.
 //!
-//! What always holds:
-//! - Every proposal of this manager goes through one [`proposer`], which packs waiting batches into one log entry: openraft
-//!   0.9 pays one fsync per entry whatever the concurrency.
-//! - The state lives in memory; it is rebuilt from the newest snapshot and the log after it.
-//! - A snapshot on the wire is a stream of objects, so neither side holds it twice.
-//! - Entries go to the others while the leader's own disk writes them ([`ahead`]), so a restarted leader never goes on in its
-//!   term.
-//! - A raft id is never used again: each time a node becomes a manager it gets a new one.
+//! Invariants:
+//! - All proposals go through one [`proposer`], which packs queued batches into one log entry. openraft 0.9 syncs once per entry.
+//! - The state lives in memory. A restart restores it from the newest snapshot and the log.
+//! - A snapshot is sent as a stream of objects, so neither side holds it twice. openraft's chunked transport is not used.
+//! - The leader sends entries while its own disk writes them ([`pipeline`]), so a restarted leader never continues its term.
+//! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
 
 mod clock_check;
 mod compaction;
@@ -44,25 +42,24 @@ pub type Outcome = Vec<Result<Version, Conflict>>;
 /// A manager in Raft's membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its node.
     pub node_id: NodeId,
-    /// `host:port` of its port 2377.
+    /// The manager's advertised `host:port`.
     pub addr: String,
 }
 
-/// openraft asks for a default; it never meets a real member.
+/// openraft requires a default. No real member has this value.
 impl Default for Member {
     fn default() -> Self {
         Self { node_id: NodeId::from_random([0; 16]), addr: String::new() }
     }
 }
 
-/// A whole state in transit: what openraft calls snapshot data.
+/// openraft's snapshot data: a complete state.
 #[derive(Debug, Clone)]
 pub struct StateSnapshot(pub State);
 
 openraft::declare_raft_types!(
-    /// The types that openraft is made of here.
+    /// The type parameters of openraft.
     pub TypeConfig:
         D = Proposal,
         R = Outcome,
@@ -72,7 +69,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = runtime::RaftRuntime,
 );
 
-/// The consensus handle.
 pub type Raft = openraft::Raft<TypeConfig>;
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Raft's messages to other managers, over the shared connections.
+//! Sends Raft messages to other managers, and encodes and decodes snapshot streams.
 
 use super::{
     Member, StateSnapshot, TypeConfig,
     elections::VoteRequests,
-    message_check::NamesVote,
-    pipeline::{Ahead, Appended, Taken},
+    message_check::ResponseVote,
+    pipeline::{AppendResult, PendingAppend, Pipeline},
     runtime::RPC_TIMEOUT_MAX,
 };
 use crate::{blocking, peer::Peers};
@@ -28,24 +28,21 @@ use swarm_protocol::paths;
 use swarm_rpc::RpcError;
 use tokio::sync::mpsc;
 
-/// An unreachable peer is tried again this often: a restarted manager is back in the group within two beats.
-const RETRY_EVERY: Duration = Duration::from_millis(100);
-/// A follower confirms a read within this time. It responds only after the sync that is under way.
+/// The retry interval for an unreachable peer. A restarted manager is reached within two heartbeats.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A follower confirms a read only after its current sync, which can be slow.
 const READ_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// A snapshot's bytes on the wire come in pieces of this size.
-const PIECE_BYTES: usize = 256 << 10;
-/// Pieces that may wait between the encoder and the wire.
-const PIECES_WAITING_MAX: usize = 4;
+/// The chunk size of a snapshot stream.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Limits the chunks between the codec thread and the connection.
+const CHUNKS_QUEUED_MAX: usize = 4;
 
-/// Makes a [`PeerClient`] per member.
+/// Creates a [`PeerClient`] per member.
 #[derive(Clone)]
 pub struct Network {
-    /// Own id, named in errors.
     pub raft_id: u64,
-    /// The connections.
     pub peers: Arc<Peers>,
-    /// What is sent before openraft asks for it.
-    pub ahead: Arc<Ahead>,
+    pub pipeline: Arc<Pipeline>,
     pub(super) vote_requests: VoteRequests,
 }
 
@@ -59,25 +56,25 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             addr: node.addr.clone(),
             peers,
-            ahead: Arc::downgrade(&self.ahead),
+            pipeline: Arc::downgrade(&self.pipeline),
             vote_requests: self.vote_requests.clone(),
             replicates: false,
         };
-        self.ahead.enter(target, client.clone());
+        self.pipeline.add_follower(target, client.clone());
         client
     }
 }
 
-/// Raft's messages to one member.
+/// Sends Raft messages to one member.
 #[derive(Clone)]
 pub struct PeerClient {
     raft_id: u64,
     target: u64,
     addr: String,
     peers: Arc<Peers>,
-    ahead: Weak<Ahead>,
+    pipeline: Weak<Pipeline>,
     vote_requests: VoteRequests,
-    /// It has sent entries, so it is not one of those that openraft makes to confirm a single read.
+    /// Whether this client has sent entries. openraft also creates clients that only confirm a read.
     replicates: bool,
 }
 
@@ -86,54 +83,57 @@ fn path_to(path: &str, target: u64) -> String {
 }
 
 /// Where a member says what it is.
-pub(super) fn hello_path(raft_id: u64) -> String {
+pub(super) fn status_path(raft_id: u64) -> String {
     path_to(paths::RAFT_STATUS, raft_id)
 }
 
-type Rpc<E> = RPCError<u64, Member, E>;
+type RaftRpcError<E> = RPCError<u64, Member, E>;
 
-/// What a snapshot stream starts with, framed by its length; the state follows.
+/// The length-prefixed header of a snapshot stream. The state follows it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SnapshotHead {
-    /// The leader's vote.
+pub struct SnapshotHeader {
     pub vote: Vote<u64>,
-    /// What the snapshot holds.
     pub meta: SnapshotMeta<u64, Member>,
 }
 
 impl PeerClient {
-    async fn call<Q, A, E>(&self, kind: RPCTypes, path: &str, message: &Q, ttl: Duration) -> Result<A, Rpc<RaftError<u64, E>>>
+    async fn call<Q, A, E>(&self, kind: RPCTypes, path: &str, message: &Q, timeout: Duration) -> Result<A, RaftRpcError<RaftError<u64, E>>>
     where
         Q: Serialize,
         A: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
         let encoded = Self::encode(message).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        self.call_encoded(kind, path, encoded, ttl).await
+        self.call_encoded(kind, path, encoded, timeout).await
     }
 
-    /// A message as it goes over the wire.
     pub(super) fn encode(message: &impl Serialize) -> Result<Bytes, rmp_serde::encode::Error> {
         rmp_serde::to_vec_named(message).map(Bytes::from)
     }
 
-    /// Sends an encoded message of entries.
-    pub(super) async fn append_encoded(&self, message: Bytes, ttl: Duration) -> Appended {
-        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, ttl).await
+    /// Sends an encoded `AppendEntries` request.
+    pub(super) async fn append_encoded(&self, message: Bytes, timeout: Duration) -> AppendResult {
+        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, timeout).await
     }
 
-    async fn call_encoded<A, E>(&self, kind: RPCTypes, path: &str, message: Bytes, ttl: Duration) -> Result<A, Rpc<RaftError<u64, E>>>
+    async fn call_encoded<A, E>(
+        &self,
+        kind: RPCTypes,
+        path: &str,
+        message: Bytes,
+        timeout: Duration,
+    ) -> Result<A, RaftRpcError<RaftError<u64, E>>>
     where
         A: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
         let path = path_to(path, self.target);
         let call = self.peers.call_encoded::<Result<A, RaftError<u64, E>>>(&self.addr, &path, message);
-        match tokio::time::timeout(ttl, call).await {
-            Ok(Ok(Ok(answer))) => Ok(answer),
+        match tokio::time::timeout(timeout, call).await {
+            Ok(Ok(Ok(response))) => Ok(response),
             Ok(Ok(Err(refused))) => Err(RPCError::RemoteError(RemoteError::new(self.target, refused))),
             Ok(Err(error)) => Err(rpc_error(&error)),
-            Err(_) => Err(self.timed_out(kind, ttl).into()),
+            Err(_) => Err(self.timed_out(kind, timeout).into()),
         }
     }
 
@@ -141,56 +141,57 @@ impl PeerClient {
         Timeout { action, id: self.raft_id, target: self.target, timeout }
     }
 
-    /// Waits for the answer to entries that are under way. When large ones take their time the member gets a heartbeat beside them,
-    /// or it would stand for election. `None` if it has answered that one first: the entries are still under way, openraft is told
-    /// that the member holds what it held, and asks for them again.
-    async fn answer_or_beat(
+    /// Waits for the response to entries in flight. While large entries are pending, also sends a heartbeat so that the follower starts no
+    /// election.
+    ///
+    /// Returns `None` if the heartbeat succeeds first. The caller then reports no progress, and openraft requests the entries again.
+    async fn response_or_heartbeat(
         &self,
-        taken: Taken,
+        pending: PendingAppend,
         last: LogId<u64>,
-        beat: AppendEntriesRequest<TypeConfig>,
-        ttl: Duration,
-    ) -> Option<Appended> {
-        // Without a place that the member is known to hold openraft has nothing to be told.
-        let may_take_long = taken.is_large && beat.prev_log_id.is_some();
-        let answer = taken.answer(last);
-        tokio::pin!(answer);
+        heartbeat: AppendEntriesRequest<TypeConfig>,
+        timeout: Duration,
+    ) -> Option<AppendResult> {
+        // A report of no progress needs a previous log id.
+        let may_take_long = pending.is_large && heartbeat.prev_log_id.is_some();
+        let response = pending.response(last);
+        tokio::pin!(response);
         if !may_take_long {
-            return Some(answer.await);
+            return Some(response.await);
         }
-        if let Ok(answer) = tokio::time::timeout(ttl / 4, &mut answer).await {
-            return Some(answer);
+        if let Ok(response) = tokio::time::timeout(timeout / 4, &mut response).await {
+            return Some(response);
         }
         tokio::select! {
             biased;
-            answer = &mut answer => Some(answer),
-            beaten = self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &beat, ttl) => match beaten {
+            response = &mut response => Some(response),
+            heartbeat_result = self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &heartbeat, timeout) => match heartbeat_result {
                 Ok(AppendEntriesResponse::Success) => None,
-                Ok(AppendEntriesResponse::HigherVote(_)) => Some(beaten),
-                // It says nothing of the entries.
-                Ok(AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict) | Err(_) => Some(answer.await),
+                Ok(AppendEntriesResponse::HigherVote(_)) => Some(heartbeat_result),
+                // This result says nothing about the entries.
+                Ok(AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict) | Err(_) => Some(response.await),
             },
         }
     }
 }
 
-/// The answer, unless it names a term that no member can know: this manager would take that term over.
-fn require_possible<A: NamesVote>(sent: &Vote<u64>, answer: A) -> Result<A, Unreachable> {
-    match answer.check_answer(sent) {
-        Ok(()) => Ok(answer),
+/// Rejects a response with an impossible term, which this manager would otherwise adopt.
+fn require_possible<A: ResponseVote>(sent: &Vote<u64>, response: A) -> Result<A, Unreachable> {
+    match response.check_response(sent) {
+        Ok(()) => Ok(response),
         Err(error) => {
-            tracing::warn!(%error, "refused the answer to a Raft message");
+            tracing::warn!(%error, "rejected a Raft response");
             Err(Unreachable::new(&error))
         }
     }
 }
 
-fn rpc_error<E: std::error::Error>(error: &RpcError) -> Rpc<E> {
+fn rpc_error<E: std::error::Error>(error: &RpcError) -> RaftRpcError<E> {
     if must_back_off(error) { RPCError::Unreachable(Unreachable::new(error)) } else { RPCError::Network(NetworkError::new(error)) }
 }
 
-/// A refused dial must back off, and so must a call to a member that is not there any more, has just started, has no room or does not
-/// take this manager for a member; a broken connection is worth one retry at once.
+/// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a full disk. Other errors, such as a
+/// broken connection, are retried at once.
 fn must_back_off(error: &RpcError) -> bool {
     use http::StatusCode;
     const WAIT: [StatusCode; 4] =
@@ -199,26 +200,27 @@ fn must_back_off(error: &RpcError) -> bool {
 }
 
 impl PeerClient {
-    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> Appended {
+    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, timeout: Duration) -> AppendResult {
         let (vote, before) = (rpc.vote, rpc.prev_log_id);
-        let (Some(ahead), last) = (self.ahead.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
-            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, ttl).await;
+        let (Some(pipeline), last) = (self.pipeline.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
+            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await;
         };
-        let answer = if let Some(last) = last {
+        let response = if let Some(last) = last {
             self.replicates = true;
-            let taken = ahead.begin((self.target, self), &rpc, last).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-            let beat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
-            match self.answer_or_beat(taken, last, beat, ttl).await {
-                Some(answer) => answer,
+            let pending =
+                pipeline.begin_append((self.target, self), &rpc, last).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+            let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
+            match self.response_or_heartbeat(pending, last, heartbeat, timeout).await {
+                Some(response) => response,
                 None => return Ok(AppendEntriesResponse::PartialSuccess(before)),
             }
-        } else if self.replicates && ahead.is_needless(self.target, vote, before).await {
+        } else if self.replicates && pipeline.can_skip_empty_append(self.target, vote, before).await {
             return Ok(AppendEntriesResponse::Success);
         } else {
-            self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, ttl).await
+            self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await
         };
-        ahead.end(self.target, vote, before, last, &answer);
-        answer
+        pipeline.finish_append(self.target, vote, before, last, &response);
+        response
     }
 }
 
@@ -227,18 +229,20 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Rpc<RaftError<u64>>> {
+    ) -> Result<AppendEntriesResponse<u64>, RaftRpcError<RaftError<u64>>> {
         let vote = rpc.vote;
-        // Replication gives up after one heartbeat and sends again: its messages are the heartbeats of the follower.
-        let ttl = if self.replicates || !rpc.entries.is_empty() { option.hard_ttl() } else { READ_CONFIRMATION_TIMEOUT };
-        let answer = tokio::time::timeout(ttl, self.append(rpc, ttl)).await.map_err(|_| self.timed_out(RPCTypes::AppendEntries, ttl))??;
-        require_possible(&vote, answer).map_err(RPCError::Unreachable)
+        // Replication messages also serve as heartbeats, so they time out after one heartbeat interval and are resent.
+        let timeout = if self.replicates || !rpc.entries.is_empty() { option.hard_ttl() } else { READ_CONFIRMATION_TIMEOUT };
+        let response = tokio::time::timeout(timeout, self.append(rpc, timeout))
+            .await
+            .map_err(|_| self.timed_out(RPCTypes::AppendEntries, timeout))??;
+        require_possible(&vote, response).map_err(RPCError::Unreachable)
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, Rpc<RaftError<u64>>> {
+    async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, RaftRpcError<RaftError<u64>>> {
         let request = self.call(RPCTypes::Vote, paths::RAFT_VOTE, &rpc, RPC_TIMEOUT_MAX);
-        let answer = self.vote_requests.observe(&rpc, request).await?;
-        require_possible(&rpc.vote, answer).map_err(RPCError::Unreachable)
+        let response = self.vote_requests.observe(&rpc, request).await?;
+        require_possible(&rpc.vote, response).map_err(RPCError::Unreachable)
     }
 
     async fn full_snapshot(
@@ -248,9 +252,9 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        let head = SnapshotHead { vote, meta: snapshot.meta };
+        let header = SnapshotHeader { vote, meta: snapshot.meta };
         let path = path_to(paths::RAFT_SNAPSHOT, self.target);
-        let send = send_snapshot(Arc::clone(&self.peers), self.addr.clone(), path, head, snapshot.snapshot);
+        let send = send_snapshot(Arc::clone(&self.peers), self.addr.clone(), path, header, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => match sent {
@@ -263,7 +267,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_EVERY))
+        Backoff::new(std::iter::repeat(RETRY_DELAY))
     }
 }
 
@@ -271,68 +275,68 @@ async fn send_snapshot(
     peers: Arc<Peers>,
     addr: String,
     path: String,
-    head: SnapshotHead,
+    header: SnapshotHeader,
     snapshot: Box<StateSnapshot>,
 ) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
-    if blocking::is_in_place() {
+    if blocking::is_inline() {
         let mut bytes = Vec::new();
-        let encoded = write_snapshot(&head, &snapshot, &mut bytes);
+        let encoded = write_snapshot(&header, &snapshot, &mut bytes);
         encoded.map_err(|e| RpcError::codec(&addr, e))?;
         return post_snapshot(&peers, &addr, path, Body::from(bytes)).await;
     }
-    let (sender, receiver) = mpsc::channel::<Result<Bytes, io::Error>>(PIECES_WAITING_MAX);
+    let (sender, receiver) = mpsc::channel::<Result<Bytes, io::Error>>(CHUNKS_QUEUED_MAX);
     // The encoder runs on a blocking thread; when the request ends early, its channel closes and it stops.
-    let encoder = tokio::task::spawn_blocking(move || encode_snapshot(&head, &snapshot, sender));
+    let encoder = tokio::task::spawn_blocking(move || encode_snapshot(&header, &snapshot, sender));
     let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let answer = post_snapshot(&peers, &addr, path, Body::from_stream(stream)).await?;
+    let response = post_snapshot(&peers, &addr, path, Body::from_stream(stream)).await?;
     if let Ok(Err(error)) = encoder.await {
-        tracing::debug!(%addr, %error, "snapshot stream was not sent to its end");
+        tracing::debug!(%addr, %error, "the snapshot stream ended early");
     }
-    Ok(answer)
+    Ok(response)
 }
 
 async fn post_snapshot(peers: &Peers, addr: &str, path: String, body: Body) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
     let request = http::Request::post(path).body(body).map_err(|e| RpcError::codec(addr, e))?;
     let response = peers.send(addr, request).await?;
-    let bytes = swarm_rpc::read_response(addr, response, PIECE_BYTES).await?;
+    let bytes = swarm_rpc::read_response(addr, response, CHUNK_BYTES).await?;
     rmp_serde::from_slice(&bytes).map_err(|e| RpcError::codec(addr, e))
 }
 
-fn encode_snapshot(head: &SnapshotHead, snapshot: &StateSnapshot, sender: mpsc::Sender<Result<Bytes, io::Error>>) -> io::Result<()> {
-    let mut out = io::BufWriter::with_capacity(PIECE_BYTES, PieceWriter { sender });
-    let result = write_snapshot(head, snapshot, &mut out);
+fn encode_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, sender: mpsc::Sender<Result<Bytes, io::Error>>) -> io::Result<()> {
+    let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { sender });
+    let result = write_snapshot(header, snapshot, &mut out);
     let result = result.and_then(|()| io::Write::flush(&mut out));
     if let Err(error) = &result {
-        // The receiver must not take a cut stream for a whole one.
+        // The receiver must not mistake a truncated stream for a complete one.
         let cut = io::Error::new(error.kind(), error.to_string());
         let _ = out.get_ref().sender.blocking_send(Err(cut));
     }
     result
 }
 
-fn write_snapshot(head: &SnapshotHead, snapshot: &StateSnapshot, out: &mut impl io::Write) -> io::Result<()> {
-    let encoded = rmp_serde::to_vec_named(head).map_err(io::Error::other)?;
+fn write_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, out: &mut impl io::Write) -> io::Result<()> {
+    let encoded = rmp_serde::to_vec_named(header).map_err(io::Error::other)?;
     let length = u32::try_from(encoded.len()).map_err(io::Error::other)?;
     out.write_all(&length.to_be_bytes())?;
     out.write_all(&encoded)?;
     snapshot.0.write_to(out).map_err(io::Error::other)
 }
 
-fn read_snapshot(input: &mut impl io::Read) -> io::Result<(SnapshotHead, StateSnapshot)> {
+fn read_snapshot(input: &mut impl io::Read) -> io::Result<(SnapshotHeader, StateSnapshot)> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
-    let mut head = vec![0; (u32::from_be_bytes(length) as usize).min(PIECE_BYTES)];
-    input.read_exact(&mut head)?;
-    let head: SnapshotHead = rmp_serde::from_slice(&head).map_err(io::Error::other)?;
+    let mut header = vec![0; (u32::from_be_bytes(length) as usize).min(CHUNK_BYTES)];
+    input.read_exact(&mut header)?;
+    let header: SnapshotHeader = rmp_serde::from_slice(&header).map_err(io::Error::other)?;
     let state = swarm_state::State::read_from(input).map_err(io::Error::other)?;
-    Ok((head, StateSnapshot(state)))
+    Ok((header, StateSnapshot(state)))
 }
 
-struct PieceWriter {
+struct ChunkWriter {
     sender: mpsc::Sender<Result<Bytes, io::Error>>,
 }
 
-impl io::Write for PieceWriter {
+impl io::Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.sender.blocking_send(Ok(Bytes::copy_from_slice(bytes))).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
@@ -343,59 +347,53 @@ impl io::Write for PieceWriter {
     }
 }
 
-/// Reads what [`send_snapshot`] streams.
-///
-/// # Errors
-/// When the stream breaks, or is no snapshot.
-pub async fn receive_snapshot(body: Body) -> io::Result<Received> {
-    if blocking::is_in_place() {
+/// Decodes a snapshot stream from the leader.
+pub async fn receive_snapshot(body: Body) -> io::Result<ReceivedSnapshot> {
+    if blocking::is_inline() {
         let bytes = axum::body::to_bytes(body, usize::MAX).await.map_err(io::Error::other)?;
-        let (head, state) = read_snapshot(&mut &bytes[..])?;
-        return Ok(Received { head, state, bytes: bytes.len() as u64 });
+        let (header, state) = read_snapshot(&mut &bytes[..])?;
+        return Ok(ReceivedSnapshot { header, state, bytes: bytes.len() as u64 });
     }
-    let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(PIECES_WAITING_MAX);
+    let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(CHUNKS_QUEUED_MAX);
     let decoder = tokio::task::spawn_blocking(move || {
-        let mut input = io::BufReader::with_capacity(PIECE_BYTES, PieceReader { receiver, piece: Bytes::new() });
+        let mut input = io::BufReader::with_capacity(CHUNK_BYTES, ChunkReader { receiver, chunk: Bytes::new() });
         read_snapshot(&mut input)
     });
     let mut stream = body.into_data_stream();
     let mut bytes = 0;
-    while let Some(piece) = stream.next().await {
-        bytes += piece.as_ref().map_or(0, |piece| piece.len() as u64);
-        if sender.send(piece.map_err(io::Error::other)).await.is_err() {
+    while let Some(chunk) = stream.next().await {
+        bytes += chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
+        if sender.send(chunk.map_err(io::Error::other)).await.is_err() {
             break;
         }
     }
     drop(sender);
-    let (head, state) = decoder.await.map_err(io::Error::other)??;
-    Ok(Received { head, state, bytes })
+    let (header, state) = decoder.await.map_err(io::Error::other)??;
+    Ok(ReceivedSnapshot { header, state, bytes })
 }
 
-/// A snapshot that arrived whole.
-pub struct Received {
-    /// What it starts with.
-    pub head: SnapshotHead,
-    /// The state.
+pub struct ReceivedSnapshot {
+    pub header: SnapshotHeader,
     pub state: StateSnapshot,
-    /// Its bytes on the wire.
+    /// The size on the wire.
     pub bytes: u64,
 }
 
-struct PieceReader {
+struct ChunkReader {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
-    piece: Bytes,
+    chunk: Bytes,
 }
 
-impl io::Read for PieceReader {
+impl io::Read for ChunkReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
+        while self.chunk.is_empty() {
             match self.receiver.blocking_recv() {
                 None => return Ok(0),
-                Some(piece) => self.piece = piece?,
+                Some(chunk) => self.chunk = chunk?,
             }
         }
-        let length = out.len().min(self.piece.len());
-        out[..length].copy_from_slice(&self.piece.split_to(length));
+        let length = out.len().min(self.chunk.len());
+        out[..length].copy_from_slice(&self.chunk.split_to(length));
         Ok(length)
     }
 }

@@ -1,18 +1,18 @@
-//! One member of the consensus group: opens the log, runs openraft, and gives out the [`Store`].
+//! Defines [`RaftNode`], the handle to the running Raft member.
 
 use super::{
     Member, Raft, TypeConfig, clock_check, compaction, elections,
     leadership::{leadership_of, watch_leadership},
     leadership_transfer,
     network::Network,
-    pipeline::{Ahead, AheadLog},
+    pipeline::{Pipeline, PipelinedLog},
     proposer::Proposer,
-    single_flight::Together,
+    single_flight::SingleFlight,
     state_machine::{LoadError, StateMachine, save},
 };
 use crate::{
     blocking,
-    disk_space::{DiskSpace, NoRoom, Purpose},
+    disk_space::{DiskFull, DiskSpace, WriteClass},
     loops::Loops,
     peer::Peers,
     store::{Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, Store},
@@ -41,29 +41,29 @@ use swarm_state::Batch;
 use swarm_types::Version;
 use tokio::sync::{Notify, watch};
 
-/// A proposal or a linearizable read that no majority confirms fails after this time.
+/// A proposal or a linearizable read fails after this time without a quorum.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
-/// A learner that lags by no more entries than this is made a voter.
+/// A learner that lags by at most this many entries becomes a voter.
 const CATCH_UP_LAG_MAX: u64 = 100;
-/// A manager without contact to its leader asks for the read index again after this pause.
+/// The longest delay before a failed read-index request is retried.
 const READ_INDEX_RETRY: Duration = Duration::from_millis(100);
 
-/// Times and bounds of consensus. The defaults suit a LAN: failover is the lease (= `election_ms.1`) plus a random election
-/// timeout, about 0.9 s, and no false election was seen on a loaded machine.
+/// The defaults suit a LAN. A failover takes the lease (`election_ms.1`) plus a random election timeout, about 0.9 s. They caused no
+/// spurious elections on a loaded machine.
 #[derive(Debug, Clone)]
 pub struct Tuning {
-    /// Between two heartbeats; also how long an append may take before it is sent again.
+    /// The heartbeat interval, and the time after which an append is resent.
     pub heartbeat_ms: u64,
     /// A follower without a heartbeat for a random time in this range stands for election.
     pub election_ms: (u64, u64),
     /// Log entries between two snapshots.
     pub snapshot_interval: u64,
-    /// Bytes of log entries between two snapshots, unless the newest snapshot is larger: then as many as that one has, so that no
-    /// more is written for snapshots than for the log.
+    /// Log bytes between two snapshots. The size of the newest snapshot applies if it is larger, so that snapshots never cause more writes
+    /// than the log.
     pub snapshot_interval_bytes: u64,
     /// Entries kept behind a snapshot for slow followers.
     pub entries_for_slow_followers: u64,
-    /// Bytes of these entries at most; slower followers get the snapshot.
+    /// Limits the bytes of those entries. Slower followers receive the snapshot.
     pub bytes_for_slow_followers: u64,
     /// Older snapshots kept.
     pub old_snapshots: u64,
@@ -83,27 +83,18 @@ impl Default for Tuning {
     }
 }
 
-/// Why consensus could not be started.
+/// Raft could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The log.
     #[error("could not open the log")]
     Log(#[from] LogError),
-    /// The snapshot files.
     #[error("could not open the snapshots")]
     Snapshots(#[from] SnapshotError),
-    /// The newest snapshot.
     #[error("could not load the state")]
     Load(#[from] LoadError),
-    /// The log begins after the newest snapshot ends: the member cannot be restored from its own disk.
+    /// The member cannot be restored from its own disk.
     #[error("the log begins at {purged} but the newest snapshot ends at {snapshot}")]
-    Gap {
-        /// Last purged index.
-        purged: u64,
-        /// Last index in the snapshot.
-        snapshot: u64,
-    },
-    /// openraft refused.
+    Gap { purged: u64, snapshot: u64 },
     #[error("could not start consensus: {0}")]
     Raft(String),
 }
@@ -111,49 +102,40 @@ pub enum OpenError {
 /// A running member.
 #[derive(Clone)]
 pub struct RaftNode {
-    /// openraft's handle.
     pub raft: Raft,
-    /// Its id in Raft.
     pub raft_id: u64,
     /// Connections to the other managers.
     pub peers: Arc<Peers>,
     pub(super) store: Store,
-    pub(super) reads: Arc<Reads>,
+    pub(super) reads: Arc<ReadIndexQuery>,
     log_status: watch::Receiver<LogStatus>,
-    /// Somebody says that this member was taken out.
-    pub(super) told_out: Arc<Notify>,
-    /// It does not know yet whether it still is a member, and answers neither candidates nor leaders.
-    pub(super) holds_back: Arc<AtomicBool>,
-    /// Room on the disk of the state folder.
-    pub room: DiskSpace,
+    /// Signals that another manager reports this member as removed.
+    pub(super) removal_hint: Arc<Notify>,
+    /// Whether Raft messages are rejected until the membership check after a restart finishes.
+    pub(super) is_suspended: Arc<AtomicBool>,
+    pub disk_space: DiskSpace,
     pub(super) snapshots: Arc<SnapshotStore<TypeConfig>>,
     pub(super) log_usage: LogUsage,
     /// The loops that support openraft.
     pub(super) loops: Loops,
     pub(super) sync_time: SyncTime,
-    /// Whether it stands for election when there is no leader.
-    pub(super) stands: Arc<watch::Sender<bool>>,
-    /// It leads, and takes no reads or writes so that another manager is elected.
-    pub(super) hands_over: Arc<AtomicBool>,
+    /// Whether this member starts an election when there is no leader.
+    pub(super) may_campaign: Arc<watch::Sender<bool>>,
+    /// Whether this leader rejects reads and writes to let another manager win an election.
+    pub(super) is_transferring: Arc<AtomicBool>,
     clock_fault: watch::Receiver<Option<ClockFault>>,
-    /// What the last leader's snapshot that did not fit took until then; zero if it did.
-    snapshot_bytes: Arc<AtomicU64>,
+    /// The size of the last received snapshot if it did not fit on the disk, otherwise zero.
+    rejected_snapshot_bytes: Arc<AtomicU64>,
 }
 
 impl RaftNode {
-    /// Opens the member's state in `dir` and starts consensus. The member takes part once it is initialized or added.
-    ///
-    /// # Errors
-    /// [`OpenError`]
+    /// Opens the state in `dir` and starts Raft. The member participates once it is initialized or added to a group.
     pub async fn open(dir: &Path, keys: &Keys, raft_id: u64, peers: Arc<Peers>, tuning: &Tuning) -> Result<Self, OpenError> {
         let log = RaftLog::<TypeConfig>::open(dir, keys).await?;
         Self::open_on(log, dir, keys, raft_id, peers, tuning).await
     }
 
-    /// Like [`open`](Self::open), over a log that the caller opened; snapshots are in `dir`.
-    ///
-    /// # Errors
-    /// [`OpenError`]
+    /// Like [`open`](Self::open), with a log that the caller opened. Snapshots are in `dir`.
     pub fn open_on<'a>(
         log: RaftLog<TypeConfig>,
         dir: &'a Path,
@@ -177,12 +159,12 @@ impl RaftNode {
         let keep = usize::try_from(tuning.old_snapshots).unwrap_or(usize::MAX).saturating_add(1);
         let keep = NonZeroUsize::new(keep).unwrap_or(NonZeroUsize::MIN);
         let snapshots = Arc::new(SnapshotStore::open(dir, keys, keep)?);
-        let room = DiskSpace::new(dir);
+        let disk_space = DiskSpace::new(dir);
         let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());
-        let machine = match load_machine(Arc::clone(&snapshots), &room, &mut log).await {
+        let machine = match load_machine(Arc::clone(&snapshots), &disk_space, &mut log).await {
             Ok(machine) => machine,
             Err(error) => {
-                // Whoever is told may open the folder again at once.
+                // The caller may reopen the directory at once, so the log must be closed first.
                 let mut status = log.status();
                 drop(log);
                 let _ = status.wait_for(|s| matches!(s, LogStatus::Closed(_))).await;
@@ -198,28 +180,29 @@ impl RaftNode {
             install_snapshot_timeout: 5_000,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval.max(1)),
             max_in_snapshot_log_to_keep: tuning.entries_for_slow_followers,
-            // As many as are kept: then the log is never longer than twice that behind a snapshot.
+            // The log then keeps at most twice this many entries before the snapshot.
             purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
             max_payload_entries: 64,
             replication_lag_threshold: CATCH_UP_LAG_MAX,
-            // `elections` does it.
+            // The `elections` module has its own timer.
             enable_elect: false,
             ..Config::default()
         };
         let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
-        let ahead = Ahead::new(Duration::from_millis(tuning.heartbeat_ms));
+        let pipeline = Pipeline::new(Duration::from_millis(tuning.heartbeat_ms));
         let vote_requests = elections::VoteRequests::default();
-        let network = Network { raft_id, peers: Arc::clone(&peers), ahead: Arc::clone(&ahead), vote_requests: vote_requests.clone() };
-        let log = AheadLog::new(log, Arc::clone(&snapshots), Arc::clone(&ahead), raft_id);
+        let network = Network { raft_id, peers: Arc::clone(&peers), pipeline: Arc::clone(&pipeline), vote_requests: vote_requests.clone() };
+        let log = PipelinedLog::new(log, Arc::clone(&snapshots), Arc::clone(&pipeline), raft_id);
         let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
-        let told_out = Arc::new(Notify::new());
+        let removal_hint = Arc::new(Notify::new());
         let loops = Loops::default();
-        let proposer = Proposer::start(&loops, raft.clone(), room.clone(), ahead);
-        let (hands_over, (leadership_tx, leadership_rx)) = (Arc::default(), watch::channel(Leadership::None));
-        loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership_tx, Arc::clone(&hands_over)));
-        let (store, reads) = store_over(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&told_out), proposer);
-        let snapshot_bytes = Arc::default();
-        let (holds_back, stands) = (Arc::default(), Arc::new(watch::Sender::new(true)));
+        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline);
+        let (is_transferring, (leadership_tx, leadership_rx)) = (Arc::default(), watch::channel(Leadership::None));
+        loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership_tx, Arc::clone(&is_transferring)));
+        let (store, reads) =
+            create_store(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&removal_hint), proposer);
+        let rejected_snapshot_bytes = Arc::default();
+        let (is_suspended, may_campaign) = (Arc::default(), Arc::new(watch::Sender::new(true)));
         let (clock_fault_tx, clock_fault) = watch::channel(None);
         let node = Self {
             raft,
@@ -228,73 +211,65 @@ impl RaftNode {
             store,
             reads,
             log_status,
-            told_out,
-            holds_back,
-            room,
+            removal_hint,
+            is_suspended,
+            disk_space,
             snapshots,
             log_usage,
             loops,
             sync_time,
-            stands,
-            hands_over,
+            may_campaign,
+            is_transferring,
             clock_fault,
-            snapshot_bytes,
+            rejected_snapshot_bytes,
         };
-        node.loops.spawn("log compaction", compaction::keep_small(node.clone(), tuning.clone()));
-        node.loops.spawn("elections", elections::stand_without_leader(node.clone(), tuning.election_ms, vote_requests));
-        node.loops.spawn("disk space", leadership_transfer::keep_out_of_the_way(node.clone()));
+        node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone()));
+        node.loops.spawn("elections", elections::run(node.clone(), tuning.election_ms, vote_requests));
+        node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)
     }
 
-    /// The replicated state.
     #[must_use]
     pub fn store(&self) -> Store {
         self.store.clone()
     }
 
-    /// Says so if the disk of the state folder is slow.
+    /// Returns a warning for the operator if the disk is slow.
     #[must_use]
-    pub fn slow_disk(&self) -> Option<String> {
+    pub fn slow_disk_warning(&self) -> Option<String> {
         let average = self.sync_time.average().as_millis();
         self.sync_time.is_slow().then(|| {
             format!("WARNING: The disk of this manager is slow: a write takes {average} ms, and each change of the swarm waits for it")
         })
     }
 
-    /// What the clocks of the other managers show of this one's.
+    /// Returns an error if the other managers contradict this manager's clock.
     #[must_use]
     pub fn clock_fault(&self) -> Option<ClockFault> {
         *self.clock_fault.borrow()
     }
 
-    /// Whether a leader's snapshot may be received: one that did not fit would be sent in vain again and again.
-    ///
-    /// # Errors
-    /// [`NoRoom`]
-    pub fn check_room_for_snapshot(&self) -> Result<(), NoRoom> {
-        self.room.check(Purpose::Upkeep, self.snapshot_bytes.load(Ordering::Relaxed))
+    /// Checks for space before a snapshot is received, so that a snapshot that did not fit is not transferred repeatedly.
+    pub fn check_space_for_snapshot(&self) -> Result<(), DiskFull> {
+        self.disk_space.check(WriteClass::Maintenance, self.rejected_snapshot_bytes.load(Ordering::Relaxed))
     }
 
-    /// Remembers what a leader's snapshot took, if it did not fit.
-    pub fn snapshot_received(&self, bytes: u64, fitted: bool) {
-        self.snapshot_bytes.store(if fitted { 0 } else { bytes }, Ordering::Relaxed);
+    /// Records the size of a received snapshot that did not fit.
+    pub fn record_snapshot_size(&self, bytes: u64, fitted: bool) {
+        self.rejected_snapshot_bytes.store(if fitted { 0 } else { bytes }, Ordering::Relaxed);
     }
 
-    /// Ends when this member does not lead, or consensus stops.
-    pub(super) async fn deposed(&self) {
+    /// Waits until this member is not the leader, or Raft stops.
+    pub(super) async fn until_deposed(&self) {
         let mut metrics = self.raft.metrics();
-        // With consensus gone it does not lead either.
         let _ = metrics.wait_for(|m| m.state != ServerState::Leader).await;
     }
 
-    /// Takes a leader's snapshot: writes it down, then hands it to consensus.
+    /// Writes a snapshot from the leader to disk, then passes it to openraft.
     ///
-    /// In this order because openraft purges the log up to a snapshot without waiting for it to be installed: a crash in between
-    /// would leave neither. A snapshot holds committed entries only, so having one that consensus did not take is harmless.
-    ///
-    /// # Errors
-    /// When consensus has stopped, or the disk refuses.
+    /// openraft purges the log without waiting for the installation, so in the other order a crash could lose both. A snapshot holds only
+    /// committed entries, so a stored snapshot that openraft rejects is harmless.
     pub async fn install_snapshot(
         &self,
         vote: Vote<u64>,
@@ -302,15 +277,12 @@ impl RaftNode {
     ) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, StorageError<u64>> {
         let applied = self.raft.metrics().borrow().last_applied;
         if snapshot.meta.last_log_id > applied {
-            save(&self.snapshots, &snapshot.meta, &snapshot.snapshot.0, &self.room).await?;
+            save(&self.snapshots, &snapshot.meta, &snapshot.snapshot.0, &self.disk_space).await?;
         }
         Ok(self.raft.install_full_snapshot(vote, snapshot).await)
     }
 
-    /// Makes a group of this member alone. Does nothing if it is in a group already.
-    ///
-    /// # Errors
-    /// openraft's message.
+    /// Creates a single-member group, unless this member already belongs to a group.
     pub async fn initialize(&self, member: Member) -> Result<(), OpenError> {
         let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());
         if self.raft.is_initialized().await.map_err(|e| failed(&e))? {
@@ -319,44 +291,42 @@ impl RaftNode {
         self.raft.initialize(BTreeMap::from([(self.raft_id, member)])).await.map_err(|e| failed(&e))
     }
 
-    /// Where the log ends; `None` if it is empty.
+    /// The last log index; `None` if the log is empty.
     pub(super) fn log_end(&self) -> Option<u64> {
         self.raft.metrics().borrow().last_log_index
     }
 
-    /// Whether Raft's membership, as far as this member knows it, has it as a voter.
+    /// Whether this member is a voter in the newest membership that it has.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         metrics.borrow().membership_config.membership().voter_ids().any(|id| id == self.raft_id)
     }
 
-    /// Whether it leads and is in the group that it leads.
+    /// Whether this member is the leader and has not removed itself.
     pub(super) fn is_leading_member(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         metrics.state == ServerState::Leader && metrics.membership_config.membership().get_node(&self.raft_id).is_some()
     }
 
-    /// Waits until this member itself knows, for good, that it is in the group. Others may know it earlier: while it reads the
-    /// group's past, it meets memberships without itself.
+    /// Waits until this member has applied a membership that includes it. While it catches up, it sees older memberships without it.
     pub async fn until_member(&self) -> Result<(), OpenError> {
         let mut metrics = self.raft.metrics();
-        let known = metrics.wait_for(|m| m.membership_config.membership().get_node(&self.raft_id).is_some() && is_settled(m));
+        let known = metrics.wait_for(|m| m.membership_config.membership().get_node(&self.raft_id).is_some() && is_membership_committed(m));
         known.await.map(|_| ()).map_err(|_| OpenError::Raft("consensus stopped".into()))
     }
 
-    /// The ids of all voters while a change of theirs is half done: until it is finished, a majority of the old ones and one of
-    /// the new ones are needed for everything.
+    /// Returns all old and new voters during joint consensus, and `None` otherwise.
     #[must_use]
-    pub fn half_changed_voters(&self) -> Option<BTreeSet<u64>> {
+    pub fn joint_voters(&self) -> Option<BTreeSet<u64>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
         (membership.get_joint_config().len() > 1).then(|| membership.voter_ids().collect())
     }
 
-    /// Ends when the member cannot go on: its log failed, or consensus stopped by itself. With the reason.
+    /// Waits until the log fails, Raft stops or a supporting loop ends, and returns the reason.
     pub async fn failed(&self) -> String {
         let mut log = self.log_status.clone();
         let mut roles = self.raft.server_metrics();
@@ -367,64 +337,70 @@ impl RaftNode {
                 Ok(LogStatus::Failed(error) | LogStatus::Closed(Some(error))) => crate::chain(&**error),
                 _ => "the log was closed".to_owned(),
             },
-            // They end with consensus, which says why in its last metrics.
-            _ = roles.wait_for(|_| false) => self.stopped_because("consensus stopped"),
-            name = self.loops.ended() => self.stopped_because(&format!("the loop \"{name}\" ended unexpectedly")),
+            // The channel closes when Raft stops. The last metrics hold the reason.
+            _ = roles.wait_for(|_| false) => self.stop_reason("consensus stopped"),
+            name = self.loops.ended() => self.stop_reason(&format!("the loop \"{name}\" ended unexpectedly")),
         }
     }
 
     /// Returns the error that stopped consensus, or `otherwise` if there is none.
-    fn stopped_because(&self, otherwise: &str) -> String {
+    fn stop_reason(&self, otherwise: &str) -> String {
         self.raft.metrics().borrow().running_state.as_ref().err().map_or_else(|| otherwise.to_owned(), ToString::to_string)
     }
 
-    /// Stops consensus; what was acknowledged is on disk already.
+    /// Stops Raft. All acknowledged writes are already on disk.
     pub async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "consensus did not stop in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
     }
 }
 
 /// Whether the newest membership that a member knows is committed.
-pub(super) fn is_settled(metrics: &RaftMetrics<u64, Member>) -> bool {
+pub(super) fn is_membership_committed(metrics: &RaftMetrics<u64, Member>) -> bool {
     metrics.last_applied >= *metrics.membership_config.log_id()
 }
 
-/// The state machine as it is on disk.
+/// Loads the newest snapshot, and checks that the log continues it.
 async fn load_machine(
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    room: &DiskSpace,
+    disk_space: &DiskSpace,
     log: &mut RaftLog<TypeConfig>,
 ) -> Result<StateMachine, OpenError> {
     let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());
-    let (held, room) = (log.index_range(), room.clone());
-    let machine = blocking::run(move || StateMachine::load(snapshots, room, &held)).await;
+    let (range, disk_space) = (log.index_range(), disk_space.clone());
+    let machine = blocking::run(move || StateMachine::load(snapshots, disk_space, &range)).await;
     let mut machine = machine.map_err(|e| failed(&e))??;
-    // A crash between writing a leader's snapshot and handing it to consensus leaves the log as it was. Where the two differ,
-    // the snapshot is what was committed.
+    // A crash during `install_snapshot` can leave a log that conflicts with the snapshot. The snapshot holds the committed entries.
     if let (Some(last), _) = machine.applied_state().await.map_err(|e| failed(&e))? {
         let logged = log.try_get_log_entries(last.index..=last.index).await.map_err(|e| failed(&e))?;
         if logged.first().is_some_and(|entry| entry.log_id != last) {
             log.truncate(last).await.map_err(|e| failed(&e))?;
         }
     }
-    let (purged, held) = (log.last_purged().map_or(0, |l| l.index), machine.publisher().state().applied());
-    if purged > held { Err(OpenError::Gap { purged, snapshot: held }) } else { Ok(machine) }
+    let (purged, applied) = (log.last_purged().map_or(0, |l| l.index), machine.publisher().state().applied());
+    if purged > applied { Err(OpenError::Gap { purged, snapshot: applied }) } else { Ok(machine) }
 }
 
-fn store_over(
+fn create_store(
     leadership_rx: watch::Receiver<Leadership>,
     raft: &Raft,
     raft_id: u64,
     publisher: &Publisher,
     peers: Arc<Peers>,
-    told_out: Arc<Notify>,
+    removal_hint: Arc<Notify>,
     proposer: Proposer,
-) -> (Store, Arc<Reads>) {
+) -> (Store, Arc<ReadIndexQuery>) {
     let reads = leader_reads(raft.clone(), leadership_rx.clone());
-    let log =
-        RaftBackedLog { proposer, raft: raft.clone(), raft_id, peers, told_out, leads: leadership_rx.clone(), reads: Arc::clone(&reads) };
+    let log = RaftBackedLog {
+        proposer,
+        raft: raft.clone(),
+        raft_id,
+        peers,
+        removal_hint,
+        leadership: leadership_rx.clone(),
+        reads: Arc::clone(&reads),
+    };
     (Store::new(publisher, leadership_rx, Arc::new(log)), reads)
 }
 
@@ -433,32 +409,32 @@ struct RaftBackedLog {
     raft_id: u64,
     proposer: Proposer,
     peers: Arc<Peers>,
-    told_out: Arc<Notify>,
-    leads: watch::Receiver<Leadership>,
-    reads: Arc<Reads>,
+    removal_hint: Arc<Notify>,
+    leadership: watch::Receiver<Leadership>,
+    reads: Arc<ReadIndexQuery>,
 }
 
 impl RaftBackedLog {
     async fn read_index_once(&self) -> Result<u64, ReadError> {
         let own = self.raft.metrics().borrow().current_leader == Some(self.raft_id);
         if own {
-            return self.reads.ask().await;
+            return self.reads.get().await;
         }
         let leader = leadership_of(&self.raft.metrics().borrow(), self.raft_id);
         let Leadership::Other(leader) = leader else { return Err(ReadError::NoLeader) };
         let mut metrics = self.raft.metrics();
-        let asked = metrics.borrow().current_leader;
+        let queried_leader = metrics.borrow().current_leader;
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
-        let answer = tokio::select! {
-            answer = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => answer,
-            // A leader that fell silent is replaced long before its connection breaks.
-            _ = metrics.wait_for(|m| m.current_leader != asked) => return Err(ReadError::NoLeader),
+        let response = tokio::select! {
+            response = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => response,
+            // An unresponsive leader is replaced long before its connection breaks.
+            _ = metrics.wait_for(|m| m.current_leader != queried_leader) => return Err(ReadError::NoLeader),
         };
-        answer.map_err(|error| {
-            tracing::debug!(%error, "the leader gave no read index");
+        response.map_err(|error| {
+            tracing::debug!(%error, "the read-index request failed");
             match error {
                 RpcError::Status { status: StatusCode::GONE, message, .. } => {
-                    self.told_out.notify_one();
+                    self.removal_hint.notify_one();
                     ReadError::Closed(message)
                 }
                 _ => ReadError::NoLeader,
@@ -467,17 +443,17 @@ impl RaftBackedLog {
     }
 }
 
-/// Reads on the leader.
-pub(super) type Reads = Together<Result<u64, ReadError>>;
+/// Yields the leader's read index.
+pub(super) type ReadIndexQuery = SingleFlight<Result<u64, ReadError>>;
 
-/// Gives an index that holds every write acknowledged before it is asked for; confirmed by a majority.
-/// [`ReadError::NoLeader`] when this manager does not lead or no majority answers.
-fn leader_reads(raft: Raft, leads: watch::Receiver<Leadership>) -> Arc<Reads> {
-    Together::new(move || Box::pin(leader_read_index(raft.clone(), leads.borrow().is_own())))
+/// Each read yields a quorum-confirmed index that covers all writes acknowledged before it. It fails with [`ReadError::NoLeader`] on a
+/// follower or without a quorum.
+fn leader_reads(raft: Raft, leadership: watch::Receiver<Leadership>) -> Arc<ReadIndexQuery> {
+    SingleFlight::new(move || Box::pin(leader_read_index(raft.clone(), leadership.borrow().is_own())))
 }
 
-/// openraft alone does not know one right after a leader was restarted: it goes on in its old term without an entry of its own
-/// there, and what it acknowledged last it may not have noted as committed. Our own leadership begins after all that is applied.
+/// openraft's commit index may lag behind acknowledged writes right after a restart. So this also requires `leads`, which becomes true only
+/// after those writes are applied.
 async fn leader_read_index(raft: Raft, leads: bool) -> Result<u64, ReadError> {
     if !leads {
         return Err(ReadError::NoLeader);
@@ -494,8 +470,8 @@ async fn leader_read_index(raft: Raft, leads: bool) -> Result<u64, ReadError> {
 impl Log for RaftBackedLog {
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
         Box::pin(async move {
-            // Whoever has lost its majority appends nothing that could be stored after it was refused.
-            if !self.leads.borrow().is_own() {
+            // A leader without a quorum must not append, because the entry could commit after the client received an error.
+            if !self.leadership.borrow().is_own() {
                 let leader = match leadership_of(&self.raft.metrics().borrow(), self.raft_id) {
                     Leadership::Other(leader) => Some(leader),
                     Leadership::Own { .. } | Leadership::None => None,
@@ -514,7 +490,7 @@ impl Log for RaftBackedLog {
                     Ok(Ok(index)) => return Ok(index),
                     Ok(Err(ReadError::Closed(reason))) => return Err(ReadError::Closed(reason)),
                     Err(_) => return Err(ReadError::NoLeader),
-                    // An election may be under way: ask again when the metrics change, at the latest after the pause.
+                    // An election may be in progress. Retries when the metrics change, or after the delay.
                     Ok(Err(ReadError::NoLeader)) => {
                         let mut metrics = self.raft.metrics();
                         metrics.borrow_and_update();

@@ -1,24 +1,21 @@
-//! Entries go to the followers while the leader's own disk still writes them.
+//! Sends entries to the followers while the leader's disk is still writing them.
 //!
-//! openraft 0.9 sends an entry only after the leader itself has it on disk, so that a write waits for two disks one after the
-//! other. Raft asks for less: the leader must not count itself before. So the log tells here of an append that begins on the
-//! leader, the entries are sent at once, and when openraft comes to send them, the answer is there or on its way.
+//! openraft 0.9 sends an entry only after the leader has synced it, so each write waits for two disks in sequence. Raft only requires that
+//! the leader does not count itself before its sync. [`PipelinedLog`] therefore sends the entries when the append begins. When openraft
+//! sends them later, it gets the response to that earlier request.
 //!
-//! openraft also sends a message without entries after each commit, one per write of a single client. Such a one waits a moment
-//! here: the answer to entries that were sent after it began says all that its own would say.
+//! openraft also sends an empty request after each commit. The pipeline delays it briefly, and omits it if new entries follow.
 //!
-//! What always holds:
-//! - What is sent ahead is what openraft would send, but perhaps for an older commit index. Its answer is used for a message
-//!   of the same vote, of the same place in the log, and that begins with the same entries; or for one without entries, of the
-//!   same vote and of no later place, that began before.
-//! - It is sent only to a member that is known to hold everything before it, and one message at a time.
-//! - Large entries may take a follower longer than openraft has patience. They go on all the same, and whoever asks for them again
-//!   gets the answer to what is under way: sent anew each time, they would never arrive on a busy machine.
-//! - Entries are purged only up to the end of the newest snapshot file, whatever openraft asks for: it believes that the state in
-//!   memory is a snapshot, and a restart has only the disk.
-//! - A vote costs one sync. The note that a majority confirmed it is synced with the next write.
-//! - A leader that was restarted does not go on in its term. Others may hold entries that it lost, and it would give their ids
-//!   to other ones. So its vote is read back as one that nobody confirmed, and it has to be elected in a higher term.
+//! Invariants:
+//! - A pipelined request equals the one that openraft would send, except for a possibly older commit index.
+//! - Its response is reused only for a request with the same vote. That request either starts with the same entries, or is empty, began
+//!   before the response arrived, and has no later previous log id.
+//! - A follower gets one pipelined request at a time, and only if it is known to have all earlier entries.
+//! - A large request continues after openraft's timeout, and a retry joins it. On a busy host a restarted transfer would never finish.
+//! - The log is purged only up to the newest snapshot file. openraft treats the in-memory state as a snapshot, but a restart loses it.
+//! - A vote costs one sync. Its committed flag is synced with the next write.
+//! - A restarted leader never continues its term. Followers may hold entries that it lost, and it would reuse their log ids. So its vote is
+//!   read back as uncommitted, which forces a new election.
 
 use super::{Member, TypeConfig, network::PeerClient, node::QUORUM_TIMEOUT};
 use bytes::Bytes;
@@ -41,104 +38,103 @@ use std::{
 use swarm_raftlog::{LogReader, RaftLog, SnapshotStore};
 use tokio::sync::{Notify, watch};
 
-/// A message without entries waits so long for entries that make it needless. A client that writes again as soon as it is
-/// answered does so within a millisecond or two; a follower without traffic hears so much later of a commit.
-const COMMIT_WAITS: Duration = Duration::from_millis(3);
-/// Messages that are kept for followers that still answer an earlier one.
+/// How long an empty request waits for entries that replace it. A sequential client writes again within one or two milliseconds. An idle
+/// follower learns of a commit this much later.
+const EMPTY_APPEND_DELAY: Duration = Duration::from_millis(3);
+/// Limits the requests that are buffered for followers with a request in flight.
 const MESSAGES_KEPT_MAX: usize = 4;
-/// Bytes of them at most, but the newest is kept whatever its size.
+/// Limits the buffered bytes. The newest request is always kept.
 const BYTES_KEPT_MAX: usize = 4 << 20;
-/// A message of more bytes is large. A smaller one costs little when it is sent again.
+/// A request up to this size is cheap to resend.
 const LARGE_BYTES: usize = 64 << 10;
-/// The commit index is noted on disk once per so many entries. An older one only means that a restarted manager applies the last
-/// entries when it hears of a leader, not at once. For as many entries after a change of the membership each commit is noted: a restarted
-/// manager has to know of demotions before it takes Raft messages.
-const COMMITTED_NOTED_EVERY: u64 = 64;
+/// The commit index is saved once per this many entries. A stale index only makes a restarted manager apply the last entries later. After a
+/// membership change every commit is saved for this many entries, because a restarted manager must know of demotions before it accepts Raft
+/// messages.
+const COMMIT_SAVE_ENTRIES: u64 = 64;
 
-type Id = LogId<u64>;
-/// How a message ended.
-pub(super) type Appended = Result<AppendEntriesResponse<u64>, RPCError<u64, Member, RaftError<u64>>>;
-/// How a message ended, once it has.
-type Answer = watch::Receiver<Option<Arc<Appended>>>;
+type EntryId = LogId<u64>;
+pub(super) type AppendResult = Result<AppendEntriesResponse<u64>, RPCError<u64, Member, RaftError<u64>>>;
+/// Holds `None` until the request completes.
+type ResponseReceiver = watch::Receiver<Option<Arc<AppendResult>>>;
 
-/// `None` if the message was given up.
-async fn answered(mut answer: Answer) -> Option<Arc<Appended>> {
-    answer.wait_for(Option::is_some).await.ok()?.clone()
+/// Returns `None` if the request was abandoned.
+async fn wait_for_response(mut response: ResponseReceiver) -> Option<Arc<AppendResult>> {
+    response.wait_for(Option::is_some).await.ok()?.clone()
 }
 
-/// What the leader knows of the followers, shared by its log and its connections.
-pub struct Ahead {
-    known: Mutex<Known>,
-    /// Told of each append of the leader.
+/// The leader's replication state, shared by its log and its peer clients.
+pub struct Pipeline {
+    state: Mutex<ReplicationState>,
+    /// Signals each append on the leader.
     appended: Notify,
-    /// How often another leader's entries took the place of own ones.
-    overwritten: AtomicU64,
-    /// A message takes no longer, as openraft's own.
-    ttl: Duration,
+    /// Counts the truncations of this member's log by another leader.
+    truncations: AtomicU64,
+    /// The request timeout, which equals openraft's.
+    timeout: Duration,
 }
 
 #[derive(Default)]
-struct Known {
+struct ReplicationState {
     followers: BTreeMap<u64, Follower>,
-    /// What the leader appended last, in order and without a gap.
-    recent: VecDeque<Message>,
+    /// The leader's most recent appends, in order and without a gap.
+    recent: VecDeque<EncodedAppend>,
     /// The end of the leader's log.
-    end: Option<(Vote<u64>, Id)>,
+    end: Option<(Vote<u64>, EntryId)>,
 }
 
 struct Follower {
     client: PeerClient,
-    /// The last entry that it holds, as it told the leader of this vote; `None` while that is not certain.
-    matching: Option<(Vote<u64>, Id)>,
-    sent: Option<Sent>,
+    /// The last entry that the follower acknowledged under this vote; `None` while that is uncertain.
+    matching: Option<(Vote<u64>, EntryId)>,
+    in_flight: Option<InFlightAppend>,
 }
 
-/// Entries that follow on each other, as they go over the wire.
-struct Message {
+/// An encoded `AppendEntries` request.
+struct EncodedAppend {
     vote: Vote<u64>,
-    before: Id,
-    last: Id,
+    before: EntryId,
+    last: EntryId,
     encoded: Bytes,
 }
 
-/// Entries whose answer openraft does not have yet.
-struct Sent {
+/// A sent request whose response openraft has not consumed.
+struct InFlightAppend {
     vote: Vote<u64>,
-    before: Option<Id>,
-    last: Id,
+    before: Option<EntryId>,
+    last: EntryId,
     is_large: bool,
-    answer: Answer,
+    response: ResponseReceiver,
 }
 
-impl Sent {
-    /// Whether a message begins with the same entries.
-    fn begins(&self, message: &AppendEntriesRequest<TypeConfig>) -> bool {
+impl InFlightAppend {
+    /// Whether `message` starts with the entries of this request.
+    fn is_prefix_of(&self, message: &AppendEntriesRequest<TypeConfig>) -> bool {
         let is_same = self.vote == message.vote && self.before == message.prev_log_id;
         is_same && message.entries.iter().any(|entry| entry.log_id == self.last)
     }
 
-    /// Whether it is under way, or was taken. A refusal may be an old one that nobody waited for.
-    fn is_of_use(&self) -> bool {
-        let answer = self.answer.borrow();
-        matches!(answer.as_deref(), None | Some(Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_))))
+    /// Whether the request is pending or succeeded. A failure may be stale, so it is not reused.
+    fn is_reusable(&self) -> bool {
+        let response = self.response.borrow();
+        matches!(response.as_deref(), None | Some(Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_))))
     }
 }
 
-/// A message that was sent already.
-pub(super) struct Taken {
-    last: Id,
-    /// It may take longer than a heartbeat.
+/// A handle to the response of a sent request.
+pub(super) struct PendingAppend {
+    last: EntryId,
+    /// A large request may take longer than a heartbeat interval.
     pub(super) is_large: bool,
-    answer: Answer,
+    response: ResponseReceiver,
 }
 
-impl Taken {
-    /// Its answer, as one to a message whose last entry is `last`.
-    pub(super) async fn answer(self, last: Id) -> Appended {
-        let Some(answer) = answered(self.answer).await else {
+impl PendingAppend {
+    /// Waits for the response, and adapts it to a request that ends with `last`.
+    pub(super) async fn response(self, last: EntryId) -> AppendResult {
+        let Some(response) = wait_for_response(self.response).await else {
             return Err(RPCError::Network(NetworkError::new(&std::io::Error::from(std::io::ErrorKind::Interrupted))));
         };
-        match &*answer {
+        match &*response {
             Ok(AppendEntriesResponse::Success) if self.last != last => Ok(AppendEntriesResponse::PartialSuccess(Some(self.last))),
             Ok(AppendEntriesResponse::Success) => Ok(AppendEntriesResponse::Success),
             Ok(AppendEntriesResponse::PartialSuccess(upto)) => Ok(AppendEntriesResponse::PartialSuccess(*upto)),
@@ -151,38 +147,38 @@ impl Taken {
 
 impl Follower {
     fn new(client: PeerClient) -> Self {
-        Self { client, matching: None, sent: None }
+        Self { client, matching: None, in_flight: None }
     }
 
-    /// Sends it the message that it can take next, if there is one and it has answered the last.
-    fn send_next(&mut self, recent: &VecDeque<Message>, ttl: Duration) {
-        let (Some((vote, holds)), None) = (self.matching, &self.sent) else { return };
-        let Some(next) = recent.iter().find(|m| m.vote == vote && m.before == holds) else { return };
-        self.send((vote, Some(next.before), next.last), next.encoded.clone(), ttl);
+    /// Sends the next buffered request, unless one is in flight.
+    fn send_next(&mut self, recent: &VecDeque<EncodedAppend>, timeout: Duration) {
+        let (Some((vote, matched)), None) = (self.matching, &self.in_flight) else { return };
+        let Some(next) = recent.iter().find(|m| m.vote == vote && m.before == matched) else { return };
+        self.send((vote, Some(next.before), next.last), next.encoded.clone(), timeout);
     }
 
-    /// Sends a message whatever was sent before. A large one is given up no earlier than what was proposed with it.
-    fn send(&mut self, (vote, before, last): (Vote<u64>, Option<Id>, Id), encoded: Bytes, ttl: Duration) -> Taken {
+    /// Sends a request, replacing any in flight. A large request gets the same timeout as a proposal.
+    fn send(&mut self, (vote, before, last): (Vote<u64>, Option<EntryId>, EntryId), encoded: Bytes, timeout: Duration) -> PendingAppend {
         let is_large = encoded.len() > LARGE_BYTES;
-        let ttl = if is_large { QUORUM_TIMEOUT } else { ttl };
-        let (sender, answer) = watch::channel(None);
-        self.sent = Some(Sent { vote, before, last, is_large, answer: answer.clone() });
+        let timeout = if is_large { QUORUM_TIMEOUT } else { timeout };
+        let (sender, response) = watch::channel(None);
+        self.in_flight = Some(InFlightAppend { vote, before, last, is_large, response: response.clone() });
         let client = self.client.clone();
         tokio::spawn(async move {
-            // Nobody waits for it if openraft came to send something else.
-            drop(sender.send(Some(Arc::new(client.append_encoded(encoded, ttl).await))));
+            // The receiver is gone if openraft sent different entries meanwhile.
+            drop(sender.send(Some(Arc::new(client.append_encoded(encoded, timeout).await))));
         });
-        Taken { last, is_large, answer }
+        PendingAppend { last, is_large, response }
     }
 
-    /// Whether it may still need a message that ends there.
-    fn may_need(&self, last: Id) -> bool {
-        self.matching.is_none_or(|(_, holds)| holds < last)
+    /// Whether the follower may still lack the entry `last`.
+    fn may_need(&self, last: EntryId) -> bool {
+        self.matching.is_none_or(|(_, matched)| matched < last)
     }
 }
 
-impl Known {
-    fn keep(&mut self, message: Message) {
+impl ReplicationState {
+    fn buffer(&mut self, message: EncodedAppend) {
         self.recent.push_back(message);
         let mut bytes: usize = self.recent.iter().map(|m| m.encoded.len()).sum();
         while self.recent.len() > MESSAGES_KEPT_MAX || (bytes > BYTES_KEPT_MAX && self.recent.len() > 1) {
@@ -191,110 +187,112 @@ impl Known {
     }
 }
 
-impl Ahead {
-    pub(super) fn new(ttl: Duration) -> Arc<Self> {
-        Arc::new(Self { known: Mutex::default(), appended: Notify::new(), overwritten: AtomicU64::new(0), ttl })
+impl Pipeline {
+    pub(super) fn new(timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { state: Mutex::default(), appended: Notify::new(), truncations: AtomicU64::new(0), timeout })
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().expect("nothing panics while holding it")
+    fn state(&self) -> MutexGuard<'_, ReplicationState> {
+        self.state.lock().expect("the lock is not poisoned")
     }
 
-    /// A member to send to. Known to hold nothing until it says so; what a member of this id said before stays true.
-    pub(super) fn enter(&self, target: u64, client: PeerClient) {
-        let mut known = self.known();
-        match known.followers.get_mut(&target) {
+    /// Adds a follower, or replaces its client and keeps its progress.
+    pub(super) fn add_follower(&self, target: u64, client: PeerClient) {
+        let mut state = self.state();
+        match state.followers.get_mut(&target) {
             Some(follower) => follower.client = client,
-            None => drop(known.followers.insert(target, Follower::new(client))),
+            None => drop(state.followers.insert(target, Follower::new(client))),
         }
     }
 
-    /// The leader appends entries that follow on `before`: sends them to whoever holds that. Gives them back.
-    fn send(&self, vote: Vote<u64>, before: Id, leader_commit: Option<Id>, entries: Vec<Entry<TypeConfig>>) -> Vec<Entry<TypeConfig>> {
+    /// Sends new entries to all followers whose log ends at `before`. Returns the entries for the local append.
+    fn send(
+        &self,
+        vote: Vote<u64>,
+        before: EntryId,
+        leader_commit: Option<EntryId>,
+        entries: Vec<Entry<TypeConfig>>,
+    ) -> Vec<Entry<TypeConfig>> {
         let Some(last) = entries.last().map(|entry| entry.log_id) else { return entries };
-        let mut known = self.known();
-        let known = &mut *known;
-        if known.end != Some((vote, before)) {
-            known.recent.clear();
+        let mut state = self.state();
+        let state = &mut *state;
+        if state.end != Some((vote, before)) {
+            state.recent.clear();
         }
-        known.end = Some((vote, last));
+        state.end = Some((vote, last));
         let message = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: Some(before), entries, leader_commit };
-        let is_wanted = known.followers.values().any(|f| f.matching.is_none_or(|(at, _)| at == vote));
-        if is_wanted {
+        let is_needed = state.followers.values().any(|f| f.matching.is_none_or(|(at, _)| at == vote));
+        if is_needed {
             match PeerClient::encode(&message) {
-                Ok(encoded) => known.keep(Message { vote, before, last, encoded }),
-                // What cannot be encoded fails when openraft sends it.
-                Err(_) => known.recent.clear(),
+                Ok(encoded) => state.buffer(EncodedAppend { vote, before, last, encoded }),
+                // The encoding error recurs, and is reported, when openraft sends the entries.
+                Err(_) => state.recent.clear(),
             }
         }
-        for follower in known.followers.values_mut() {
-            follower.send_next(&known.recent, self.ttl);
+        for follower in state.followers.values_mut() {
+            follower.send_next(&state.recent, self.timeout);
         }
         self.appended.notify_waiters();
         message.entries
     }
 
-    /// This member's log changes otherwise than by an append of a leader.
-    fn forget(&self) {
-        let mut known = self.known();
-        known.recent.clear();
-        known.end = None;
+    /// Clears the buffer after a truncation, or an append as a follower.
+    fn reset(&self) {
+        let mut state = self.state();
+        state.recent.clear();
+        state.end = None;
     }
 
-    /// How often entries of this member's log had to make way for another leader's.
-    pub(super) fn overwritten(&self) -> u64 {
-        self.overwritten.load(Ordering::Relaxed)
+    pub(super) fn truncation_count(&self) -> u64 {
+        self.truncations.load(Ordering::Relaxed)
     }
 
-    /// openraft begins to send entries up to `last`, again or for the first time: what is under way already, if the message begins with
-    /// that. Otherwise the message is sent now.
-    ///
-    /// # Errors
-    /// When it has no form on the wire.
-    pub(super) fn begin(
+    /// Starts openraft's request for entries up to `last`. Joins the request in flight if `message` starts with its entries.
+    pub(super) fn begin_append(
         &self,
         (target, client): (u64, &PeerClient),
         message: &AppendEntriesRequest<TypeConfig>,
-        last: Id,
-    ) -> Result<Taken, rmp_serde::encode::Error> {
-        let mut known = self.known();
-        let follower = known.followers.entry(target).or_insert_with(|| Follower::new(client.clone()));
+        last: EntryId,
+    ) -> Result<PendingAppend, rmp_serde::encode::Error> {
+        let mut state = self.state();
+        let follower = state.followers.entry(target).or_insert_with(|| Follower::new(client.clone()));
         follower.matching = None;
-        match &follower.sent {
-            Some(sent) if sent.begins(message) && sent.is_of_use() => {
-                Ok(Taken { last: sent.last, is_large: sent.is_large, answer: sent.answer.clone() })
+        match &follower.in_flight {
+            Some(in_flight) if in_flight.is_prefix_of(message) && in_flight.is_reusable() => {
+                Ok(PendingAppend { last: in_flight.last, is_large: in_flight.is_large, response: in_flight.response.clone() })
             }
-            _ => Ok(follower.send((message.vote, message.prev_log_id, last), PeerClient::encode(message)?, self.ttl)),
+            _ => Ok(follower.send((message.vote, message.prev_log_id, last), PeerClient::encode(message)?, self.timeout)),
         }
     }
 
-    /// openraft begins to send a message without entries that follows on `before`. Whether it need not: the member takes entries
-    /// from the same leader, and its answer comes after this was asked. That answer may have been given up to one heartbeat
-    /// before, which matters to nothing: reads are confirmed by messages of their own, which never wait here.
-    pub(super) async fn is_needless(&self, target: u64, vote: Vote<u64>, before: Option<Id>) -> bool {
+    /// Whether an empty request after `before` can be omitted, because the follower acknowledges pipelined entries meanwhile.
+    ///
+    /// The follower may have sent that acknowledgement up to one heartbeat earlier. That is safe, because read confirmations never use this
+    /// path.
+    pub(super) async fn can_skip_empty_append(&self, target: u64, vote: Vote<u64>, before: Option<EntryId>) -> bool {
         let Some(before) = before else { return false };
-        match tokio::time::timeout(COMMIT_WAITS, self.under_way(target, vote, before)).await {
-            Ok(Some(answer)) => matches!(answered(answer).await.as_deref(), Some(Ok(AppendEntriesResponse::Success))),
+        match tokio::time::timeout(EMPTY_APPEND_DELAY, self.wait_for_in_flight(target, vote, before)).await {
+            Ok(Some(response)) => matches!(wait_for_response(response).await.as_deref(), Some(Ok(AppendEntriesResponse::Success))),
             Ok(None) | Err(_) => false,
         }
     }
 
-    /// Waits for entries to be under way to a member that holds everything up to `before`. `None` when waiting is of no use.
-    async fn under_way(&self, target: u64, vote: Vote<u64>, before: Id) -> Option<Answer> {
+    /// Waits until entries after `before` are in flight to `target`. Returns `None` if the empty request should be sent now.
+    async fn wait_for_in_flight(&self, target: u64, vote: Vote<u64>, before: EntryId) -> Option<ResponseReceiver> {
         loop {
             let appended = self.appended.notified();
             tokio::pin!(appended);
             appended.as_mut().enable();
             {
-                let known = self.known();
-                match known.followers.get(&target).and_then(|f| f.sent.as_ref()) {
-                    Some(sent) if sent.vote == vote && sent.before >= Some(before) => {
-                        // Whoever waits for the answer to large entries may take the leader for dead meanwhile.
-                        let is_soon_answered = sent.answer.borrow().is_none() && !sent.is_large;
-                        return is_soon_answered.then(|| sent.answer.clone());
+                let state = self.state();
+                match state.followers.get(&target).and_then(|f| f.in_flight.as_ref()) {
+                    Some(in_flight) if in_flight.vote == vote && in_flight.before >= Some(before) => {
+                        // A follower that is receiving large entries still needs heartbeats.
+                        let responds_soon = in_flight.response.borrow().is_none() && !in_flight.is_large;
+                        return responds_soon.then(|| in_flight.response.clone());
                     }
-                    // Entries wait that are not sent ahead: openraft is to send them as soon as it can.
-                    _ if known.end != Some((vote, before)) => return None,
+                    // The log has entries that were not pipelined. openraft must not be delayed in sending them.
+                    _ if state.end != Some((vote, before)) => return None,
                     _ => {}
                 }
             }
@@ -302,54 +300,61 @@ impl Ahead {
         }
     }
 
-    /// openraft's message was answered.
-    pub(super) fn end(&self, target: u64, vote: Vote<u64>, before: Option<Id>, last: Option<Id>, answer: &Appended) {
-        let holds = match answer {
+    /// Records the response to openraft's request, and sends the next buffered request.
+    pub(super) fn finish_append(
+        &self,
+        target: u64,
+        vote: Vote<u64>,
+        before: Option<EntryId>,
+        last: Option<EntryId>,
+        response: &AppendResult,
+    ) {
+        let matched = match response {
             Ok(AppendEntriesResponse::Success) => last.or(before),
             Ok(AppendEntriesResponse::PartialSuccess(upto)) => *upto,
             Ok(AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_)) | Err(_) => None,
         };
-        let mut known = self.known();
-        let known = &mut *known;
-        if let Some(follower) = known.followers.get_mut(&target) {
+        let mut state = self.state();
+        let state = &mut *state;
+        if let Some(follower) = state.followers.get_mut(&target) {
             if last.is_some() {
-                follower.sent = None;
+                follower.in_flight = None;
             }
-            follower.matching = holds.map(|holds| (vote, holds));
-            follower.send_next(&known.recent, self.ttl);
+            follower.matching = matched.map(|matched| (vote, matched));
+            follower.send_next(&state.recent, self.timeout);
         }
-        while known.recent.front().is_some_and(|m| !known.followers.values().any(|f| f.may_need(m.last))) {
-            known.recent.pop_front();
+        while state.recent.front().is_some_and(|m| !state.followers.values().any(|f| f.may_need(m.last))) {
+            state.recent.pop_front();
         }
     }
 }
 
-/// The log as openraft gets it on a manager: tells [`Ahead`] of what the leader appends.
-pub struct AheadLog {
+/// Wraps the log for openraft, and passes the leader's appends to the [`Pipeline`].
+pub struct PipelinedLog {
     log: RaftLog<TypeConfig>,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    ahead: Arc<Ahead>,
+    pipeline: Arc<Pipeline>,
     raft_id: u64,
     vote: Option<Vote<u64>>,
-    committed: Option<Id>,
-    /// What was noted on disk of it.
-    noted: Option<Id>,
+    committed: Option<EntryId>,
+    /// The last value of `committed` that was saved to the log.
+    saved_committed: Option<EntryId>,
     /// Index of the last membership entry that was appended since the start.
     membership_index: u64,
 }
 
-impl AheadLog {
-    pub(super) fn new(log: RaftLog<TypeConfig>, snapshots: Arc<SnapshotStore<TypeConfig>>, ahead: Arc<Ahead>, raft_id: u64) -> Self {
-        Self { log, snapshots, ahead, raft_id, vote: None, committed: None, noted: None, membership_index: 0 }
+impl PipelinedLog {
+    pub(super) fn new(log: RaftLog<TypeConfig>, snapshots: Arc<SnapshotStore<TypeConfig>>, pipeline: Arc<Pipeline>, raft_id: u64) -> Self {
+        Self { log, snapshots, pipeline, raft_id, vote: None, committed: None, saved_committed: None, membership_index: 0 }
     }
 
-    /// The vote, as long as it is this member's own and a majority confirmed it.
-    fn leading(&self) -> Option<Vote<u64>> {
+    /// Returns the vote if this member is the elected leader.
+    fn leader_vote(&self) -> Option<Vote<u64>> {
         self.vote.filter(|vote| vote.is_committed() && vote.leader_id().voted_for() == Some(self.raft_id))
     }
 }
 
-impl RaftLogReader<TypeConfig> for AheadLog {
+impl RaftLogReader<TypeConfig> for PipelinedLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -358,7 +363,7 @@ impl RaftLogReader<TypeConfig> for AheadLog {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for AheadLog {
+impl RaftLogStorage<TypeConfig> for PipelinedLog {
     type LogReader = LogReader<TypeConfig>;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError<u64>> {
@@ -372,7 +377,7 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
         self.vote = None;
         if vote.is_committed() {
-            // This manager knows a leader. What it acknowledges to it is written after this, and by the same sync.
+            // A committed vote names an elected leader. It becomes durable no later than the entries that this manager acknowledges next.
             self.log.save_vote_with_next_sync(vote).await?;
         } else {
             self.log.save_vote(vote).await?;
@@ -381,7 +386,7 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
         Ok(())
     }
 
-    /// Asked for at the start only. See the invariants above for why an own vote is not confirmed any more.
+    /// Called only at startup. Returns this member's own vote as uncommitted; see the module documentation.
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
         let vote = self.log.read_vote().await?;
         Ok(vote.map(|vote| match vote.leader_id().voted_for() {
@@ -390,21 +395,21 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
         }))
     }
 
-    async fn save_committed(&mut self, committed: Option<Id>) -> Result<(), StorageError<u64>> {
+    async fn save_committed(&mut self, committed: Option<EntryId>) -> Result<(), StorageError<u64>> {
         self.committed = committed;
-        let is_due = |noted: Id, now: Id| {
-            now.index >= noted.index + COMMITTED_NOTED_EVERY || noted.index < self.membership_index + COMMITTED_NOTED_EVERY
+        let is_due = |saved_committed: EntryId, now: EntryId| {
+            now.index >= saved_committed.index + COMMIT_SAVE_ENTRIES || saved_committed.index < self.membership_index + COMMIT_SAVE_ENTRIES
         };
-        if let (Some(noted), Some(now)) = (self.noted, committed)
-            && !is_due(noted, now)
+        if let (Some(saved_committed), Some(now)) = (self.saved_committed, committed)
+            && !is_due(saved_committed, now)
         {
             return Ok(());
         }
-        self.noted = committed;
+        self.saved_committed = committed;
         self.log.save_committed(committed).await
     }
 
-    async fn read_committed(&mut self) -> Result<Option<Id>, StorageError<u64>> {
+    async fn read_committed(&mut self) -> Result<Option<EntryId>, StorageError<u64>> {
         self.log.read_committed().await
     }
 
@@ -417,21 +422,21 @@ impl RaftLogStorage<TypeConfig> for AheadLog {
         if let Some(entry) = entries.iter().rfind(|entry| matches!(entry.payload, EntryPayload::Membership(_))) {
             self.membership_index = entry.log_id.index;
         }
-        if let (Some(vote), Some(before)) = (self.leading(), self.log.get_log_state().await?.last_log_id) {
-            entries = self.ahead.send(vote, before, self.committed, entries);
+        if let (Some(vote), Some(before)) = (self.leader_vote(), self.log.get_log_state().await?.last_log_id) {
+            entries = self.pipeline.send(vote, before, self.committed, entries);
         } else {
-            self.ahead.forget();
+            self.pipeline.reset();
         }
         self.log.append(entries, callback).await
     }
 
-    async fn truncate(&mut self, log_id: Id) -> Result<(), StorageError<u64>> {
-        self.ahead.forget();
-        self.ahead.overwritten.fetch_add(1, Ordering::Relaxed);
+    async fn truncate(&mut self, log_id: EntryId) -> Result<(), StorageError<u64>> {
+        self.pipeline.reset();
+        self.pipeline.truncations.fetch_add(1, Ordering::Relaxed);
         self.log.truncate(log_id).await
     }
 
-    async fn purge(&mut self, log_id: Id) -> Result<(), StorageError<u64>> {
+    async fn purge(&mut self, log_id: EntryId) -> Result<(), StorageError<u64>> {
         let covered_end = self.snapshots.covered_end();
         if log_id.index >= covered_end {
             tracing::error!(index = log_id.index, covered_end, "the log keeps entries that no snapshot file holds");

@@ -1,12 +1,11 @@
-//! What a log entry holds, encoded once.
+//! Encodes the payload of a log entry once.
 //!
-//! An entry is written to the leader's log, sent to each follower and written to their logs, always with the same bytes. So its
-//! batches are encoded by whoever proposes them, and everything after that copies bytes. Applying takes the batches
-//! themselves: from then on an entry that is kept for slow followers is its bytes and nothing more.
+//! The leader's log, the messages and the followers' logs all hold the same bytes. So the proposing caller encodes its batch, and all later
+//! steps copy bytes. Applying consumes the decoded batches, so an entry that is kept for slow followers holds only its bytes.
 
 use crate::{
-    disk_space::Purpose,
-    store::{ProposeError, TooLarge},
+    disk_space::WriteClass,
+    store::{BatchTooLarge, ProposeError},
 };
 use bytes::Bytes;
 use serde::{
@@ -26,15 +25,14 @@ use swarm_types::{
 /// First byte of a MessagePack array whose length follows in four bytes.
 const ARRAY_32: u8 = 0xdd;
 
-/// A batch and its bytes, no more than a batch may have.
+/// A batch with its encoding, which is within the size limit.
 pub(crate) struct EncodedBatch {
     batch: Batch,
     bytes: Vec<u8>,
 }
 
 impl EncodedBatch {
-    /// # Errors
-    /// [`ProposeError::TooLarge`]. A log entry that no manager takes would end consensus.
+    /// Rejects an oversized batch, because a log entry that cannot be stored would stop Raft.
     pub(crate) fn new(batch: Batch) -> Result<Self, ProposeError> {
         let bytes = rmp_serde::to_vec_named(&batch);
         let bytes = bytes.map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
@@ -43,27 +41,23 @@ impl EncodedBatch {
             Actor::Planner | Actor::Agent => BATCH_BYTES_MAX,
         };
         if bytes.len() > bytes_max {
-            return Err(Box::new(TooLarge { bytes: bytes.len(), bytes_max, batch }).into());
+            return Err(Box::new(BatchTooLarge { bytes: bytes.len(), bytes_max, batch }).into());
         }
         Ok(Self { batch, bytes })
     }
 
-    /// The batch alone.
     pub(crate) fn into_batch(self) -> Batch {
         self.batch
     }
 
-    /// How many changes there are in it.
     pub(super) fn change_count(&self) -> usize {
         self.batch.changes.len()
     }
 
-    /// What its room on the disk is needed for.
-    pub(super) fn purpose(&self) -> Purpose {
-        Purpose::of(&self.batch)
+    pub(super) fn write_class(&self) -> WriteClass {
+        WriteClass::of(&self.batch)
     }
 
-    /// What it takes in an entry.
     pub(super) fn byte_count(&self) -> usize {
         self.bytes.len()
     }
@@ -79,7 +73,6 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Joins batches.
     pub(super) fn new(batches: Vec<EncodedBatch>) -> Self {
         let count = u32::try_from(batches.len()).expect("an entry has a bounded number of batches");
         let mut encoded = Vec::with_capacity(5 + batches.iter().map(EncodedBatch::byte_count).sum::<usize>());
@@ -93,10 +86,7 @@ impl Proposal {
         Self { encoded, batches: Arc::new(Mutex::new(Some(batches))) }
     }
 
-    /// The batches, to be applied. Whoever asks again gets them from the bytes.
-    ///
-    /// # Errors
-    /// When the bytes are not understood, which is known already when an entry comes from elsewhere.
+    /// Takes the batches for applying. Later calls decode them from the bytes, which deserialization has already validated.
     pub fn take(&self) -> Result<Vec<Batch>, rmp_serde::decode::Error> {
         let taken = self.batches.lock().unwrap_or_else(PoisonError::into_inner).take();
         taken.map_or_else(|| rmp_serde::from_slice(&self.encoded), Ok)
@@ -117,13 +107,13 @@ impl Serialize for Proposal {
 
 impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Read)
+        deserializer.deserialize_any(ProposalVisitor)
     }
 }
 
-struct Read;
+struct ProposalVisitor;
 
-impl<'de> Visitor<'de> for Read {
+impl<'de> Visitor<'de> for ProposalVisitor {
     type Value = Proposal;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -135,7 +125,7 @@ impl<'de> Visitor<'de> for Read {
         Ok(Proposal::of(Bytes::copy_from_slice(bytes), batches))
     }
 
-    /// Logs of earlier versions have the batches as they are.
+    /// Earlier versions stored the batches as a plain sequence.
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Proposal, A::Error> {
         let batches = Vec::<Batch>::deserialize(SeqAccessDeserializer::new(items))?;
         let encoded = rmp_serde::to_vec_named(&batches).map_err(A::Error::custom)?;
@@ -155,9 +145,9 @@ mod tests {
     }
 
     #[test]
-    fn batches_survive_the_way_through_logs_and_messages() {
+    fn batches_round_trip_through_serialization() {
         let batches = vec![batch(1), batch(2)];
-        let encoded = batches.iter().cloned().map(|b| EncodedBatch::new(b).expect("has a form"));
+        let encoded = batches.iter().cloned().map(|b| EncodedBatch::new(b).expect("encodes"));
         let proposal = Proposal::new(encoded.collect());
         let sent = rmp_serde::to_vec_named(&proposal).expect("is bytes");
         let received: Proposal = rmp_serde::from_slice(&sent).expect("is read");
@@ -170,7 +160,7 @@ mod tests {
 
     #[test]
     fn entries_of_earlier_versions_are_read_and_others_refused() {
-        let old = rmp_serde::to_vec_named(&vec![batch(3)]).expect("has a form");
+        let old = rmp_serde::to_vec_named(&vec![batch(3)]).expect("encodes");
         let read: Proposal = rmp_serde::from_slice(&old).expect("is read");
         assert_eq!(read.take().expect("is there"), [batch(3)]);
         let garbage = rmp_serde::to_vec_named(&raw(b"\xc1")).expect("is bytes");

@@ -1,16 +1,16 @@
-//! Packs waiting batches into log entries.
+//! Packs queued batches into log entries.
 //!
-//! openraft 0.9 syncs the log once per `client_write`, whatever the concurrency. So one loop drains the batches that wait and
-//! proposes them as one entry, with at most two entries under way: while one is being synced, the next one fills.
+//! openraft 0.9 syncs the log once per `client_write`, regardless of concurrency. So one loop drains the queue and proposes its batches as
+//! one entry.
 
 use super::{
     Raft, TypeConfig,
     node::QUORUM_TIMEOUT,
-    pipeline::Ahead,
+    pipeline::Pipeline,
     proposal::{EncodedBatch, Proposal},
 };
 use crate::{
-    disk_space::{DiskSpace, Purpose},
+    disk_space::{DiskSpace, WriteClass},
     loops::Loops,
     store::ProposeError,
 };
@@ -21,56 +21,52 @@ use swarm_state::Batch;
 use swarm_types::{RemoteManager, Version};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Batches in one entry at most.
 const BATCHES_PER_ENTRY_MAX: usize = 512;
-/// Changes in one entry at most, unless a single batch has more: bounds the entry's size and the time to apply it.
+/// Bounds the size of an entry and the time to apply it. A single batch may exceed this limit.
 const CHANGES_PER_ENTRY_MAX: usize = 4096;
-/// Bytes of changes in one entry at most, unless a single batch has more: a follower should take an entry within one Raft heartbeat.
+/// A follower should receive an entry within one heartbeat interval. A single batch may exceed this limit.
 const BYTES_PER_ENTRY_MAX: usize = 2 << 20;
-/// Batches that may wait; more make their proposers wait in turn.
+/// A full queue makes the callers wait.
 const BATCHES_WAITING_MAX: usize = 4096;
-/// Up to so many voters, an entry that another leader overwrote is gone: one more that held it would have kept that one from
-/// being elected. Among more it may have survived elsewhere, and come back with the next leader.
-const VOTERS_MAX_TO_BE_SURE: usize = 4;
-/// Entries under way: one being synced, one being filled.
+/// With up to this many voters an overwritten entry is certainly lost, because a second copy would have prevented the new leader's
+/// election. With more voters a copy may survive and commit later.
+const CERTAIN_LOSS_VOTERS_MAX: usize = 4;
+/// One entry is being synced while the next one fills.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 
-struct Waiting {
+struct QueuedBatch {
     batch: EncodedBatch,
-    answer: oneshot::Sender<Result<Version, ProposeError>>,
+    result_tx: oneshot::Sender<Result<Version, ProposeError>>,
 }
 
-/// The sending end.
+/// A handle to the proposer loop.
 #[derive(Clone)]
 pub struct Proposer {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedBatch>,
 }
 
 impl Proposer {
-    /// Starts the loop. It ends when every sending end is gone. Nothing is proposed without room on the disk.
+    /// Starts the loop, which runs until all handles are dropped.
     #[must_use]
-    pub fn start(loops: &Loops, raft: Raft, room: DiskSpace, ahead: Arc<Ahead>) -> Self {
+    pub fn start(loops: &Loops, raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>) -> Self {
         let (queue, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
-        loops.spawn("proposer", run(raft, room, ahead, waiting));
+        loops.spawn("proposer", run(raft, disk_space, pipeline, waiting));
         Self { queue }
     }
 
-    /// Replicates the batch and returns once it is applied.
-    ///
-    /// # Errors
-    /// [`ProposeError`]; the caller owns the time.
+    /// Replicates the batch and returns once it is applied. The caller sets the timeout.
     pub async fn propose(&self, batch: Batch) -> Result<Version, ProposeError> {
-        let (answer, answered) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         let closed = || ProposeError::Closed("the proposer stopped".into());
         let batch = EncodedBatch::new(batch)?;
-        self.queue.send(Waiting { batch, answer }).await.map_err(|_| closed())?;
-        answered.await.map_err(|_| closed())?
+        self.queue.send(QueuedBatch { batch, result_tx }).await.map_err(|_| closed())?;
+        result_rx.await.map_err(|_| closed())?
     }
 }
 
-async fn run(raft: Raft, room: DiskSpace, ahead: Arc<Ahead>, mut queue: mpsc::Receiver<Waiting>) {
+async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut queue: mpsc::Receiver<QueuedBatch>) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-    let mut left_over: Option<Waiting> = None;
+    let mut left_over: Option<QueuedBatch> = None;
     loop {
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let first = match left_over.take() {
@@ -80,8 +76,8 @@ async fn run(raft: Raft, room: DiskSpace, ahead: Arc<Ahead>, mut queue: mpsc::Re
                 None => return,
             },
         };
-        // A proposer that gave up must not have its batch stored after all.
-        if first.answer.is_closed() {
+        // The batch of a caller that gave up must not be stored.
+        if first.result_tx.is_closed() {
             continue;
         }
         let mut changes = first.batch.change_count();
@@ -89,7 +85,7 @@ async fn run(raft: Raft, room: DiskSpace, ahead: Arc<Ahead>, mut queue: mpsc::Re
         let mut batches = vec![first];
         while batches.len() < BATCHES_PER_ENTRY_MAX {
             let Ok(next) = queue.try_recv() else { break };
-            if next.answer.is_closed() {
+            if next.result_tx.is_closed() {
                 continue;
             }
             changes += next.batch.change_count();
@@ -100,72 +96,71 @@ async fn run(raft: Raft, room: DiskSpace, ahead: Arc<Ahead>, mut queue: mpsc::Re
             }
             batches.push(next);
         }
-        // What is already on its way to the disk must still fit, so this is asked before and not found out by a failure.
-        if room.check(Purpose::Addition, bytes as u64).is_err() {
-            batches = refuse_without_room(&room, batches, bytes as u64);
+        // The space is checked in advance, because a failed write stops the log.
+        if disk_space.check(WriteClass::Addition, bytes as u64).is_err() {
+            batches = reject_without_space(&disk_space, batches, bytes as u64);
         }
         if batches.is_empty() {
             continue;
         }
-        let (contents, answers): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.batch, w.answer)).unzip();
-        let overwritten = ahead.overwritten();
-        // Submitted here, so that entries keep their order; only the waiting is done aside.
+        let (contents, senders): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.batch, w.result_tx)).unzip();
+        let truncations = pipeline.truncation_count();
+        // Submitting in this loop keeps the entries in order. Only the wait is spawned.
         match raft.client_write_ff(Proposal::new(contents)).await {
             Ok(written) => {
-                let (raft, ahead) = (raft.clone(), Arc::clone(&ahead));
+                let (raft, pipeline) = (raft.clone(), Arc::clone(&pipeline));
                 tokio::spawn(async move {
                     let stopped = "consensus stopped, and it is not known whether the change was stored";
-                    // Of an entry that a leader's snapshot went past, as after a long time cut off, openraft never tells. Who proposed it
-                    // has given up by then, and others must not wait for it.
+                    // openraft never responds for an entry that a snapshot from a new leader replaced. The timeout releases the permit.
                     let result = match tokio::time::timeout(QUORUM_TIMEOUT, written).await {
                         Ok(written) => written.map_err(|_| ProposeError::Closed(stopped.into())),
                         Err(_) => Err(ProposeError::Unconfirmed),
                     };
                     let is_overwritten =
-                        matches!(result, Ok(Err(ClientWriteError::ForwardToLeader(_)))) && ahead.overwritten() != overwritten;
+                        matches!(result, Ok(Err(ClientWriteError::ForwardToLeader(_)))) && pipeline.truncation_count() != truncations;
                     let result =
-                        if is_overwritten && voters(&raft) > VOTERS_MAX_TO_BE_SURE { Err(ProposeError::Unconfirmed) } else { result };
-                    answer_all(answers, result);
+                        if is_overwritten && voters(&raft) > CERTAIN_LOSS_VOTERS_MAX { Err(ProposeError::Unconfirmed) } else { result };
+                    send_results(senders, result);
                     drop(permit);
                 });
             }
-            Err(fatal) => answer_all(answers, Err(ProposeError::Closed(fatal.to_string()))),
+            Err(fatal) => send_results(senders, Err(ProposeError::Closed(fatal.to_string()))),
         }
     }
 }
 
-/// Refuses the batches for whose purpose there is no room, and gives back the others. All of them have `bytes`.
-fn refuse_without_room(room: &DiskSpace, batches: Vec<Waiting>, bytes: u64) -> Vec<Waiting> {
+/// Rejects the batches whose class has no disk space left, and returns the rest. `bytes` is the size of all batches.
+fn reject_without_space(disk_space: &DiskSpace, batches: Vec<QueuedBatch>, bytes: u64) -> Vec<QueuedBatch> {
     let mut accepted = Vec::new();
     for waiting in batches {
-        match room.check(waiting.batch.purpose(), bytes) {
+        match disk_space.check(waiting.batch.write_class(), bytes) {
             Ok(()) => accepted.push(waiting),
-            // A proposer that gave up waiting does not read its answer.
-            Err(error) => drop(waiting.answer.send(Err(ProposeError::NoRoom(error.to_string())))),
+            // The caller may have given up.
+            Err(error) => drop(waiting.result_tx.send(Err(ProposeError::DiskFull(error.to_string())))),
         }
     }
     accepted
 }
 
-/// Voters in the larger half of a change that is under way, as a rule all of them.
+/// The number of voters. During joint consensus, the size of the larger configuration.
 fn voters(raft: &Raft) -> usize {
     let metrics = raft.metrics();
     let metrics = metrics.borrow();
     metrics.membership_config.membership().get_joint_config().iter().map(BTreeSet::len).max().unwrap_or(0)
 }
 
-fn answer_all(answers: Vec<oneshot::Sender<Result<Version, ProposeError>>>, result: Result<ClientWriteResult<TypeConfig>, ProposeError>) {
+fn send_results(senders: Vec<oneshot::Sender<Result<Version, ProposeError>>>, result: Result<ClientWriteResult<TypeConfig>, ProposeError>) {
     let outcome = result.and_then(|written| written.map(|response| response.data).map_err(propose_error));
     match outcome {
         Ok(results) => {
-            for (answer, result) in answers.into_iter().zip(results) {
-                // A proposer that gave up waiting does not read its answer.
-                let _ = answer.send(result.map_err(ProposeError::Conflict));
+            for (result_tx, result) in senders.into_iter().zip(results) {
+                // The caller may have given up.
+                let _ = result_tx.send(result.map_err(ProposeError::Conflict));
             }
         }
         Err(error) => {
-            for answer in answers {
-                let _ = answer.send(Err(error.clone()));
+            for result_tx in senders {
+                let _ = result_tx.send(Err(error.clone()));
             }
         }
     }

@@ -1,10 +1,11 @@
-//! How a member finds out that it is one no more.
+//! Detects that this manager was removed from the Raft membership.
 //!
-//! The log does not tell: nobody sends a member the entry that takes it out. So it is told beside, and one that was not there asks.
+//! A follower never receives the log entry that removes it. So the leader sends a separate notification, and a manager that missed it
+//! queries the other managers.
 
 use super::{
     Member, RaftNode,
-    node::{OpenError, QUORUM_TIMEOUT, is_settled},
+    node::{OpenError, QUORUM_TIMEOUT, is_membership_committed},
 };
 use crate::store::{Leadership, ReadError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -13,70 +14,69 @@ use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 use swarm_protocol::paths;
 use swarm_rpc::RpcError;
 
-/// A member that has known no leader for this time asks whether it still is one. Longer than an election takes.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
+/// A member checks its membership after this time without a leader. An election takes less.
+const CHECK_AFTER_LEADERLESS: Duration = Duration::from_secs(3);
 
-/// So long a member that starts waits for the others to say whether it still is one. Hosts that are off do not answer, and after
-/// this time the member stands for election.
-const FIRST_ANSWER: Duration = Duration::from_millis(500);
+/// Limits the membership check at startup, because hosts that are off never respond.
+const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What another manager says to the question whether this one is a member.
-enum Said {
-    /// It leads, and knows.
+/// The result of asking another manager whether this manager is a member.
+enum MembershipResponse {
+    /// The leader's authoritative response.
     Member(bool),
-    /// That one leads.
-    Led(String),
-    /// It does not answer, or knows of no leader.
-    Nothing,
+    /// The address of the leader.
+    Redirect(String),
+    /// The manager did not respond, or knows no leader.
+    Unknown,
 }
 
 impl RaftNode {
-    /// Answers neither candidates nor leaders until [`Self::return_to_group`].
+    /// Rejects Raft messages until [`Self::resume_if_member`] has run.
     ///
-    /// Of members that were all away, a majority may be back at once, and their cluster may have been made anew of another one
-    /// meanwhile. Did they take part first and ask then, there would be two clusters, depending on who is faster.
-    pub fn hold_back(&self) {
-        self.holds_back.store(true, Ordering::Relaxed);
+    /// A quorum of old members may return after `--force-new-cluster` on another manager. If they elected a leader before the check, there
+    /// would be two clusters.
+    pub fn suspend(&self) {
+        self.is_suspended.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn holds_back(&self) -> bool {
-        self.holds_back.load(Ordering::Relaxed)
+    pub(super) fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
     }
 
-    /// Takes part again, unless the others say within half a second that this is no member any more. Whether it is one is returned.
-    pub async fn return_to_group(&self) -> bool {
-        // Who the others are is known once consensus answers. That it has ended others notice.
+    /// Accepts Raft messages again, unless a leader reports this member as removed within half a second. Returns whether it is a member.
+    pub async fn resume_if_member(&self) -> bool {
+        // The membership is loaded once openraft responds. The daemon handles a stopped Raft.
         let _ = self.raft.is_initialized().await;
-        let is_forgotten = self.is_forgotten(FIRST_ANSWER).await;
-        self.holds_back.store(is_forgotten, Ordering::Relaxed);
-        !is_forgotten
+        let is_removed = self.is_removed(STARTUP_CHECK_TIMEOUT).await;
+        self.is_suspended.store(is_removed, Ordering::Relaxed);
+        !is_removed
     }
 
-    /// Somebody says that this member was taken out of the group. It does not believe that, but asks the leader at once.
-    pub fn told_out(&self) {
-        self.told_out.notify_one();
+    /// Handles a removal notification. It is only a hint, and triggers a query to the leader.
+    pub fn notify_removed(&self) {
+        self.removal_hint.notify_one();
     }
 
-    /// Ends when the group, as its leader says, has no member of this id any more. It is asked at the beginning, when somebody
-    /// says so, and whenever no leader has been known for a while.
-    pub async fn forgotten(&self) {
-        while !self.is_forgotten(QUORUM_TIMEOUT).await {
+    /// Waits until the leader confirms that this member was removed. Queries at the start, after a notification, and while no leader is
+    /// known.
+    pub async fn until_removal_confirmed(&self) {
+        while !self.is_removed(QUORUM_TIMEOUT).await {
             // Both are cancel-safe.
             tokio::select! {
-                () = self.leaderless() => {}
-                () = self.told_out.notified() => {}
+                () = self.until_leaderless() => {}
+                () = self.removal_hint.notified() => {}
             }
         }
     }
 
-    /// Ends when no leader was known for [`FORGOTTEN_AFTER`]; never when consensus stops, because there is nothing to ask for.
-    async fn leaderless(&self) {
+    /// Waits until no leader has been known for [`CHECK_AFTER_LEADERLESS`]. Stays pending if Raft stops.
+    async fn until_leaderless(&self) {
         let mut leadership = self.store.leadership();
         loop {
             if leadership.wait_for(|l| *l == Leadership::None).await.is_err() {
                 return std::future::pending().await;
             }
-            let led = tokio::time::timeout(FORGOTTEN_AFTER, leadership.wait_for(|l| *l != Leadership::None)).await;
+            let led = tokio::time::timeout(CHECK_AFTER_LEADERLESS, leadership.wait_for(|l| *l != Leadership::None)).await;
             match led.map(|led| led.map(|_| ())) {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return std::future::pending().await,
@@ -85,98 +85,93 @@ impl RaftNode {
         }
     }
 
-    /// Asks all others at a time, since only the one that leads can tell. This member may have been away when that one joined, so
-    /// whoever the others name as their leader is asked too. Two that lead are two clusters: it stays in the one that knows it.
-    async fn is_forgotten(&self, limit: Duration) -> bool {
-        // One that was cut off and replaced goes on leading as far as it knows.
-        if self.is_sure_of(self.raft_id, FORGOTTEN_AFTER) {
+    /// Queries all known managers concurrently, and follows redirects to a leader that joined while this member was down. If two leaders
+    /// respond there are two clusters, and this member stays in the one that includes it.
+    async fn is_removed(&self, limit: Duration) -> bool {
+        // A partitioned leader does not know that it was replaced, so its quorum must be recent.
+        if self.leads_group_with(self.raft_id, CHECK_AFTER_LEADERLESS) {
             return false;
         }
         let until = tokio::time::Instant::now() + limit;
         let peers = self.store.peers();
-        let mut asked: BTreeSet<String> = peers.iter().map(|p| p.addr.clone()).collect();
+        let mut queried: BTreeSet<String> = peers.iter().map(|p| p.addr.clone()).collect();
         let others = peers.into_iter().filter(|p| p.raft_id != self.raft_id);
-        let mut answers: FuturesUnordered<_> = others.map(|p| self.ask_membership(p.addr)).collect();
+        let mut responses: FuturesUnordered<_> = others.map(|p| self.query_membership(p.addr)).collect();
         let mut is_out = false;
-        while let Ok(Some(answer)) = tokio::time::timeout_at(until, answers.next()).await {
-            match answer {
-                Said::Member(true) => return false,
-                Said::Member(false) => is_out = true,
-                Said::Led(leader) if asked.insert(leader.clone()) => answers.push(self.ask_membership(leader)),
-                Said::Led(_) | Said::Nothing => {}
+        while let Ok(Some(response)) = tokio::time::timeout_at(until, responses.next()).await {
+            match response {
+                MembershipResponse::Member(true) => return false,
+                MembershipResponse::Member(false) => is_out = true,
+                MembershipResponse::Redirect(leader) if queried.insert(leader.clone()) => responses.push(self.query_membership(leader)),
+                MembershipResponse::Redirect(_) | MembershipResponse::Unknown => {}
             }
         }
         is_out
     }
 
-    async fn ask_membership(&self, addr: String) -> Said {
-        let asked = self.peers.call::<_, bool>(&addr, paths::RAFT_IS_MEMBER, &self.raft_id);
-        match tokio::time::timeout(QUORUM_TIMEOUT, asked).await {
-            Ok(Ok(is_member)) => Said::Member(is_member),
-            Ok(Err(RpcError::Status { leader: Some(leader), .. })) => Said::Led(leader),
+    async fn query_membership(&self, addr: String) -> MembershipResponse {
+        let queried = self.peers.call::<_, bool>(&addr, paths::RAFT_IS_MEMBER, &self.raft_id);
+        match tokio::time::timeout(QUORUM_TIMEOUT, queried).await {
+            Ok(Ok(is_member)) => MembershipResponse::Member(is_member),
+            Ok(Err(RpcError::Status { leader: Some(leader), .. })) => MembershipResponse::Redirect(leader),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "a manager does not say whether this one is a member");
-                Said::Nothing
+                tracing::debug!(%error, "a membership query failed");
+                MembershipResponse::Unknown
             }
             Err(_) => {
-                tracing::debug!(addr, "a manager did not say in time whether this one is a member");
-                Said::Nothing
+                tracing::debug!(addr, "a membership query timed out");
+                MembershipResponse::Unknown
             }
         }
     }
 
-    /// Whether this member leads, had a majority for that since it started and not longer ago than this, and has a member of this id
-    /// in its group.
+    /// Whether this member is a leader whose committed membership includes `raft_id`, with a quorum acknowledgement within `silence_max`.
     ///
-    /// That is enough for a yes. To confirm it may take the very member that wants to know: did nobody say so meanwhile, another
-    /// cluster, made anew of a manager that was cut off, could talk a living one's members out of it. If this leader was replaced
-    /// itself, it finds out, and the member hears of that when it asks again.
-    fn is_sure_of(&self, raft_id: u64, silence_max: Duration) -> bool {
+    /// That suffices for a positive response. A fresh quorum may need the very member that is asking. Without a response, a forced new
+    /// cluster could convince the members of a live cluster that they were removed. If this leader is stale, a later query corrects the
+    /// result.
+    fn leads_group_with(&self, raft_id: u64, silence_max: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let silence = metrics.millis_since_quorum_ack.map(Duration::from_millis);
         let has_majority = metrics.state == ServerState::Leader && silence.is_some_and(|silence| silence <= silence_max);
-        has_majority && is_settled(&metrics) && is_in(&metrics, raft_id)
+        has_majority && is_membership_committed(&metrics) && is_member(&metrics, raft_id)
     }
 
-    /// Whether the group has a member of this id, as its leader knows for good: a membership that is not committed yet does not
-    /// count, since another leader may not have it.
+    /// Whether the committed membership includes `raft_id`. An uncommitted membership does not count, because the next leader may lack it.
     ///
     /// # Errors
-    /// [`ReadError::NoLeader`] when this manager does not lead, or no majority confirms in time that it does.
+    /// [`ReadError::NoLeader`] on a follower, or without a quorum.
     pub async fn has_member(&self, raft_id: u64) -> Result<bool, ReadError> {
-        if self.is_sure_of(raft_id, Duration::MAX) {
+        if self.leads_group_with(raft_id, Duration::MAX) {
             return Ok(true);
         }
         let known = async {
-            let index = self.reads.ask().await?;
+            let index = self.reads.get().await?;
             let mut metrics = self.raft.metrics();
-            let settled = metrics.wait_for(|m| m.last_applied.is_some_and(|l| l.index >= index) && is_settled(m)).await;
+            let settled = metrics.wait_for(|m| m.last_applied.is_some_and(|l| l.index >= index) && is_membership_committed(m)).await;
             let metrics = settled.map_err(|_| ReadError::Closed("consensus stopped".into()))?;
-            Ok(is_in(&metrics, raft_id))
+            Ok(is_member(&metrics, raft_id))
         };
         tokio::time::timeout(QUORUM_TIMEOUT, known).await.unwrap_or(Err(ReadError::NoLeader))
     }
 
-    /// Ends when this member knows by its log, for good, that it is none. With whoever took itself out it is so: it led until
-    /// then. Had it gone before the others have the entry too, they would wait for its vote.
-    ///
-    /// # Errors
-    /// When consensus stops.
-    pub async fn expelled(&self) -> Result<(), OpenError> {
+    /// Waits until this member has applied its own removal, as a leader that removes itself does. It must not exit before the commit,
+    /// because the other managers would still need its vote. Fails if Raft stops.
+    pub async fn until_removal_applied(&self) -> Result<(), OpenError> {
         let stopped = |_| OpenError::Raft("consensus stopped".into());
         let is_out = |membership: &StoredMembership<u64, Member>| {
             let membership = membership.membership();
             membership.nodes().next().is_some() && membership.get_node(&self.raft_id).is_none()
         };
-        // The metrics as a whole change with every entry; a member that is never expelled has no use for that.
+        // The server metrics change rarely, while the full metrics change with every entry.
         self.raft.server_metrics().wait_for(|m| is_out(&m.membership_config)).await.map_err(stopped)?;
-        self.raft.metrics().wait_for(|m| is_out(&m.membership_config) && is_settled(m)).await.map_err(stopped)?;
+        self.raft.metrics().wait_for(|m| is_out(&m.membership_config) && is_membership_committed(m)).await.map_err(stopped)?;
         Ok(())
     }
 }
 
-fn is_in(metrics: &RaftMetrics<u64, Member>, raft_id: u64) -> bool {
+fn is_member(metrics: &RaftMetrics<u64, Member>, raft_id: u64) -> bool {
     metrics.membership_config.membership().get_node(&raft_id).is_some()
 }
 
@@ -196,14 +191,14 @@ mod tests {
     use swarm_types::NodeId;
 
     /// Two managers. The second joined while this member was away and leads; the first follows it.
-    struct Others;
+    struct RedirectingPeers;
 
-    impl Transport for Others {
+    impl Transport for RedirectingPeers {
         fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
-            let asks = request.uri().path() == paths::RAFT_IS_MEMBER;
+            let is_query = request.uri().path() == paths::RAFT_IS_MEMBER;
             Box::pin(async move {
                 let leader = Some("two:2377".to_owned());
-                Ok(match (addr, asks) {
+                Ok(match (addr, is_query) {
                     ("two:2377", true) => Msgpack(false).into_response(),
                     _ => CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: "no leader".into(), leader, code: None }
                         .into_response(),
@@ -217,16 +212,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_was_away_asks_a_leader_that_it_does_not_know() {
-        let dir = tempfile::tempdir().expect("a folder");
+    async fn a_membership_query_follows_a_redirect_to_an_unknown_leader() {
+        let dir = tempfile::tempdir().expect("a directory");
         let keys = Keys::open(dir.path(), None).expect("keys");
-        let node = RaftNode::open(dir.path(), &keys, 1, Arc::new(Peers::with_transport(Arc::new(Others))), &Tuning::default())
+        let node = RaftNode::open(dir.path(), &keys, 1, Arc::new(Peers::with_transport(Arc::new(RedirectingPeers))), &Tuning::default())
             .await
             .expect("opens");
         let member = |n: u8, addr: &str| (u64::from(n), Member { node_id: NodeId::from_random([n; 16]), addr: addr.to_owned() });
         let known = BTreeMap::from([member(1, "own:2377"), member(2, "one:2377")]);
         node.raft.initialize(known).await.expect("a group");
-        tokio::time::timeout(Duration::from_secs(20), node.forgotten()).await.expect("it is told that it is out");
+        tokio::time::timeout(Duration::from_secs(20), node.until_removal_confirmed()).await.expect("the removal is confirmed");
         node.shutdown().await;
     }
 }

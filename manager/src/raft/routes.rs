@@ -1,23 +1,23 @@
-//! Raft's part of port 2377. Every route is for managers only; the authority table in [`crate::server`] says so. Messages of Raft are
-//! taken from members of the group alone, each in its own name.
+//! Handles the Raft requests on port 2377. The route table in [`crate::server`] admits only managers. Raft messages must also come from the
+//! member that their vote names.
 
 use super::{
     MembershipError, RaftNode, TypeConfig,
     membership::Membership,
-    message_check::{ImpossibleMessage, KnownLog},
+    message_check::{ImpossibleMessage, LogPosition},
     network::receive_snapshot,
-    node::is_settled,
+    node::is_membership_committed,
 };
 use crate::{
     ca,
-    disk_space::{NoRoom, Purpose},
+    disk_space::{DiskFull, WriteClass},
     server::{CallError, Msgpack, PeerAddr, caller, node_of},
     store::Leadership,
 };
 use axum::{
     Extension,
     body::Body,
-    extract::{Query, State as Held},
+    extract::{Query, State},
 };
 use http::StatusCode;
 use openraft::{
@@ -30,69 +30,64 @@ use swarm_pki::{Denied, Peer, RoleInState};
 use swarm_protocol::{ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
 use swarm_types::{NodeId, Timestamp};
 
-/// What the handlers hold.
 #[derive(Clone)]
 pub struct RaftRoutes {
-    /// The member.
     pub node: RaftNode,
-    /// Membership changes.
     pub membership: Membership,
-    /// Own node.
     pub node_id: NodeId,
 }
 
-type Answer<T, E = openraft::error::Infallible> = Result<Msgpack<Result<T, RaftError<u64, E>>>, CallError>;
+type RaftResponse<T, E = openraft::error::Infallible> = Result<Msgpack<Result<T, RaftError<u64, E>>>, CallError>;
 
-/// Refuses what is for a member that was here before.
-fn require_raft_id(held: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
-    if to.to != held.node.raft_id {
-        // The own id is not named: a new manager is reached only by those that it told its id.
+/// Rejects a request for an earlier Raft id of this node. The new member must not vote or acknowledge entries for the old one.
+fn require_raft_id(routes: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
+    if to.to != routes.node.raft_id {
+        // The error omits the current id, so that only managers that received the join request can address a new member.
         return Err(CallError::new(StatusCode::GONE, format!("member {} is not here", to.to)));
     }
     Ok(())
 }
 
-/// Refuses what is for a member that was here before, and everything while this one does not know whether it still is one.
-fn require_addressee(held: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
-    require_raft_id(held, to)?;
-    if held.node.holds_back() {
-        return Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "this manager has just started and asks whether it is a member"));
+/// Also rejects all requests until the membership check after a restart has finished.
+fn require_active_target(routes: &RaftRoutes, to: &TargetMember) -> Result<(), CallError> {
+    require_raft_id(routes, to)?;
+    if routes.node.is_suspended() {
+        return Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "this manager is starting and has not confirmed its membership"));
     }
     Ok(())
 }
 
-/// Refuses a message unless it comes from a manager that is the member whose vote it names.
+/// Rejects a message unless its sender is the manager that its vote names.
 ///
-/// A message with an older vote than this member's has no effect here. It is answered all the same: in this way a leader that was taken
-/// out of the group hears of its successor.
-fn require_member(held: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<(), CallError> {
+/// A message with an outdated vote has no effect and is always accepted. The response informs a removed leader of its successor.
+fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<(), CallError> {
     let (own_vote, known, is_committed) = {
-        let metrics = held.node.raft.metrics();
+        let metrics = routes.node.raft.metrics();
         let metrics = metrics.borrow();
         let member = vote.leader_id().voted_for().and_then(|id| metrics.membership_config.membership().get_node(&id).cloned());
-        (metrics.vote, member, is_settled(&metrics))
+        (metrics.vote, member, is_membership_committed(&metrics))
     };
     if *vote < own_vote {
         return Ok(());
     }
     let forbidden = |text: String| Err(CallError::new(StatusCode::FORBIDDEN, text));
-    let (identity, store) = (caller(peer)?, held.node.store());
+    let (identity, store) = (caller(peer)?, routes.node.store());
     if ca::role_in_state(&store, identity) != RoleInState::Manager {
         return forbidden(Denied::Demoted { node_id: identity.node_id.clone() }.to_string());
     }
     let (sender, raft_id) = (node_of(identity)?, vote.leader_id().voted_for());
     let is_member = match known {
         Some(member) => member.node_id == sender,
-        // Its removal may still be overwritten, and it may lead then.
+        // The sender's removal may still be overwritten, and the sender may then lead.
         None if !is_committed => true,
-        // It may have joined since. A member is recorded in the state after it has joined, so one that is recorded was taken out.
+        // The sender may have joined recently. The state records a Raft id only after the join, so a recorded id means a removed member.
         None => store.state().node(sender).is_none_or(|node| node.raft_id != raft_id),
     };
     if is_member { Ok(()) } else { forbidden(format!("node {sender} is not the Raft member {}", raft_id.unwrap_or_default())) }
 }
 
-fn known_log(held: &RaftRoutes) -> KnownLog {
-    KnownLog::of(&held.node.raft.metrics().borrow())
+fn log_position(routes: &RaftRoutes) -> LogPosition {
+    LogPosition::of(&routes.node.raft.metrics().borrow())
 }
 
 impl From<ImpossibleMessage> for CallError {
@@ -102,120 +97,103 @@ impl From<ImpossibleMessage> for CallError {
     }
 }
 
-/// `POST /raft/append`
+/// Handles entries and heartbeats from the leader.
 ///
 /// # Errors
-/// 403 when the sender is not the member that it names; 400 when no leader can have sent it; 410 when it is for another member than this one; 503 right after its start; 507 when there is no room for entries.
+/// 400 for an impossible message, 403 for a wrong sender, 410 for another Raft id, 503 during startup, 507 on a full disk.
 pub async fn append(
-    Held(held): Held<RaftRoutes>,
+    State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
     Msgpack(rpc): Msgpack<AppendEntriesRequest<TypeConfig>>,
-) -> Answer<AppendEntriesResponse<u64>> {
-    require_addressee(&held, &to)?;
-    require_member(&held, &peer, &rpc.vote)?;
-    known_log(&held).check_append(&rpc)?;
-    match held.node.room.check(Purpose::Removal, 0) {
-        Err(error) if !rpc.entries.is_empty() => Err(append_without_room(&held.node, rpc, &error).await),
-        _ => Ok(Msgpack(held.node.raft.append_entries(rpc).await)),
+) -> RaftResponse<AppendEntriesResponse<u64>> {
+    require_active_target(&routes, &to)?;
+    require_member(&routes, &peer, &rpc.vote)?;
+    log_position(&routes).check_append(&rpc)?;
+    match routes.node.disk_space.check(WriteClass::Removal, 0) {
+        Err(error) if !rpc.entries.is_empty() => Err(append_as_heartbeat(&routes.node, rpc, &error).await),
+        _ => Ok(Msgpack(routes.node.raft.append_entries(rpc).await)),
     }
 }
 
-/// Takes the message as a heartbeat and none of its entries: a log that finds no room in the middle of a write would have to
-/// stop. The leader hears why and tries again after a pause, while this follower goes on knowing that it is led.
-async fn append_without_room(node: &RaftNode, rpc: AppendEntriesRequest<TypeConfig>, error: &NoRoom) -> CallError {
+/// Handles the request as a heartbeat and drops its entries, because a failed write would stop the log. The leader retries after a delay.
+async fn append_as_heartbeat(node: &RaftNode, rpc: AppendEntriesRequest<TypeConfig>, error: &DiskFull) -> CallError {
     if let Err(stopped) = node.raft.append_entries(AppendEntriesRequest { entries: Vec::new(), ..rpc }).await {
-        tracing::debug!(%stopped, "a message without its entries was not taken");
+        tracing::debug!(%stopped, "could not handle an append as a heartbeat");
     }
     CallError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
 }
 
-/// `POST /raft/vote`
-///
-/// # Errors
-/// As [`append`].
+/// Handles a vote request. Fails like [`append`].
 pub async fn vote(
-    Held(held): Held<RaftRoutes>,
+    State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
     Msgpack(rpc): Msgpack<VoteRequest<u64>>,
-) -> Answer<VoteResponse<u64>> {
-    require_addressee(&held, &to)?;
-    require_member(&held, &peer, &rpc.vote)?;
-    known_log(&held).check_vote_request(&rpc)?;
-    Ok(Msgpack(held.node.vote(rpc).await))
+) -> RaftResponse<VoteResponse<u64>> {
+    require_active_target(&routes, &to)?;
+    require_member(&routes, &peer, &rpc.vote)?;
+    log_position(&routes).check_vote_request(&rpc)?;
+    Ok(Msgpack(routes.node.vote(rpc).await))
 }
 
-/// `POST /raft/snapshot`: the body is a stream.
-///
-/// # Errors
-/// As [`append`], 400 when the stream breaks, and 507 when the disk does not take it.
+/// Receives and installs a snapshot stream. Fails like [`append`], and with 400 for a broken stream.
 pub async fn snapshot(
-    Held(held): Held<RaftRoutes>,
+    State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
     body: Body,
 ) -> Result<Msgpack<Result<SnapshotResponse<u64>, Fatal<u64>>>, CallError> {
-    require_addressee(&held, &to)?;
-    let no_room = |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
-    held.node.check_room_for_snapshot().map_err(|e| no_room(&e))?;
+    require_active_target(&routes, &to)?;
+    let disk_full = |e: &dyn std::fmt::Display| CallError::new(StatusCode::INSUFFICIENT_STORAGE, e.to_string());
+    routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
     let received = receive_snapshot(body).await.map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
-    require_member(&held, &peer, &received.head.vote)?;
-    known_log(&held).check_snapshot(&received.head.vote, &received.head.meta)?;
-    held.node.snapshot_received(received.bytes, false);
-    held.node.check_room_for_snapshot().map_err(|e| no_room(&e))?;
-    let snapshot = Snapshot { meta: received.head.meta, snapshot: Box::new(received.state) };
-    let installed = held.node.install_snapshot(received.head.vote, snapshot).await;
-    held.node.snapshot_received(received.bytes, installed.is_ok());
+    require_member(&routes, &peer, &received.header.vote)?;
+    log_position(&routes).check_snapshot(&received.header.vote, &received.header.meta)?;
+    routes.node.record_snapshot_size(received.bytes, false);
+    routes.node.check_space_for_snapshot().map_err(|e| disk_full(&e))?;
+    let snapshot = Snapshot { meta: received.header.meta, snapshot: Box::new(received.state) };
+    let installed = routes.node.install_snapshot(received.header.vote, snapshot).await;
+    routes.node.record_snapshot_size(received.bytes, installed.is_ok());
     if installed.is_ok() {
-        tracing::info!(bytes = received.bytes, "took the state from a leader's snapshot");
+        tracing::info!(bytes = received.bytes, "installed a snapshot from the leader");
     }
     installed.map(Msgpack).map_err(|e| {
         tracing::warn!(error = crate::chain(&e), "a leader's snapshot could not be stored");
-        no_room(&e)
+        disk_full(&e)
     })
 }
 
-/// `POST /raft/read-index`
-///
-/// # Errors
-/// 503 when this manager does not lead; 410 for whoever is no member of its group.
+/// Returns the read index. Fails with 503 on a follower, and with 410 for a removed member.
 pub async fn read_index(
-    Held(held): Held<RaftRoutes>,
+    State(routes): State<RaftRoutes>,
     Msgpack(ReadIndexRequest { raft_id }): Msgpack<ReadIndexRequest>,
 ) -> Result<Msgpack<u64>, CallError> {
-    let index = held.node.reads.ask().await;
-    let is_out = |id: u64| held.node.store().peers().iter().all(|peer| peer.raft_id != id);
+    let index = routes.node.reads.get().await;
+    let is_out = |id: u64| routes.node.store().peers().iter().all(|peer| peer.raft_id != id);
     if index.is_ok() && raft_id.is_some_and(is_out) {
-        return Err(CallError::new(StatusCode::GONE, "this manager was taken out of the group"));
+        return Err(CallError::new(StatusCode::GONE, "this manager was removed from the Raft group"));
     }
     index.map(Msgpack).map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
 }
 
-/// `POST /raft/status`
-///
-/// # Errors
-/// 410 when it is for another member than this one.
-pub async fn hello(
-    Held(held): Held<RaftRoutes>,
+/// Reports this member's identity and health. Fails with 410 for another Raft id.
+pub async fn status(
+    State(routes): State<RaftRoutes>,
     Query(to): Query<TargetMember>,
     Msgpack(()): Msgpack<()>,
 ) -> Result<Msgpack<MemberStatus>, CallError> {
-    require_raft_id(&held, &to)?;
-    let (has_disk_space, log_end) = (held.node.room.check(Purpose::Addition, 0).is_ok(), held.node.log_end());
-    let (clock, has_clock_fault) = (Some(SystemTime::now()), held.node.clock_fault().is_some());
-    Ok(Msgpack(MemberStatus { node_id: held.node_id, raft_id: held.node.raft_id, has_disk_space, log_end, clock, has_clock_fault }))
+    require_raft_id(&routes, &to)?;
+    let (has_disk_space, log_end) = (routes.node.disk_space.check(WriteClass::Addition, 0).is_ok(), routes.node.log_end());
+    let (clock, has_clock_fault) = (Some(SystemTime::now()), routes.node.clock_fault().is_some());
+    Ok(Msgpack(MemberStatus { node_id: routes.node_id, raft_id: routes.node.raft_id, has_disk_space, log_end, clock, has_clock_fault }))
 }
 
-/// `POST /raft/is-member`: whether the group still has a member of this id. Members that nobody told of their end ask for it.
-///
-/// # Errors
-/// 503 when this manager does not lead, with the address of the one that does if it is known, or when no majority confirms that it
-/// does.
-pub async fn is_member(Held(held): Held<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Result<Msgpack<bool>, CallError> {
-    let known = held.node.has_member(raft_id).await;
+/// Returns whether the group has a member with this id. Fails with 503 without a quorum or on a follower, which names the leader if it can.
+pub async fn is_member(State(routes): State<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Result<Msgpack<bool>, CallError> {
+    let known = routes.node.has_member(raft_id).await;
     known.map(Msgpack).map_err(|e| {
-        let leader = match &*held.node.store().leadership().borrow() {
+        let leader = match &*routes.node.store().leadership().borrow() {
             Leadership::Other(leader) => Some(leader.addr.clone()),
             Leadership::Own { .. } | Leadership::None => None,
         };
@@ -223,20 +201,20 @@ pub async fn is_member(Held(held): Held<RaftRoutes>, Msgpack(raft_id): Msgpack<u
     })
 }
 
-/// `POST /raft/member-removed`: the member of this id was taken out of the group; if that is this one, it asks whether it is so.
-pub async fn taken_out(Held(held): Held<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Msgpack<()> {
-    if raft_id == held.node.raft_id {
-        held.node.told_out();
+/// Handles the notification that a member was removed.
+pub async fn member_removed(State(routes): State<RaftRoutes>, Msgpack(raft_id): Msgpack<u64>) -> Msgpack<()> {
+    if raft_id == routes.node.raft_id {
+        routes.node.notify_removed();
     }
     Msgpack(())
 }
 
-/// `POST /raft/join`: a node with a manager's certificate asks for itself. Answers with the address it was recorded at.
+/// Adds the calling manager to the group, and returns its recorded address.
 ///
 /// # Errors
-/// 403 for another node; 421 with the leader's address when this manager does not lead; 400 and 503 otherwise.
+/// 403 for a request about another node, 421 with the leader's address on a follower.
 pub async fn join(
-    Held(held): Held<RaftRoutes>,
+    State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Extension(PeerAddr(from)): Extension<PeerAddr>,
     Msgpack(mut request): Msgpack<RaftJoinRequest>,
@@ -246,16 +224,13 @@ pub async fn join(
     }
     request.addr = reachable_addr(&request.addr, from);
     let now = Timestamp::from_system(SystemTime::now());
-    held.membership.join(&request, now).await.map_err(membership_status)?;
+    routes.membership.join(&request, now).await.map_err(membership_status)?;
     Ok(Msgpack(request.addr))
 }
 
-/// `POST /raft/leave`: a manager asks to be taken out of the group.
-///
-/// # Errors
-/// As [`join`].
+/// Removes the calling manager from the group. Fails like [`join`].
 pub async fn leave(
-    Held(held): Held<RaftRoutes>,
+    State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Msgpack(node_id): Msgpack<NodeId>,
 ) -> Result<Msgpack<()>, CallError> {
@@ -263,14 +238,14 @@ pub async fn leave(
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can leave only for itself"));
     }
     let now = Timestamp::from_system(SystemTime::now());
-    held.membership.leave(node_id, now).await.map(Msgpack).map_err(membership_status)
+    routes.membership.leave(node_id, now).await.map(Msgpack).map_err(membership_status)
 }
 
-/// The address others reach the newcomer at: what it says, or the address it called from with its port.
-fn reachable_addr(said: &str, from: SocketAddr) -> String {
-    match said.parse::<SocketAddr>() {
+/// Replaces an unspecified IP in the advertised address with the source address of the connection.
+fn reachable_addr(advertised: &str, from: SocketAddr) -> String {
+    match advertised.parse::<SocketAddr>() {
         Ok(addr) if addr.ip().is_unspecified() => SocketAddr::new(from.ip(), addr.port()).to_string(),
-        _ => said.to_owned(),
+        _ => advertised.to_owned(),
     }
 }
 
@@ -278,10 +253,10 @@ fn membership_status(error: MembershipError) -> CallError {
     let status = match &error {
         MembershipError::NotLeader(_) => StatusCode::MISDIRECTED_REQUEST,
         MembershipError::UnknownNode(_) => StatusCode::NOT_FOUND,
-        MembershipError::NotWanted(_) => StatusCode::CONFLICT,
-        MembershipError::NoAnswer { .. } | MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,
-        MembershipError::Slow
-        | MembershipError::Votes(_)
+        MembershipError::Demoted(_) => StatusCode::CONFLICT,
+        MembershipError::Unreachable { .. } | MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,
+        MembershipError::CatchUpTimeout
+        | MembershipError::DemotedVoter(_)
         | MembershipError::NoQuorum
         | MembershipError::Raft(_)
         | MembershipError::Record(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -291,7 +266,7 @@ fn membership_status(error: MembershipError) -> CallError {
         _ => None,
     };
     let code = match &error {
-        MembershipError::NotWanted(_) => Some(ErrorCode::NodeDemoted),
+        MembershipError::Demoted(_) => Some(ErrorCode::NodeDemoted),
         MembershipError::LastManager => Some(ErrorCode::LastManager),
         MembershipError::LosesQuorum => Some(ErrorCode::QuorumLoss),
         _ => None,

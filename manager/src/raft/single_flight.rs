@@ -1,4 +1,4 @@
-//! What many ask at the same time is found out once.
+//! Merges concurrent reads into one read-index request.
 
 use futures_util::{
     FutureExt,
@@ -6,50 +6,49 @@ use futures_util::{
 };
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// An answer for everybody who asked before it was looked for.
-type Answer<T> = Shared<BoxFuture<'static, T>>;
+/// One run of the query, shared by all callers that arrived before it started.
+type Flight<T> = Shared<BoxFuture<'static, T>>;
 
-/// A question whose answer must be no older than the question, such as up to where the log is committed: a majority has to confirm it.
-/// Whoever asks while an answer is looked for gets the next one, together with all others who came meanwhile.
-pub(super) struct Together<T> {
-    find: Box<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>,
-    /// They go on only as long as somebody waits.
-    answers: Mutex<Answers<T>>,
+/// Runs a query whose result must not be older than the call. Callers that arrive during a run share the next run.
+pub(super) struct SingleFlight<T> {
+    query: Box<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>,
+    /// Weak handles: a run is cancelled when its last caller is dropped.
+    flights: Mutex<Flights<T>>,
 }
 
-struct Answers<T> {
+struct Flights<T> {
     last: Option<WeakShared<BoxFuture<'static, T>>>,
-    /// The last one, if it is not looked for yet.
+    /// Equals `last` while that run has not started.
     next: Option<WeakShared<BoxFuture<'static, T>>>,
 }
 
-impl<T: Clone + Send + Sync + 'static> Together<T> {
-    pub(super) fn new(find: impl Fn() -> BoxFuture<'static, T> + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { find: Box::new(find), answers: Mutex::new(Answers { last: None, next: None }) })
+impl<T: Clone + Send + Sync + 'static> SingleFlight<T> {
+    pub(super) fn new(query: impl Fn() -> BoxFuture<'static, T> + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self { query: Box::new(query), flights: Mutex::new(Flights { last: None, next: None }) })
     }
 
-    fn answers(&self) -> MutexGuard<'_, Answers<T>> {
-        self.answers.lock().expect("nothing panics while holding it")
+    fn flights(&self) -> MutexGuard<'_, Flights<T>> {
+        self.flights.lock().expect("the lock is not poisoned")
     }
 
-    /// The answer to a question that is asked now.
-    pub(super) fn ask(self: &Arc<Self>) -> Answer<T> {
-        let mut answers = self.answers();
-        if let Some(next) = answers.next.as_ref().and_then(WeakShared::upgrade) {
+    /// Returns the result of a run that starts after this call.
+    pub(super) fn get(self: &Arc<Self>) -> Flight<T> {
+        let mut flights = self.flights();
+        if let Some(next) = flights.next.as_ref().and_then(WeakShared::upgrade) {
             return next;
         }
-        let (this, before) = (Arc::clone(self), answers.last.as_ref().and_then(WeakShared::upgrade));
-        let answer = async move {
+        let (this, before) = (Arc::clone(self), flights.last.as_ref().and_then(WeakShared::upgrade));
+        let flight = async move {
             if let Some(before) = before {
                 before.await;
             }
-            this.answers().next = None;
-            (this.find)().await
+            this.flights().next = None;
+            (this.query)().await
         };
-        let answer = answer.boxed().shared();
-        answers.last = answer.downgrade();
-        answers.next = answer.downgrade();
-        answer
+        let flight = flight.boxed().shared();
+        flights.last = flight.downgrade();
+        flights.next = flight.downgrade();
+        flight
     }
 }
 
@@ -63,25 +62,25 @@ mod tests {
     use tokio::time::sleep;
 
     #[tokio::test(start_paused = true)]
-    async fn who_asks_at_the_same_time_gets_one_answer_that_is_no_older_than_the_question() {
-        let found = Arc::new(AtomicUsize::new(0));
-        let together = Together::new(move || {
-            let number = found.fetch_add(1, Ordering::Relaxed);
+    async fn concurrent_callers_share_a_run_that_starts_after_their_call() {
+        let runs = Arc::new(AtomicUsize::new(0));
+        let single_flight = SingleFlight::new(move || {
+            let number = runs.fetch_add(1, Ordering::Relaxed);
             async move {
                 sleep(Duration::from_millis(10)).await;
                 number
             }
             .boxed()
         });
-        let first = tokio::spawn(together.ask());
+        let first = tokio::spawn(single_flight.get());
         sleep(Duration::from_millis(1)).await;
-        let later: Vec<_> = (0..100).map(|_| tokio::spawn(together.ask())).collect();
+        let later: Vec<_> = (0..100).map(|_| tokio::spawn(single_flight.get())).collect();
         assert_eq!(first.await.expect("ends"), 0);
-        for answer in later {
-            assert_eq!(answer.await.expect("ends"), 1);
+        for flight in later {
+            assert_eq!(flight.await.expect("ends"), 1);
         }
-        // Who gave up keeps nobody waiting.
-        drop(together.ask());
-        assert_eq!(together.ask().await, 2);
+        // A cancelled caller does not block later ones.
+        drop(single_flight.get());
+        assert_eq!(single_flight.get().await, 2);
     }
 }

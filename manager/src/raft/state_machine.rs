@@ -1,9 +1,9 @@
-//! The replicated state as openraft's state machine.
+//! Implements openraft's state machine: applies committed entries, and builds and installs snapshots.
 
 use super::{Outcome, StateSnapshot, TypeConfig};
 use crate::{
     blocking,
-    disk_space::{self, DiskSpace, WithinRoom},
+    disk_space::{self, DiskSpace, SpaceLimitedWriter},
     store::Publisher,
 };
 use openraft::{
@@ -18,7 +18,7 @@ use super::Member;
 
 type Meta = SnapshotMeta<u64, Member>;
 
-/// After a snapshot that found no room, the next one is made after this time at the earliest.
+/// The delay after a snapshot failed on a full disk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(2);
 
 /// Applies committed entries to the state and publishes each.
@@ -28,28 +28,22 @@ pub struct StateMachine {
     membership: StoredMembership<u64, Member>,
     publisher: Arc<Publisher>,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    room: DiskSpace,
+    disk_space: DiskSpace,
     /// The newest snapshot on the disk at the start, until openraft has asked for it.
     loaded: Option<Snapshot<TypeConfig>>,
 }
 
-/// Why the newest snapshot could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The snapshot files.
     #[error("could not read the newest snapshot")]
     Snapshot(#[from] SnapshotError),
-    /// The state in it.
     #[error("could not read the state in the newest snapshot")]
     State(#[from] swarm_state::snapshot::SnapshotError),
 }
 
 impl StateMachine {
-    /// Starts from the newest snapshot, or empty. `log` is the range of entries in the log. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`LoadError`]: the files are damaged; nothing was taken from them.
-    pub fn load(snapshots: Arc<SnapshotStore<TypeConfig>>, room: DiskSpace, log: &Range<u64>) -> Result<Self, LoadError> {
+    /// Starts from the newest snapshot, or empty. `log` is the index range of the log. Blocks on the disk.
+    pub fn load(snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace, log: &Range<u64>) -> Result<Self, LoadError> {
         let (state, meta) = match snapshots.newest(log)? {
             None => (State::default(), Meta::default()),
             Some(stored) => (State::read_from(&mut stored.reader())?, stored.meta().clone()),
@@ -57,10 +51,9 @@ impl StateMachine {
         let publisher = Arc::new(Publisher::new(state.clone()));
         let (last_applied, membership) = (meta.last_log_id, meta.last_membership.clone());
         let loaded = Some(Snapshot { meta, snapshot: Box::new(StateSnapshot(state.clone())) });
-        Ok(Self { state, last_applied, membership, publisher, snapshots, room, loaded })
+        Ok(Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded })
     }
 
-    /// Where applied entries are published.
     #[must_use]
     pub fn publisher(&self) -> Arc<Publisher> {
         Arc::clone(&self.publisher)
@@ -72,22 +65,22 @@ impl StateMachine {
     }
 }
 
-/// Writes one snapshot of a state that was cloned when the builder was made.
-pub struct Builder {
+/// Writes a snapshot of the state at the builder's creation.
+pub struct StateSnapshotBuilder {
     state: State,
     meta: Meta,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
-    room: DiskSpace,
+    disk_space: DiskSpace,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError<u64>> {
-        match try_save(&self.snapshots, &self.meta, &self.state, &self.room).await {
+        match try_save(&self.snapshots, &self.meta, &self.state, &self.disk_space).await {
             Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(StateSnapshot(self.state.clone())) }),
-            // A failure would end consensus. An empty snapshot replaces none: nothing is purged, and the next one is of the state as it
-            // is then, which may have got smaller.
+            // An error would stop Raft. openraft ignores an empty snapshot and purges nothing. The next attempt uses the then current
+            // state, which may be smaller.
             Err(error) if disk_space::is_full(&*error) => {
-                tracing::warn!(error = crate::chain(&*error), "there is no room for a snapshot on the disk");
+                tracing::warn!(error = crate::chain(&*error), "the disk has no space for a snapshot");
                 tokio::time::sleep(SNAPSHOT_RETRY).await;
                 Ok(Snapshot { meta: Meta::default(), snapshot: Box::new(StateSnapshot(State::default())) })
             }
@@ -97,7 +90,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, Member>), StorageError<u64>> {
         Ok((self.last_applied, self.membership.clone()))
@@ -131,8 +124,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(outcomes)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { state: self.state.clone(), meta: self.meta(), snapshots: Arc::clone(&self.snapshots), room: self.room.clone() }
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
+        StateSnapshotBuilder {
+            state: self.state.clone(),
+            meta: self.meta(),
+            snapshots: Arc::clone(&self.snapshots),
+            disk_space: self.disk_space.clone(),
+        }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<StateSnapshot>, StorageError<u64>> {
@@ -140,21 +138,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<StateSnapshot>) -> Result<(), StorageError<u64>> {
-        // It is on the disk already, see `RaftNode::install_snapshot`.
-        save(&self.snapshots, meta, &snapshot.0, &self.room).await?;
+        // `RaftNode::install_snapshot` has normally written the file already.
+        save(&self.snapshots, meta, &snapshot.0, &self.disk_space).await?;
         self.state = snapshot.0;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         if let Some(last) = meta.last_log_id {
             self.state.skip(last.index);
         }
-        self.publisher.publish_all(self.state.clone());
+        self.publisher.publish_snapshot(self.state.clone());
         Ok(())
     }
 
-    /// openraft asks for the first time when it starts, after it applied the committed entries of the log. It then purges the log up
-    /// to the answer, so the first answer is the snapshot on the disk. Later it asks only for a snapshot to send to a follower, and the
-    /// state in memory is the newest one.
+    /// openraft first calls this at startup, and purges the log up to the result. So the first call returns the snapshot on disk. Later
+    /// calls are for followers, and return the state in memory.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError<u64>> {
         if let Some(loaded) = self.loaded.take() {
             return Ok(Some(loaded));
@@ -173,19 +170,19 @@ pub(super) async fn save(
     snapshots: &Arc<SnapshotStore<TypeConfig>>,
     meta: &Meta,
     state: &State,
-    room: &DiskSpace,
+    disk_space: &DiskSpace,
 ) -> Result<(), StorageError<u64>> {
-    try_save(snapshots, meta, state, room).await.map_err(|error| snapshot_error(meta, error))
+    try_save(snapshots, meta, state, disk_space).await.map_err(|error| snapshot_error(meta, error))
 }
 
-async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, room: &DiskSpace) -> Result<(), SaveError> {
-    let (snapshots, meta, state, room) = (Arc::clone(snapshots), meta.clone(), state.clone(), room.clone());
+async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, disk_space: &DiskSpace) -> Result<(), SaveError> {
+    let (snapshots, meta, state, disk_space) = (Arc::clone(snapshots), meta.clone(), state.clone(), disk_space.clone());
     let written = blocking::run(move || -> Result<(), SaveError> {
         if snapshots.is_newest(&meta)? {
             return Ok(());
         }
         let mut writer = snapshots.create(meta)?;
-        state.write_to(&mut WithinRoom::new(&mut writer, &room))?;
+        state.write_to(&mut SpaceLimitedWriter::new(&mut writer, &disk_space))?;
         writer.commit()?;
         Ok(())
     });

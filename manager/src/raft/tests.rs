@@ -1,4 +1,4 @@
-//! A group of one manager: how it packs writes, how it takes a newcomer that is slow, and what it has after restarts.
+//! Tests a single-member group: batching, slow learners, and restarts.
 
 use super::{Member, RaftNode, Tuning, TypeConfig, membership::Membership};
 use crate::{
@@ -20,17 +20,17 @@ use tokio::sync::watch;
 
 /// Writes that are proposed at once.
 const WRITES: u8 = 200;
-/// The first may go alone, and the rest fits into one entry; a busy machine lets some come later.
+/// Two entries suffice in theory. A busy machine delays some writes.
 const ENTRIES_MAX: usize = 20;
 
-/// The second manager says who it is and takes no entry.
-pub(super) struct Slow;
+/// A second manager that responds to probes but accepts no entries.
+pub(super) struct StalledPeer;
 
-impl Transport for Slow {
+impl Transport for StalledPeer {
     fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async move {
             match request.uri().path() {
-                paths::RAFT_STATUS => Ok(Msgpack(hello()).into_response()),
+                paths::RAFT_STATUS => Ok(Msgpack(member_status()).into_response()),
                 _ => Err(RpcError::connect(addr, ErrorKind::ConnectionRefused)),
             }
         })
@@ -41,7 +41,7 @@ impl Transport for Slow {
     }
 }
 
-fn hello() -> MemberStatus {
+fn member_status() -> MemberStatus {
     MemberStatus { node_id: id(2), raft_id: 2, has_disk_space: true, log_end: None, clock: None, has_clock_fault: false }
 }
 
@@ -54,24 +54,24 @@ fn at() -> Timestamp {
 }
 
 async fn leader() -> (tempfile::TempDir, RaftNode) {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (node, _) = leader_in(dir.path(), &Tuning::default()).await;
     (dir, node)
 }
 
-/// The leader whose state is in this folder, and the condition of its log.
+/// Starts a leader in `dir`, and also returns the status of its log.
 async fn leader_in(dir: &Path, tuning: &Tuning) -> (RaftNode, watch::Receiver<LogStatus>) {
     let keys = Keys::open(dir, None).expect("keys");
     let log = RaftLog::<TypeConfig>::open(dir, &keys).await.expect("a log");
     let status = log.status();
-    let node = RaftNode::open_on(log, dir, &keys, 1, Arc::new(Peers::with_transport(Arc::new(Slow))), tuning).await.expect("opens");
+    let node = RaftNode::open_on(log, dir, &keys, 1, Arc::new(Peers::with_transport(Arc::new(StalledPeer))), tuning).await.expect("opens");
     node.initialize(Member { node_id: id(1), addr: "one:2377".into() }).await.expect("a group");
     node.store().leadership().wait_for(Leadership::is_own).await.expect("leads");
     (node, status)
 }
 
-/// Records a node that is to be a manager.
-async fn record(node: &RaftNode, n: u8) -> Result<Version, ProposeError> {
+/// Creates a node with the manager role.
+async fn create_node(node: &RaftNode, n: u8) -> Result<Version, ProposeError> {
     let new = Node { raft_id: None, manager_addr: None, ..ca::first_node(id(n), 0, "", Availability::Active, at()) };
     let changes = vec![Change::create(Object::Node(Arc::new(new)))];
     node.store().propose(Batch { by: Actor::Operator, guards: vec![], changes }).await
@@ -80,49 +80,49 @@ async fn record(node: &RaftNode, n: u8) -> Result<Version, ProposeError> {
 #[tokio::test]
 async fn a_member_fails_when_one_of_its_loops_panics() {
     let (_dir, node) = leader().await;
-    node.loops.spawn("planner", async { panic!("a broken invariant, as this test wants it") });
+    node.loops.spawn("planner", async { panic!("injected panic") });
     let reason = tokio::time::timeout(Duration::from_secs(10), node.failed()).await;
     assert_eq!(reason.expect("in time"), "the loop \"planner\" ended unexpectedly");
     node.shutdown().await;
 }
 
 #[tokio::test]
-async fn writes_that_come_together_share_entries() {
+async fn concurrent_writes_share_entries() {
     let (_dir, node) = leader().await;
-    let written = join_all((1..=WRITES).map(|n| record(&node, n))).await;
+    let written = join_all((1..=WRITES).map(|n| create_node(&node, n))).await;
     let entries: BTreeSet<u64> = written.into_iter().map(|version| version.expect("stored").index).collect();
     assert!(entries.len() <= ENTRIES_MAX, "{WRITES} writes took {} entries", entries.len());
     node.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_batch_that_no_log_entry_holds_is_refused_and_consensus_goes_on() {
+async fn an_oversized_batch_is_rejected_without_stopping_raft() {
     let (_dir, node) = leader().await;
     let spec = PayloadSpec { name: "large".into(), data: vec![0; ENTRY_BYTES_MAX].into(), ..PayloadSpec::default() };
     let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at(), updated_at: at(), spec };
     let batch = Batch { by: Actor::Planner, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
     let refused = node.store().propose(batch).await;
     assert!(matches!(refused, Err(ProposeError::TooLarge(_))), "{refused:?}");
-    record(&node, 2).await.expect("the leader still leads");
+    create_node(&node, 2).await.expect("the leader still leads");
     node.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_newcomer_that_has_not_caught_up_neither_votes_nor_holds_up_writes() {
+async fn a_lagging_learner_neither_votes_nor_blocks_writes() {
     let (_dir, node) = leader().await;
-    record(&node, 2).await.expect("recorded");
+    create_node(&node, 2).await.expect("recorded");
     let membership = Membership::new(node.clone());
     let request = RaftJoinRequest { node_id: id(2), raft_id: 2, addr: "two:2377".into() };
     let others = async {
         let mut metrics = node.raft.metrics();
         let is_learner = metrics.wait_for(|m| m.membership_config.membership().get_node(&2).is_some());
         is_learner.await.expect("consensus runs");
-        tokio::time::timeout(Duration::from_secs(5), record(&node, 3)).await.expect("in time").expect("stored");
+        tokio::time::timeout(Duration::from_secs(5), create_node(&node, 3)).await.expect("in time").expect("stored");
         let voters: Vec<u64> = node.store().peers().iter().filter(|peer| peer.voter).map(|peer| peer.raft_id).collect();
         assert_eq!(voters, [1]);
     };
     tokio::select! {
-        joined = membership.join(&request, at()) => panic!("it has caught up with nothing: {joined:?}"),
+        joined = membership.join(&request, at()) => panic!("the learner joined without catching up: {joined:?}"),
         () = others => {}
     }
     node.shutdown().await;
@@ -130,23 +130,23 @@ async fn a_newcomer_that_has_not_caught_up_neither_votes_nor_holds_up_writes() {
 
 #[tokio::test]
 async fn the_log_is_never_purged_beyond_the_snapshot_on_the_disk() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let count = |state: &State| state.nodes().count();
-    for life in 1..=4 {
+    for run in 1..=4 {
         let (node, mut status) = leader_in(dir.path(), &Tuning::default()).await;
-        assert_eq!(count(&node.store().state()), usize::from(life) - 1, "in life {life}");
-        record(&node, life).await.expect("stored");
-        if life == 3 {
+        assert_eq!(count(&node.store().state()), usize::from(run) - 1, "in run {run}");
+        create_node(&node, run).await.expect("stored");
+        if run == 3 {
             node.raft.trigger().snapshot().await.expect("consensus runs");
             let mut metrics = node.raft.metrics();
             metrics.wait_for(|m| m.snapshot.is_some_and(|s| Some(s) == m.last_applied)).await.expect("consensus runs");
         }
-        // As the log is kept small: openraft does it up to where it believes that a snapshot is.
+        // openraft purges up to what it considers the newest snapshot.
         node.raft.trigger().purge_log(u64::MAX).await.expect("consensus runs");
-        // Answered after that was done.
+        // This call returns after the purge.
         node.raft.with_raft_state(|_| ()).await.expect("consensus runs");
         node.shutdown().await;
         drop(node);
-        status.wait_for(|s| matches!(s, LogStatus::Closed(_))).await.expect("is told");
+        status.wait_for(|s| matches!(s, LogStatus::Closed(_))).await.expect("the log closes");
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the manager: its dispatcher over a log without Raft, who may call what, and real processes.
+//! Integration tests of the manager: dispatcher sessions, authorization, and real processes.
 
 mod authority;
 mod processes;

@@ -188,7 +188,7 @@ impl Log for Filling {
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
         match self.1.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
             Ok(_) => self.0.propose(batch),
-            Err(_) => Box::pin(async { Err(ProposeError::NoRoom("no room".into())) }),
+            Err(_) => Box::pin(async { Err(ProposeError::DiskFull("no room".into())) }),
         }
     }
     fn read_index(&self) -> LogFuture<'_, Result<u64, ReadError>> {
@@ -205,7 +205,7 @@ async fn what_was_pruned_is_told_though_the_rest_is_refused() {
     for name in ["one", "two"] {
         world.network(&overlay(name)).await;
     }
-    let store = world.store.over(|log| Arc::new(Filling(log, AtomicUsize::new(1))));
+    let store = world.store.with_log(|log| Arc::new(Filling(log, AtomicUsize::new(1))));
     let logs = Logs::new(store.clone(), Arc::new(NoNodes));
     world.router = router(Context::new(store, Arc::new(NoOtherManager), node_id(1), EventLog::default(), logs));
     let (status, pruned) = world.post("/networks/prune", &json!({})).await;

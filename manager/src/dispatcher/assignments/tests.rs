@@ -1,5 +1,5 @@
 use super::*;
-use crate::{ca::first_node, dispatcher::journal::Effect, store::Committed};
+use crate::{ca::first_node, dispatcher::journal::EntryEffect, store::Committed};
 use swarm_state::{Batch, Change, Object};
 use swarm_types::{
     Actor, Availability, ContainerSpec, PayloadObject, PayloadSpec, SecretReference, SharedSpec, TaskSpec, TaskStatus, Timestamp, Version,
@@ -31,7 +31,7 @@ impl World {
         let applied = self.state.apply(index, vec![Batch { by, guards: vec![], changes }]);
         assert!(applied.results[0].is_ok(), "{applied:?}");
         let committed = Committed { index, events: applied.events, state: self.state.clone(), replaced: false };
-        self.journal.push(&self.state, Effect::of(&committed));
+        self.journal.push(&self.state, EntryEffect::of(&committed));
     }
 }
 
@@ -52,7 +52,7 @@ fn payload(n: u8) -> Object {
     Object::Secret(Arc::new(PayloadObject { id: secret(n), version: Version::default(), created_at, updated_at, spec }))
 }
 
-/// A task on a node with the template of a number, in a state.
+/// Task `n` on node `on`, with the template `spec`.
 fn task(n: u8, on: u8, spec: u8, observed: TaskState) -> Task {
     Task {
         node_id: Some(node(on)),
@@ -61,42 +61,42 @@ fn task(n: u8, on: u8, spec: u8, observed: TaskState) -> Task {
     }
 }
 
-/// What a node is told of secrets: those it gets, those it loses.
-fn told(told: &mut Told, World { state, journal }: &mut World, n: u8) -> Option<(Vec<SecretId>, Vec<SecretId>)> {
-    let news = told.news(journal, state, node(n));
-    let payloads = told.assign(state, node(n), news)?.payloads;
+/// Returns the secrets that the next assignment adds and removes.
+fn secret_changes(sent: &mut SentAssignments, World { state, journal }: &mut World, n: u8) -> Option<(Vec<SecretId>, Vec<SecretId>)> {
+    let update = sent.network_update(journal, state, node(n));
+    let payloads = sent.assign(state, node(n), update)?.payloads;
     Some((payloads.secrets.iter().map(|s| s.id).collect(), payloads.secrets_removed))
 }
 
 #[test]
-fn secrets_are_with_the_nodes_that_need_them_and_only_as_long() {
+fn a_node_has_a_secret_only_while_a_task_needs_it() {
     let mut world = World::default();
     let nodes =
         [1, 2].map(|n| Object::Node(Arc::new(first_node(node(n), n.into(), "10.0.0.1:2377", Availability::Active, Timestamp::default()))));
     world.put(Actor::Operator, nodes.into());
     world.put(Actor::Operator, vec![payload(1), payload(2), template(1), template(2)]);
     world.put(Actor::Planner, vec![Object::Task(Arc::new(task(1, 1, 1, TaskState::Assigned)))]);
-    let (mut first, mut second) = (Told::default(), Told::default());
-    assert_eq!(told(&mut first, &mut world, 1), Some((vec![secret(1)], vec![])));
-    assert_eq!(told(&mut second, &mut world, 2), Some((vec![], vec![])));
-    // Another task with the same one brings nothing new, one with another does.
+    let (mut first, mut second) = (SentAssignments::default(), SentAssignments::default());
+    assert_eq!(secret_changes(&mut first, &mut world, 1), Some((vec![secret(1)], vec![])));
+    assert_eq!(secret_changes(&mut second, &mut world, 2), Some((vec![], vec![])));
+    // Only the task with a different secret adds one.
     let more = [task(2, 1, 1, TaskState::Assigned), task(3, 1, 2, TaskState::Assigned)];
     world.put(Actor::Planner, more.map(|task| Object::Task(Arc::new(task))).into());
-    assert_eq!(told(&mut first, &mut world, 1), Some((vec![secret(2)], vec![])));
-    assert_eq!(told(&mut second, &mut world, 2), None);
-    // With the last task that is not over it goes, though the history keeps the task.
+    assert_eq!(secret_changes(&mut first, &mut world, 1), Some((vec![secret(2)], vec![])));
+    assert_eq!(secret_changes(&mut second, &mut world, 2), None);
+    // The secret is removed when its last task ends, although the task stays in the history.
     for (task, lost) in [(1, None), (2, Some((vec![], vec![secret(1)])))] {
         let mut ended = (**world.state.task(TaskId::from_random([task; 16])).expect("stored")).clone();
         ended.status.state = TaskState::Failed;
         world.put(Actor::Agent, vec![Object::Task(Arc::new(ended))]);
-        assert_eq!(told(&mut first, &mut world, 1), lost);
+        assert_eq!(secret_changes(&mut first, &mut world, 1), lost);
     }
-    // A new session is told of all that is needed.
-    assert_eq!(told(&mut Told::default(), &mut world, 1), Some((vec![secret(2)], vec![])));
+    // A new session receives all needed secrets.
+    assert_eq!(secret_changes(&mut SentAssignments::default(), &mut world, 1), Some((vec![secret(2)], vec![])));
 }
 
 #[test]
-fn some_nodes_that_are_no_managers_are_named_as_stand_ins() {
+fn some_workers_are_listed_as_fallback_addresses() {
     let mut world = World::default();
     let nodes = (1..=20).map(|n| {
         let mut node = first_node(node(n), n.into(), "10.0.0.1:4242", Availability::Active, Timestamp::default());
@@ -108,8 +108,8 @@ fn some_nodes_that_are_no_managers_are_named_as_stand_ins() {
     });
     world.put(Actor::Operator, nodes.collect());
     let fallback_addrs = fallback_addrs(&world.state, node(2));
-    // Neither the manager nor the one that is told, and not all.
-    assert_eq!(fallback_addrs.len(), STAND_INS_MAX);
+    // The list is limited, and excludes the manager and the receiving node.
+    assert_eq!(fallback_addrs.len(), FALLBACK_ADDRS_MAX);
     assert!(fallback_addrs.contains(&"[fd00::3]:4242".to_owned()), "{fallback_addrs:?}");
     assert!(fallback_addrs.contains(&"10.0.0.4:4242".to_owned()), "{fallback_addrs:?}");
     assert!(!fallback_addrs.iter().any(|addr| addr.starts_with("10.0.0.1:") || addr.starts_with("10.0.0.2:")), "{fallback_addrs:?}");

@@ -47,10 +47,10 @@ impl World {
         assert!(applied.results[0].is_ok(), "{:?}", applied.results);
         let events: Vec<Event> = applied.events;
         let committed = crate::store::Committed { index, events, state: self.state.clone(), replaced: false };
-        self.journal.push(&self.state, Effect::of(&committed));
+        self.journal.push(&self.state, EntryEffect::of(&committed));
     }
 
-    /// A task on a node and a network, in a state.
+    /// Stores task `n` on node `on`, attached to one of the networks.
     fn task(&mut self, n: u8, on: u8, state: TaskState) {
         let attachment =
             Attachment { network: network(n % NETWORKS), addresses: vec![format!("10.0.{}.{n}/24", n % NETWORKS).parse().expect("one")] };
@@ -64,20 +64,20 @@ impl World {
 
 /// A node's end of a session.
 #[derive(Default)]
-struct Listener {
-    heard: Option<Heard>,
+struct FakeAgent {
+    cursor: Option<NetworkCursor>,
     view: AgentView,
-    things: usize,
+    endpoint_changes: usize,
 }
 
-impl Listener {
-    fn hear(&mut self, world: &mut World, n: u8) {
-        let news = world.journal.news(&world.state, node(n), self.heard.as_ref());
-        self.things = news.orders.parts().map(|part| part.endpoints.len() + part.endpoints_removed.len()).sum();
-        // What many are told is the same bytes for all, so it has to survive being written.
-        let written = rmp_serde::to_vec_named(&news.orders).expect("encodes");
+impl FakeAgent {
+    fn receive(&mut self, world: &mut World, n: u8) {
+        let update = world.journal.network_update(&world.state, node(n), self.cursor.as_ref());
+        self.endpoint_changes = update.delta.parts().map(|part| part.endpoints.len() + part.endpoints_removed.len()).sum();
+        // Shared updates are encoded in advance, so the test decodes them as an agent would.
+        let written = rmp_serde::to_vec_named(&update.delta).expect("encodes");
         let assign = Assignment {
-            from: (!news.complete).then_some(self.view.generation),
+            from: (!update.complete).then_some(self.view.generation),
             generation: Generation::of(world.state.applied()),
             specs: vec![],
             tasks: vec![],
@@ -87,72 +87,72 @@ impl Listener {
             payloads: PayloadDelta::default(),
         };
         self.view.apply(assign).expect("fits");
-        self.heard = Some(news.heard);
+        self.cursor = Some(update.cursor);
     }
 }
 
-/// What a node is told that hears of everything now.
-fn truth(world: &World, n: u8) -> NetworkView {
+/// The view that a new session would receive.
+fn expected_view(world: &World, n: u8) -> NetworkView {
     let mut fresh = World { state: world.state.clone(), journal: Journal::new(world.state.clone()) };
-    let mut listener = Listener::default();
-    listener.hear(&mut fresh, n);
-    listener.view.networks
+    let mut agent = FakeAgent::default();
+    agent.receive(&mut fresh, n);
+    agent.view.networks
 }
 
 #[test]
-fn whoever_looks_however_often_knows_the_same() {
+fn the_view_does_not_depend_on_how_often_a_session_polls() {
     let mut world = World::new();
-    let mut listeners: Vec<Listener> = (0..4).map(|_| Listener::default()).collect();
+    let mut agents: Vec<FakeAgent> = (0..4).map(|_| FakeAgent::default()).collect();
     for step in 0_u8..=240 {
-        // Each task comes, runs and ends, on one node after another.
+        // Each task is assigned, runs and completes. The nodes take turns.
         let states = [TaskState::Assigned, TaskState::Running, TaskState::Complete];
         world.task(1 + step / 3, step / 3 % 4, states[usize::from(step % 3)]);
-        for (n, listener) in (0_u8..).zip(&mut listeners) {
+        for (n, agent) in (0_u8..).zip(&mut agents) {
             if step % (3 * n + 1) == 0 {
-                listener.hear(&mut world, n);
-                assert_eq!(listener.view.networks, truth(&world, n), "node {n} after step {step}");
+                agent.receive(&mut world, n);
+                assert_eq!(agent.view.networks, expected_view(&world, n), "node {n} after step {step}");
             }
         }
     }
 }
 
 #[test]
-fn a_change_is_one_thing_to_tell_however_much_is_on_the_network() {
+fn the_size_of_an_update_does_not_depend_on_the_network() {
     let mut world = World::new();
     (1..=100).for_each(|n| world.task(n, n % 2, TaskState::Running));
-    let mut listener = Listener::default();
-    listener.hear(&mut world, 1);
-    assert_eq!(listener.things, 50, "only its own network");
+    let mut agent = FakeAgent::default();
+    agent.receive(&mut world, 1);
+    assert_eq!(agent.endpoint_changes, 50, "only its own network");
     world.task(101, 0, TaskState::Running);
-    listener.hear(&mut world, 1);
-    assert_eq!(listener.things, 1);
-    listener.hear(&mut world, 1);
-    assert_eq!(listener.things, 0);
+    agent.receive(&mut world, 1);
+    assert_eq!(agent.endpoint_changes, 1);
+    agent.receive(&mut world, 1);
+    assert_eq!(agent.endpoint_changes, 0);
 }
 
 #[test]
-fn a_node_is_looked_through_when_something_concerned_it_by_itself() {
+fn tasks_are_scanned_only_after_an_entry_that_affects_the_node() {
     let mut world = World::new();
     (1..=4).for_each(|n| world.task(n, n % 2, TaskState::Running));
-    let mut heard = world.journal.news(&world.state, node(1), None).heard;
+    let mut cursor = world.journal.network_update(&world.state, node(1), None).cursor;
     let mut only_networks = |world: &mut World| {
-        let news = world.journal.news(&world.state, node(1), Some(&heard));
-        heard = news.heard;
-        news.only_networks
+        let update = world.journal.network_update(&world.state, node(1), Some(&cursor));
+        cursor = update.cursor;
+        update.only_networks
     };
     assert!(only_networks(&mut world), "nothing happened");
     world.task(5, 2, TaskState::Running);
-    assert!(only_networks(&mut world), "it happened elsewhere");
+    assert!(only_networks(&mut world), "the task is on another node");
     world.task(6, 1, TaskState::Assigned);
     assert!(!only_networks(&mut world), "it has a new task");
     world.task(6, 1, TaskState::Running);
-    assert!(only_networks(&mut world), "it said so itself");
+    assert!(only_networks(&mut world), "the node reported this status");
     world.task(6, 1, TaskState::Complete);
-    assert!(!only_networks(&mut world), "what the task needed may go");
+    assert!(!only_networks(&mut world), "the task's secrets may be withdrawn");
 }
 
 #[test]
-fn what_is_told_with_an_index_is_all_up_to_it() {
+fn sessions_use_a_state_whose_changes_are_all_in_the_journal() {
     let mut world = World::new();
     let before = world.state.clone();
     let behind = Journal::new(before.clone());
@@ -160,19 +160,23 @@ fn what_is_told_with_an_index_is_all_up_to_it() {
     assert_eq!(behind.state(world.state.clone()).applied(), before.applied(), "the last change is not in the journal");
     assert_eq!(world.journal.state(world.state.clone()).applied(), world.state.applied());
     world.state.skip(world.state.applied() + 1);
-    assert_eq!(world.journal.state(world.state.clone()).applied(), world.state.applied(), "an entry without changes tells nothing");
+    assert_eq!(
+        world.journal.state(world.state.clone()).applied(),
+        world.state.applied(),
+        "an entry without changes needs no journal entry"
+    );
 }
 
 #[test]
-fn whoever_is_further_behind_than_the_journal_is_told_everything() {
+fn a_cursor_older_than_the_journal_gets_a_complete_update() {
     let mut world = World::new();
     world.task(1, 1, TaskState::Running);
-    let mut listener = Listener::default();
-    listener.hear(&mut world, 1);
+    let mut agent = FakeAgent::default();
+    agent.receive(&mut world, 1);
     world.state.skip(world.state.applied() + 1);
     world.journal = Journal::new(world.state.clone());
     world.task(3, 2, TaskState::Running);
-    listener.hear(&mut world, 1);
-    assert_eq!(listener.things, 2);
-    assert_eq!(listener.view.networks, truth(&world, 1));
+    agent.receive(&mut world, 1);
+    assert_eq!(agent.endpoint_changes, 2);
+    assert_eq!(agent.view.networks, expected_view(&world, 1));
 }

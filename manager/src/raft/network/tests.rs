@@ -10,26 +10,26 @@ use swarm_state::{Batch, Change, Key};
 use swarm_types::{Actor, SpecId, Version};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
-/// What the follower below needs to read large entries.
-const READS_FOR: Duration = Duration::from_secs(1);
+/// The time that the follower needs to read large entries.
+const READ_DELAY: Duration = Duration::from_secs(1);
 
-/// A follower on a busy host: heartbeats it answers at once, entries when it has read them.
+/// Responds to heartbeats at once, and to entries after a delay.
 #[derive(Default)]
-struct Busy {
-    beats: AtomicUsize,
+struct BusyFollower {
+    heartbeats: AtomicUsize,
     entries: AtomicUsize,
 }
 
-impl Transport for Busy {
+impl Transport for BusyFollower {
     fn send<'a>(&'a self, _addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async {
             let body = axum::body::to_bytes(request.into_body(), usize::MAX).await.expect("is whole");
-            let message: AppendEntriesRequest<TypeConfig> = rmp_serde::from_slice(&body).expect("is Raft's");
+            let message: AppendEntriesRequest<TypeConfig> = rmp_serde::from_slice(&body).expect("decodes");
             if message.entries.is_empty() {
-                self.beats.fetch_add(1, Ordering::Relaxed);
+                self.heartbeats.fetch_add(1, Ordering::Relaxed);
             } else {
                 self.entries.fetch_add(1, Ordering::Relaxed);
-                tokio::time::sleep(READS_FOR).await;
+                tokio::time::sleep(READ_DELAY).await;
             }
             Ok(Msgpack(Ok::<_, RaftError<u64>>(AppendEntriesResponse::<u64>::Success)).into_response())
         })
@@ -48,18 +48,18 @@ fn log_id(index: u64) -> LogId<u64> {
 fn large_entry(index: u64) -> Entry<TypeConfig> {
     let delete = |n: u16| Change::Delete { replaces: Version { index: n.into() }, key: Key::Spec(SpecId::from_random([1; 16])) };
     let batch = Batch { by: Actor::Planner, guards: vec![], changes: (0..4000).map(delete).collect() };
-    let proposal = Proposal::new(vec![EncodedBatch::new(batch).expect("has a form")]);
+    let proposal = Proposal::new(vec![EncodedBatch::new(batch).expect("encodes")]);
     Entry { log_id: log_id(index), payload: EntryPayload::Normal(proposal) }
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_entries_are_sent_once_however_long_they_take_and_heartbeats_beside_them() {
-    let follower = Arc::new(Busy::default());
+async fn slow_large_entries_are_sent_once_while_heartbeats_continue() {
+    let follower = Arc::new(BusyFollower::default());
     let peers = Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>));
-    let mut network = Network { raft_id: 1, peers, ahead: Ahead::new(HEARTBEAT), vote_requests: VoteRequests::default() };
+    let mut network = Network { raft_id: 1, peers, pipeline: Pipeline::new(HEARTBEAT), vote_requests: VoteRequests::default() };
     let mut client = network.new_client(2, &Member::default()).await;
     let entry = large_entry(5);
-    // As openraft does: it gives up after a heartbeat, and asks again for what is not taken.
+    // Imitates openraft, which times out after one heartbeat interval and resends unacknowledged entries.
     loop {
         let message = AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
@@ -67,14 +67,14 @@ async fn large_entries_are_sent_once_however_long_they_take_and_heartbeats_besid
             entries: vec![entry.clone()],
             leader_commit: None,
         };
-        let asked = tokio::time::timeout(HEARTBEAT, client.append_entries(message, RPCOption::new(HEARTBEAT))).await;
-        match asked.expect("the leader knows within a heartbeat that the follower lives") {
+        let result = tokio::time::timeout(HEARTBEAT, client.append_entries(message, RPCOption::new(HEARTBEAT))).await;
+        match result.expect("the leader knows within a heartbeat that the follower lives") {
             Ok(AppendEntriesResponse::Success) => break,
-            Ok(AppendEntriesResponse::PartialSuccess(holds)) => assert_eq!(holds, Some(log_id(4))),
+            Ok(AppendEntriesResponse::PartialSuccess(matching)) => assert_eq!(matching, Some(log_id(4))),
             other => panic!("{other:?}"),
         }
     }
     assert_eq!(follower.entries.load(Ordering::Relaxed), 1);
-    let beats = follower.beats.load(Ordering::Relaxed);
-    assert!(beats >= 10, "{beats} heartbeats in a second");
+    let heartbeats = follower.heartbeats.load(Ordering::Relaxed);
+    assert!(heartbeats >= 10, "{heartbeats} heartbeats in a second");
 }

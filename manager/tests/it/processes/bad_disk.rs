@@ -23,7 +23,7 @@ async fn managers_with_slow_disks_elect_a_leader_and_warn() {
 }
 
 #[tokio::test]
-async fn a_ready_manager_ends_with_the_reason_when_its_log_writer_stops() {
+async fn a_manager_exits_with_the_reason_when_its_log_fails() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];
     manager.kill();
@@ -33,8 +33,8 @@ async fn a_ready_manager_ends_with_the_reason_when_its_log_writer_stops() {
     manager.write("before", b"x");
     manager.faults.take().unwrap().set_syncs_fail(true).unwrap();
     assert!(manager.try_write("refused", b"x").is_none_or(|(status, _)| status != 201));
-    assert_eq!(manager.ended(), Some(1));
-    assert!(manager.printed().contains("consensus cannot go on: "));
+    assert_eq!(manager.wait_for_exit(), Some(1));
+    assert!(manager.printed().contains("Raft cannot continue: "));
     manager.start();
     manager.ready();
     assert_eq!(manager.configs()[0].0, "before");

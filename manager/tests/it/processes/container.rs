@@ -3,7 +3,7 @@
 use super::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_goes_on_as_the_first_process_of_a_container() {
+async fn a_manager_runs_as_pid_1_of_a_container() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];
     manager.write("before", b"1");

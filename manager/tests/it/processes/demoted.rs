@@ -1,6 +1,6 @@
-//! A demoted manager keeps the certificate that it had as a manager, and tries what it could do before.
+//! Tests that a demoted manager gains nothing from its old manager certificate.
 
-use super::world::{LOOK_EVERY, Manager, PATIENCE, World, until};
+use super::world::{Manager, POLL_INTERVAL, WAIT_TIMEOUT, World, until};
 use axum::body::Body;
 use http::{Request, StatusCode};
 use openraft::{CommittedLeaderId, LogId, Vote, raft::VoteRequest};
@@ -10,10 +10,10 @@ use swarm_manager::{member::MemberFile, peer::Peers};
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::paths;
 
-/// The program ends with this code when its node is no manager any more.
+/// The exit code of a removed manager.
 const NO_MEMBER: Option<i32> = Some(3);
 
-/// Connections with the certificate that lies in the manager's folder.
+/// Returns a client with the manager's certificate, and the node id.
 fn connections(manager: &Manager) -> (Peers, String) {
     let stored = CertStore::new(&manager.dir).load().unwrap().unwrap();
     let node_id = stored.credentials.identity().node_id.clone();
@@ -23,21 +23,21 @@ fn connections(manager: &Manager) -> (Peers, String) {
 
 fn demote(by: &Manager, node_id: &str) {
     until("the demotion is accepted", || {
-        let (_, node) = by.try_ask("GET", &format!("/nodes/{node_id}"), None)?;
+        let (_, node) = by.try_request("GET", &format!("/nodes/{node_id}"), None)?;
         let path = format!("/nodes/{node_id}/update?version={}", node["Version"]["Index"]);
         let spec = json!({"Role": "worker", "Availability": "active"});
-        by.try_ask("POST", &path, Some(&spec)).filter(|(status, _)| *status == 200)
+        by.try_request("POST", &path, Some(&spec)).filter(|(status, _)| *status == 200)
     });
 }
 
-/// The node is recorded as a worker after it was taken out of the managers.
+/// The node becomes a worker only after its removal from Raft.
 async fn until_refused(peers: &Peers, addr: &str) {
     loop {
         let request = Request::get(format!("{}/swarm/unlockkey", paths::FORWARD_PREFIX)).body(Body::empty()).unwrap();
         if peers.send(addr, request).await.unwrap().status() == StatusCode::FORBIDDEN {
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -49,18 +49,18 @@ async fn a_demoted_manager_can_neither_read_keys_nor_stop_the_cluster() {
     let (peers, node_id) = connections(&world.managers[former]);
     let own = MemberFile::load(&world.managers[former].state()).unwrap().unwrap().raft_id;
     demote(&world.managers[leader], &node_id);
-    assert_eq!(world.managers[former].ended(), NO_MEMBER);
+    assert_eq!(world.managers[former].wait_for_exit(), NO_MEMBER);
     for other in (0..3).filter(|n| *n != former) {
         let addr = &world.managers[other].addr;
-        tokio::time::timeout(PATIENCE, until_refused(&peers, addr)).await.expect("a manager hears of the demotion");
-        // After the highest term there is no other one for the next election.
+        tokio::time::timeout(WAIT_TIMEOUT, until_refused(&peers, addr)).await.expect("the manager applies the demotion");
+        // The highest possible term would prevent all further elections.
         let to = MemberFile::load(&world.managers[other].state()).unwrap().unwrap().raft_id;
         let last = LogId::new(CommittedLeaderId::new(u64::MAX, own), u64::MAX);
         let message = rmp_serde::to_vec_named(&VoteRequest { vote: Vote::new(u64::MAX, own), last_log_id: Some(last) }).unwrap();
         let request = Request::post(format!("{}?to={to}", paths::RAFT_VOTE)).body(Body::from(message)).unwrap();
         assert_eq!(peers.send(addr, request).await.unwrap().status(), StatusCode::FORBIDDEN);
     }
-    // One of the two has to be elected again.
+    // The two remaining managers must still be able to elect a leader.
     world.managers[leader].kill();
     world.managers[leader].start();
     world.managers[leader].ready();

@@ -1,5 +1,5 @@
-//! Disks that are full: writes are refused with the reason, nobody stops, and all is well again when there is room.
-//! Needs root and a loop device; says so and passes where there are none.
+//! Tests that managers with a full disk reject writes, keep running, and recover when space is freed. Skipped without root and a loop
+//! device.
 
 use super::{
     disk::Disk,
@@ -13,30 +13,30 @@ use std::{
     time::Instant,
 };
 
-/// An eighth of it is kept free.
+/// The manager reserves an eighth of the disk.
 const DISK_BYTES: u64 = 256 << 20;
-const REASON: &str = "no space left on the disk of the manager's state folder";
+const REASON: &str = "no space left on the disk of the manager's state directory";
 
-/// Takes all room but the last `left` bytes.
+/// Fills the disk except for `left` bytes.
 fn fill(disk: &Path, left: u64) -> PathBuf {
     let path = disk.join("filler");
     let mut file = File::options().create(true).append(true).open(&path).unwrap();
-    let piece = vec![7; 1 << 20];
-    while file.write_all(&piece).and_then(|()| file.sync_all()).is_ok() {}
+    let chunk = vec![7; 1 << 20];
+    while file.write_all(&chunk).and_then(|()| file.sync_all()).is_ok() {}
     let bytes = file.metadata().unwrap().len();
     file.set_len(bytes.saturating_sub(left)).unwrap();
     file.sync_all().unwrap();
     path
 }
 
-/// Tries one write; the text of its refusal.
+/// Attempts one write, and returns the error message if it is rejected.
 fn refusal(manager: &Manager, name: &str) -> Option<String> {
-    let (status, answer) = manager.try_write(name, &[7; 1000]).unwrap();
-    (status != 201).then(|| answer["message"].as_str().unwrap_or_default().to_owned())
+    let (status, response) = manager.try_write(name, &[7; 1000]).unwrap();
+    (status != 201).then(|| response["message"].as_str().unwrap_or_default().to_owned())
 }
 
 #[tokio::test]
-async fn a_single_manager_without_room_refuses_writes_and_goes_on_by_itself() {
+async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
     let disk = match Disk::create(DISK_BYTES) {
         Ok(disk) => disk,
         Err(reason) => return println!("skipped: {reason}"),
@@ -48,19 +48,19 @@ async fn a_single_manager_without_room_refuses_writes_and_goes_on_by_itself() {
         let manager = &mut world.managers[0];
         manager.write("before", b"content");
         let filler = fill(&mount, 8 << 20);
-        let text = refusal(manager, "refused").expect("there is no room");
+        let text = refusal(manager, "refused").expect("the disk is full");
         assert!(text.contains(REASON) && text.contains("rpc error: code = ResourceExhausted"), "{text}");
-        assert_eq!(manager.configs(), [("before".to_owned(), 7)], "it still answers");
+        assert_eq!(manager.configs(), [("before".to_owned(), 7)], "reads still work");
         fs::remove_file(&filler).unwrap();
         manager.write("again", b"content");
-        assert!(manager.runs() && !manager.printed().contains("cannot go on"), "{}", manager.printed());
+        assert!(manager.is_running() && !manager.printed().contains("cannot continue"), "{}", manager.printed());
 
-        // Killed while there is no room at all, it waits for some instead of ending again and again.
+        // After a restart on a completely full disk the manager waits instead of crash-looping.
         let filler = fill(&mount, 0);
         manager.kill();
         manager.start();
-        until("it says what it waits for", || manager.printed().contains("starts when there is room").then_some(()));
-        assert!(manager.runs());
+        until("the manager logs that it waits", || manager.printed().contains("waits for disk space").then_some(()));
+        assert!(manager.is_running());
         fs::remove_file(&filler).unwrap();
         manager.ready();
         let names: Vec<String> = manager.configs().into_iter().map(|(name, _)| name).collect();
@@ -71,7 +71,7 @@ async fn a_single_manager_without_room_refuses_writes_and_goes_on_by_itself() {
 }
 
 #[tokio::test]
-async fn a_leader_without_room_lets_another_manager_lead() {
+async fn a_leader_with_a_full_disk_transfers_leadership() {
     let disk = match Disk::create(DISK_BYTES) {
         Ok(disk) => disk,
         Err(reason) => return println!("skipped: {reason}"),
@@ -81,31 +81,31 @@ async fn a_leader_without_room_lets_another_manager_lead() {
     {
         let mut world = World::start_in(3, &[], |dir, n| if n == 0 { mount.join("m0") } else { dir.join(format!("m{n}")) }).await;
         world.managers[1].write("before", &[7; 1000]);
-        if !world.managers[0].leads() {
+        if !world.managers[0].is_leader() {
             let leader = world.leader();
             world.managers[leader].kill();
-            until("the one with the small disk leads, or the third", || world.managers.iter().position(|m| m.leads()));
+            until("the one with the small disk leads, or the third", || world.managers.iter().position(|m| m.is_leader()));
             world.managers[leader].start();
             world.managers[leader].ready();
         }
-        let led = world.managers[0].leads();
+        let led = world.managers[0].is_leader();
         let filler = fill(&mount, 8 << 20);
-        let begun = Instant::now();
+        let start = Instant::now();
         let mut written = vec!["before".to_owned()];
         let mut refused = Vec::new();
         while written.len() < 30 {
             let name = format!("c{:03}", written.len() + refused.len());
             match refusal(&world.managers[0], &name) {
                 None => written.push(name),
-                Some(text) => refused.push((begun.elapsed(), text)),
+                Some(text) => refused.push((start.elapsed(), text)),
             }
-            assert!(begun.elapsed() < super::world::PATIENCE, "{refused:?}");
+            assert!(start.elapsed() < super::world::WAIT_TIMEOUT, "{refused:?}");
         }
         println!("{} writes refused, the last one after {:?}", refused.len(), refused.last().map(|(at, _)| *at));
         assert!(!led || refused.first().is_none_or(|(_, text)| text.contains(REASON)), "{refused:?}");
-        assert!(!world.managers[0].leads());
+        assert!(!world.managers[0].is_leader());
 
-        // Not one byte left: it neither stops nor is missed.
+        // With no free byte the manager keeps running, and the cluster accepts writes.
         fs::remove_file(&filler).unwrap();
         let filler = fill(&mount, 0);
         for n in 0..10 {
@@ -113,19 +113,19 @@ async fn a_leader_without_room_lets_another_manager_lead() {
             world.managers[1].write(&name, &[7; 1000]);
             written.push(name);
         }
-        assert!(world.managers[0].runs(), "{}", world.managers[0].printed());
+        assert!(world.managers[0].is_running(), "{}", world.managers[0].printed());
         fs::remove_file(&filler).unwrap();
-        // It must have caught up to make a majority with one of the others.
+        // Manager 0 must catch up to form a quorum with manager 1.
         world.managers[2].kill();
         world.managers[1].write("late", &[7; 1000]);
         written.push("late".to_owned());
-        assert!(world.managers[0].runs(), "{}", world.managers[0].printed());
+        assert!(world.managers[0].is_running(), "{}", world.managers[0].printed());
         world.managers[0].kill();
         world.managers[2].start();
         world.managers[0].start();
         world.managers[0].ready();
         let mut found: Vec<String> = world.managers[0].configs().into_iter().map(|(name, _)| name).collect();
-        // What was refused for another reason may be there: nobody was told that it is not.
+        // A write that failed with an unknown outcome may have been stored.
         found.retain(|name| written.contains(name));
         written.sort();
         assert_eq!(found, written);
@@ -134,7 +134,7 @@ async fn a_leader_without_room_lets_another_manager_lead() {
 }
 
 #[tokio::test]
-async fn followers_without_room_fail_writes_within_a_bound_and_lose_nothing() {
+async fn followers_with_full_disks_fail_writes_in_time_and_lose_nothing() {
     let disk = match Disk::create(DISK_BYTES) {
         Ok(disk) => disk,
         Err(reason) => return println!("skipped: {reason}"),
@@ -142,25 +142,25 @@ async fn followers_without_room_fail_writes_within_a_bound_and_lose_nothing() {
     disk.mount();
     let mount = disk.mount_point();
     {
-        let place = |dir: &Path, n: usize| if n == 0 { dir.join("m0") } else { mount.join(format!("m{n}")) };
-        let mut world = World::start_in(3, &[], place).await;
+        let dir_of = |dir: &Path, n: usize| if n == 0 { dir.join("m0") } else { mount.join(format!("m{n}")) };
+        let mut world = World::start_in(3, &[], dir_of).await;
         world.managers[0].write("before", b"content");
         let filler = fill(&mount, 8 << 20);
         let leader = world.leader();
-        let text = refusal(&world.managers[leader], "refused").expect("no majority has room");
+        let text = refusal(&world.managers[leader], "refused").expect("no quorum has disk space");
         println!("refused: {text}");
-        assert!(world.managers.iter_mut().all(Manager::runs));
+        assert!(world.managers.iter_mut().all(Manager::is_running));
         fs::remove_file(&filler).unwrap();
         world.managers[0].write("after", b"content");
         let names: Vec<String> = world.managers[1].configs().into_iter().map(|(name, _)| name).collect();
         assert!(names.contains(&"before".to_owned()) && names.contains(&"after".to_owned()), "{names:?}");
-        let stopped = world.managers.iter().find(|m| m.printed().contains("cannot go on"));
+        let stopped = world.managers.iter().find(|m| m.printed().contains("cannot continue"));
         assert!(stopped.is_none(), "{}", stopped.map_or_else(String::new, Manager::printed));
     }
     disk.unmount();
 }
 
-/// Writes configs until there is no room, and removes them again.
+/// Writes configs until the disk is full, and removes them again.
 async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
     let disk = match Disk::create(disk_bytes) {
         Ok(disk) => disk,
@@ -172,7 +172,7 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
         let mut world = World::start_in(managers, &[], |_, n| mount.join(format!("m{n}"))).await;
         for round in 0..3 {
             let mut written = Vec::new();
-            // Large ones, then small ones into what is left.
+            // Small configs fill the space that the large ones leave.
             for bytes in [1_000_000 - 1, 1000] {
                 loop {
                     let name = format!("r{round}-{:05}", written.len());
@@ -180,7 +180,7 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
                     let is_stored =
                         until("a write is stored or refused", || match world.managers[0].try_write(&name, &vec![b'a'; bytes])? {
                             (201 | 409, _) => Some(true),
-                            (_, answer) => answer["message"].as_str()?.contains(REASON).then_some(false),
+                            (_, response) => response["message"].as_str()?.contains(REASON).then_some(false),
                         });
                     written.push(name);
                     if !is_stored {
@@ -198,29 +198,29 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
                 world.managers[0].delete(&name);
             }
             let name = format!("after-{round}");
-            let begun = Instant::now();
+            let start = Instant::now();
             world.managers[0].write(&name, &[b'a'; 1_000_000 - 1]);
-            println!("round {round}: all of them are removed, and there is room again after {:?}", begun.elapsed());
+            println!("round {round}: all of them are removed, and writes succeed again after {:?}", start.elapsed());
             assert_eq!(world.managers[0].configs().len(), 1);
             world.managers[0].delete(&name);
         }
-        assert!(world.managers.iter_mut().all(Manager::runs));
+        assert!(world.managers.iter_mut().all(Manager::is_running));
     }
     disk.unmount();
 }
 
 #[tokio::test]
-async fn removals_lead_out_of_a_full_disk() {
+async fn removals_free_a_full_disk() {
     fill_with_configs_and_remove_them(1, DISK_BYTES).await;
 }
 
 #[tokio::test]
-async fn removals_lead_three_managers_out_of_a_full_disk() {
+async fn removals_free_the_full_disk_of_three_managers() {
     fill_with_configs_and_remove_them(3, 2 * DISK_BYTES).await;
 }
 
 #[tokio::test]
-async fn the_tasks_of_a_removed_service_go_while_the_disk_takes_no_new_ones() {
+async fn tasks_of_a_removed_service_are_deleted_on_a_full_disk() {
     let disk = match Disk::create(DISK_BYTES) {
         Ok(disk) => disk,
         Err(reason) => return println!("skipped: {reason}"),
@@ -233,17 +233,17 @@ async fn the_tasks_of_a_removed_service_go_while_the_disk_takes_no_new_ones() {
         let create = |name: &str, replicas: u32| {
             let mode = json!({"Replicated": {"Replicas": replicas}});
             let spec = json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "web"}}, "Mode": mode});
-            let (status, answer) = manager.ask("POST", "/services/create", Some(&spec));
-            assert_eq!(status, 201, "{answer}");
+            let (status, response) = manager.request("POST", "/services/create", Some(&spec));
+            assert_eq!(status, 201, "{response}");
         };
         create("removed", 1);
-        let task = until("its task is there", || manager.ask("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned));
+        let task = until("its task is there", || manager.request("GET", "/tasks", None).1[0]["ID"].as_str().map(str::to_owned));
         // The tasks of this service take the disk down to the part of the reserve that is for removals.
         fill(&mount, 44 << 20);
         create("large", 100_000);
         until("the planner has no space", || manager.printed().contains("could not commit a plan").then_some(()));
-        assert_eq!(manager.ask("DELETE", "/services/removed", None).0, 200);
-        until("its task is gone", || (manager.ask("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(()));
+        assert_eq!(manager.request("DELETE", "/services/removed", None).0, 200);
+        until("its task is gone", || (manager.request("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(()));
     }
     disk.unmount();
 }

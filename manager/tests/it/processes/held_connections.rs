@@ -27,9 +27,9 @@ const FILES: u32 = 1024;
 const HOSTS: u8 = 5;
 const CONNECTIONS: usize = 250;
 const CHUNK_BYTES: usize = 16 << 10;
-/// Looks in a row without another byte taken, after which a manager takes no more.
-const QUIET_LOOKS: usize = 20;
-/// What unfinished requests may add to the manager's memory.
+/// The manager has stopped reading after this many polls without progress.
+const QUIET_POLLS: usize = 20;
+/// Limits the memory growth from unfinished requests.
 const MEMORY_BYTES_MAX: u64 = 100 << 20;
 
 /// A connection from one of several hosts; `None` if the manager closes it.
@@ -40,32 +40,32 @@ async fn connect(addr: &str, tls: &Arc<ClientConfig>, host: u8) -> Option<TlsStr
     TlsConnector::from(Arc::clone(tls)).connect(swarm_pki::manager_server_name(), tcp).await.ok()
 }
 
-/// Sends the first `bytes` of so many requests over one connection, and never ends them. Counts what the manager takes.
-async fn begin_requests(stream: TlsStream<TcpStream>, path: &str, requests: usize, bytes: usize, taken: &Arc<AtomicU64>) {
+/// Sends the first `bytes` of several requests and never finishes them. Counts the bytes that the manager accepts.
+async fn begin_requests(stream: TlsStream<TcpStream>, path: &str, requests: usize, bytes: usize, accepted: &Arc<AtomicU64>) {
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     for _ in 0..requests {
-        let taken = Arc::clone(taken);
+        let accepted = Arc::clone(accepted);
         let chunk = move |_| {
-            taken.fetch_add(CHUNK_BYTES as u64, Ordering::Relaxed);
+            accepted.fetch_add(CHUNK_BYTES as u64, Ordering::Relaxed);
             Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; CHUNK_BYTES])))
         };
         let body = StreamBody::new(stream::iter(0..bytes / CHUNK_BYTES).map(chunk).chain(stream::pending()).boxed());
         let request = Request::post(format!("https://manager{path}")).body(body).unwrap();
         let mut sender = sender.clone();
-        // Whether it is refused or never answered does not matter.
+        // The response is irrelevant.
         tokio::spawn(async move { drop(sender.send_request(request).await) });
     }
 }
 
-/// What the manager's memory grew by when it takes no more of the requests.
-fn growth(manager: &Manager, before: u64, taken: &AtomicU64) -> u64 {
+/// Waits until the manager stops reading, and returns its memory growth.
+fn growth(manager: &Manager, before: u64, accepted: &AtomicU64) -> u64 {
     let (mut last, mut quiet) = (0, 0);
     until("the manager takes no more bytes", || {
-        let now = taken.load(Ordering::Relaxed);
+        let now = accepted.load(Ordering::Relaxed);
         quiet = if now == last && now > 0 { quiet + 1 } else { 0 };
         last = now;
-        (quiet >= QUIET_LOOKS).then_some(())
+        (quiet >= QUIET_POLLS).then_some(())
     });
     let grown = manager.memory().0.saturating_sub(before);
     println!("{last} bytes of unfinished requests were taken, and the memory grew by {grown} bytes");
@@ -73,7 +73,7 @@ fn growth(manager: &Manager, before: u64, taken: &AtomicU64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_outlives_peers_that_hold_what_they_can() {
+async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];
     manager.kill();
@@ -82,25 +82,25 @@ async fn a_manager_outlives_peers_that_hold_what_they_can() {
     let roots = CertStore::new(&manager.dir).load_roots().unwrap().unwrap();
     let anonymous = Arc::new(swarm_pki::client_config_ca(&roots));
 
-    let (before, taken) = (manager.memory().0, Arc::default());
+    let (before, accepted) = (manager.memory().0, Arc::default());
     for host in 1..=6 {
         let stream = connect(&manager.addr, &anonymous, host).await.expect("a few connections are taken");
-        begin_requests(stream, paths::CA_ISSUE, 1000, 64 << 10, &taken).await;
+        begin_requests(stream, paths::CA_ISSUE, 1000, 64 << 10, &accepted).await;
     }
-    assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
+    assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
-    let folder = manager.dir.with_file_name("worker");
-    certify(manager, &folder, "Worker").await;
-    let worker = CertStore::new(&folder).load().unwrap().unwrap().credentials;
+    let node_dir = manager.dir.with_file_name("worker");
+    certify(manager, &node_dir, "Worker").await;
+    let worker = CertStore::new(&node_dir).load().unwrap().unwrap().credentials;
     let worker = Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(worker)), &roots));
-    let (before, taken) = (manager.memory().0, Arc::default());
+    let (before, accepted) = (manager.memory().0, Arc::default());
     let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
-    begin_requests(stream, paths::NETWORKS_ATTACH, 20, 60 << 20, &taken).await;
+    begin_requests(stream, paths::NETWORKS_ATTACH, 20, 60 << 20, &accepted).await;
     for _ in 0..3 {
         let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
-        begin_requests(stream, paths::NETWORKS_ATTACH, 60, NODE_MESSAGE_BYTES_MAX, &taken).await;
+        begin_requests(stream, paths::NETWORKS_ATTACH, 60, NODE_MESSAGE_BYTES_MAX, &accepted).await;
     }
-    assert!(growth(manager, before, &taken) < MEMORY_BYTES_MAX);
+    assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
     let keep = |host| {
         let (addr, anonymous) = (manager.addr.clone(), Arc::clone(&anonymous));
@@ -117,7 +117,7 @@ async fn a_manager_outlives_peers_that_hold_what_they_can() {
     for n in 0..20 {
         manager.write(&format!("config{n}"), b"content");
     }
-    assert!(manager.runs());
+    assert!(manager.is_running());
     // A new host still joins.
     certify(manager, &manager.dir.with_file_name("newcomer"), "Worker").await;
     drop(open);

@@ -1,4 +1,4 @@
-//! Nodes that send what their certificates let them send.
+//! Tests oversized requests from authenticated nodes.
 
 use super::world::{World, certify};
 use serde_json::json;
@@ -7,26 +7,26 @@ use swarm_manager::peer::Peers;
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
 
-/// Below what managers took in one message before, and stored twice it is more than a log entry holds.
+/// The name is stored twice, which would exceed the size of a log entry.
 const NAME_BYTES: usize = 60 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_stores_nothing_that_no_log_entry_holds() {
+async fn a_worker_cannot_store_oversized_attachments() {
     let world = World::start(1, &[]).await;
     let manager = &world.managers[0];
     let open = json!({"Name": "open", "Driver": "overlay", "Attachable": true});
-    let (status, answer) = manager.ask("POST", "/networks/create", Some(&open));
-    assert_eq!(status, 201, "{answer}");
-    let folder = manager.dir.with_file_name("worker");
-    certify(manager, &folder, "Worker").await;
-    let node = CertStore::new(&folder).load().unwrap().unwrap();
+    let (status, response) = manager.request("POST", "/networks/create", Some(&open));
+    assert_eq!(status, 201, "{response}");
+    let node_dir = manager.dir.with_file_name("worker");
+    certify(manager, &node_dir, "Worker").await;
+    let node = CertStore::new(&node_dir).load().unwrap().unwrap();
     let peers = Peers::new(Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(node.credentials)), &node.roots)));
     let name = "x".repeat(NAME_BYTES);
     let attach = AttachRequest { container: "c".into(), name, network: "open".into(), addresses: vec![], aliases: vec![] };
-    let answer = peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await;
-    assert!(!matches!(answer, Ok(AttachResponse::Attached { .. })), "a name of {NAME_BYTES} bytes was stored");
-    // Names that are short enough one by one. The subnet has addresses for all of them.
-    let mut answers = Vec::new();
+    let response = peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await;
+    assert!(!matches!(response, Ok(AttachResponse::Attached { .. })), "a name of {NAME_BYTES} bytes was stored");
+    // Each name is within the limit, and the subnet has enough addresses.
+    let mut responses = Vec::new();
     for n in 0..200 {
         let attach = AttachRequest {
             container: n.to_string(),
@@ -35,11 +35,11 @@ async fn a_worker_stores_nothing_that_no_log_entry_holds() {
             addresses: vec![],
             aliases: vec![],
         };
-        answers.push(peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await.unwrap());
+        responses.push(peers.call::<_, AttachResponse>(&manager.addr, paths::NETWORKS_ATTACH, &attach).await.unwrap());
     }
     assert!(
-        matches!(&answers[..], [AttachResponse::Attached { .. }, .., AttachResponse::Refused(text)] if text.contains("too many containers"))
+        matches!(&responses[..], [AttachResponse::Attached { .. }, .., AttachResponse::Refused(text)] if text.contains("too many containers"))
     );
-    let (status, answer) = manager.try_write("after", b"content").expect("the manager still answers");
-    assert_eq!(status, 201, "{answer}");
+    let (status, response) = manager.try_write("after", b"content").expect("the manager still responds");
+    assert_eq!(status, 201, "{response}");
 }

@@ -1,6 +1,6 @@
-//! Three managers as processes of their own, killed, damaged and short of room, as their clients see them.
+//! Tests real manager processes under kills, damaged state and full disks.
 
-#![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod bad_disk;
 mod big_state;

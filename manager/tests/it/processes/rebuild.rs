@@ -1,4 +1,4 @@
-//! Damage of every kind on disk: found, named, and rebuilt from the other managers.
+//! Tests that a manager detects and reports each kind of disk damage, and rebuilds from the other managers.
 
 use super::world::{Manager, World, until};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// A snapshot after a handful of writes, and a log that cannot make up for it.
+/// Frequent snapshots, and a log that is too short to replace one.
 const SNAPSHOTS_OFTEN: [&str; 4] = ["--raft-snapshot-interval", "20", "--raft-entries-kept", "5"];
 
 fn raft_id(manager: &Manager) -> u64 {
@@ -28,94 +28,102 @@ fn flip_middle(bytes: &mut [u8]) {
     bytes[middle] ^= 0x10;
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy_folder(&entry.path(), &target)
+            copy_dir(&entry.path(), &target)
         } else {
             fs::copy(entry.path(), target).unwrap();
         }
     }
 }
 
-/// One way to lose a state, and what the manager must say of it.
+/// One kind of damage, and the fragments that the manager must log.
 struct Damage {
     name: &'static str,
-    /// With the folder as it was some writes ago.
+    /// `earlier` is a copy of the state directory from a few writes before.
     cause: fn(state: &Path, earlier: &Path),
-    says: &'static [&'static str],
+    log_fragments: &'static [&'static str],
 }
 
 const DAMAGES: &[Damage] = &[
     Damage {
         name: "the log is noise",
         cause: |state, _| change(&state.join("log/db"), |bytes| bytes.iter_mut().enumerate().for_each(|(i, b)| *b ^= (i % 251) as u8)),
-        says: &["log"],
+        log_fragments: &["log"],
     },
     Damage {
         name: "the log went back in time",
         cause: |state, earlier| {
             fs::remove_dir_all(state.join("log")).unwrap();
-            copy_folder(&earlier.join("log"), &state.join("log"));
+            copy_dir(&earlier.join("log"), &state.join("log"));
         },
-        says: &["went back in time", "is lost"],
+        log_fragments: &["went back in time", "is lost"],
     },
-    Damage { name: "the log is gone", cause: |state, _| fs::remove_dir_all(state.join("log")).unwrap(), says: &["went back in time"] },
+    Damage {
+        name: "the log is gone",
+        cause: |state, _| fs::remove_dir_all(state.join("log")).unwrap(),
+        log_fragments: &["went back in time"],
+    },
     Damage {
         name: "the mark is torn",
         cause: |state, _| fs::write(state.join("log.mark"), b"torn").unwrap(),
-        says: &["read the mark of", "log.mark"],
+        log_fragments: &["read the mark of", "log.mark"],
     },
-    Damage { name: "the mark is gone", cause: |state, _| fs::remove_file(state.join("log.mark")).unwrap(), says: &["log.mark", "missing"] },
+    Damage {
+        name: "the mark is gone",
+        cause: |state, _| fs::remove_file(state.join("log.mark")).unwrap(),
+        log_fragments: &["log.mark", "missing"],
+    },
     Damage {
         name: "the snapshot is altered",
         cause: |state, _| snapshots(state).iter().for_each(|path| change(path, |bytes| flip_middle(bytes))),
-        says: &["chunk 0 of snapshot", "fails authentication"],
+        log_fragments: &["chunk 0 of snapshot", "fails authentication"],
     },
     Damage {
         name: "the snapshot is torn",
         cause: |state, _| snapshots(state).iter().for_each(|path| change(path, |bytes| bytes.truncate(bytes.len() - 3))),
-        says: &["snapshot", "does not end with its last chunk"],
+        log_fragments: &["snapshot", "does not end with its last chunk"],
     },
     Damage {
         name: "the snapshot is gone",
         cause: |state, _| snapshots(state).iter().for_each(|path| fs::remove_file(path).unwrap()),
-        says: &["the log begins at", "but the newest snapshot ends at 0"],
+        log_fragments: &["the log begins at", "but the newest snapshot ends at 0"],
     },
     Damage {
         name: "the data key is torn",
         cause: |state, _| change(&state.join("dek.json"), |bytes| bytes.truncate(10)),
-        says: &["dek.json is not a data key file"],
+        log_fragments: &["dek.json is not a data key file"],
     },
     Damage {
         name: "the member file is torn",
         cause: |state, _| fs::write(state.join("member.json"), b"{\"raft_id").unwrap(),
-        says: &["member.json cannot be understood"],
+        log_fragments: &["member.json is malformed"],
     },
     Damage {
         name: "the member file is gone",
         cause: |state, _| fs::remove_file(state.join("member.json")).unwrap(),
-        says: &["member.json is missing"],
+        log_fragments: &["member.json is missing"],
     },
 ];
 
-/// One as a rule; two if the kill came before the older one was removed.
+/// Usually one file; two if the kill preceded the removal of the older one.
 fn snapshots(state: &Path) -> Vec<PathBuf> {
     let Ok(files) = fs::read_dir(state.join("snapshots")) else { return Vec::new() };
     files.map(|file| file.unwrap().path()).filter(|path| path.extension().is_some_and(|e| e == "snap")).collect()
 }
 
-/// Ids in Raft's membership, as seen by who answers.
+/// The number of managers that the leader reports.
 fn members(world: &World) -> usize {
     let status = world.managers[world.leader()].status().unwrap();
     status["remote_managers"].as_array().unwrap().len()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_with_a_damaged_state_comes_back_with_everything_from_the_others() {
+async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
     let mut world = World::start(3, &SNAPSHOTS_OFTEN).await;
     let mut written = Vec::new();
     let mut write = |manager: &Manager, count: usize| {
@@ -130,11 +138,11 @@ async fn a_manager_with_a_damaged_state_comes_back_with_everything_from_the_othe
     };
     write(&world.managers[0], 60);
     for (round, damage) in DAMAGES.iter().enumerate() {
-        // The founder, which is still told to make a cluster, has its turn too.
+        // The rotation includes the founder, which still runs with `--init`.
         let n = round % 3;
         let earlier = tempfile::tempdir().unwrap();
         world.managers[n].kill();
-        copy_folder(&world.managers[n].state(), earlier.path());
+        copy_dir(&world.managers[n].state(), earlier.path());
         world.managers[n].start();
         world.managers[n].ready();
         write(&world.managers[n], 45);
@@ -146,19 +154,19 @@ async fn a_manager_with_a_damaged_state_comes_back_with_everything_from_the_othe
 
         world.managers[n].start();
         world.managers[n].ready();
-        let said = world.managers[n].printed()[printed..].to_owned();
-        let found = said.lines().find(|line| line.contains("ERROR") && line.contains("starts anew")).unwrap_or_default();
-        let is_named = damage.says.iter().all(|words| found.contains(words));
-        assert!(is_named, "{}: {:?} in {found:?}\n{said}", damage.name, damage.says);
+        let output = world.managers[n].printed()[printed..].to_owned();
+        let found = output.lines().find(|line| line.contains("ERROR") && line.contains("rejoins as a new member")).unwrap_or_default();
+        let is_named = damage.log_fragments.iter().all(|words| found.contains(words));
+        assert!(is_named, "{}: {:?} in {found:?}\n{output}", damage.name, damage.log_fragments);
         assert_ne!(raft_id(&world.managers[n]), former, "{}", damage.name);
         assert_eq!(world.managers[n].configs(), all, "{}", damage.name);
-        assert_eq!(members(&world), 3, "{}: the former self is no member any more", damage.name);
+        assert_eq!(members(&world), 3, "{}: the old Raft id is removed", damage.name);
         let aside = fs::read_dir(world.managers[n].state()).unwrap();
         let aside = aside.filter(|e| e.as_ref().unwrap().file_name().to_str().unwrap().starts_with("set-aside-")).count();
         assert_eq!(aside, 1, "{}: the damaged state is kept, and only the last one", damage.name);
         println!("{}: {found}", damage.name);
     }
-    // Every one of them was rebuilt; each pair must be able to go on without the third.
+    // All managers were rebuilt. Each pair must work without the third.
     for n in 0..3 {
         world.managers[n].kill();
         let all = write(&world.managers[(n + 1) % 3], 1);
@@ -170,7 +178,7 @@ async fn a_manager_with_a_damaged_state_comes_back_with_everything_from_the_othe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_killed_at_any_moment_ends_right() {
+async fn a_rebuild_completes_after_a_kill_at_any_moment() {
     let mut world = World::start(3, &SNAPSHOTS_OFTEN).await;
     for n in 0..60 {
         world.managers[1].write(&format!("c{n}"), b"content");
@@ -178,11 +186,11 @@ async fn a_rebuild_killed_at_any_moment_ends_right() {
     let all = world.managers[1].configs();
     let former = raft_id(&world.managers[0]);
     world.managers[0].kill();
-    // The whole log: what its database alone loses may still stand in its journal, and then nothing is lost.
+    // Removes the whole log, because the journal could repair a damaged database.
     fs::remove_dir_all(world.managers[0].state().join("log")).unwrap();
     for round in 0..12u64 {
         world.managers[0].start();
-        // From before the first line of it to about its end: this is what is tested, not what is waited for.
+        // The sleep spreads the kills over the whole rebuild.
         std::thread::sleep(Duration::from_millis(10 + round * round * 8));
         world.managers[0].kill();
     }
@@ -191,13 +199,13 @@ async fn a_rebuild_killed_at_any_moment_ends_right() {
     assert_ne!(raft_id(&world.managers[0]), former);
     assert_eq!(world.managers[0].configs(), all);
     assert_eq!(members(&world), 3);
-    // It counts: without one of the others there is still a majority.
+    // The rebuilt manager is a voter, so the quorum survives the loss of another one.
     world.managers[2].kill();
     world.managers[0].write("after", b"content");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_database_loses_and_the_journal_holds_is_not_lost() {
+async fn a_damaged_database_loses_no_data() {
     let mut world = World::start(3, &SNAPSHOTS_OFTEN).await;
     for n in 0..60 {
         world.managers[1].write(&format!("c{n}"), b"content");
@@ -214,23 +222,26 @@ async fn what_a_database_loses_and_the_journal_holds_is_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_manager_with_a_damaged_state_says_so_and_touches_nothing() {
+async fn a_single_manager_reports_a_damaged_state_and_changes_nothing() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];
     manager.write("c", b"content");
-    until("it wrote down that there is nobody else", || manager.state().join("managers.json").exists().then_some(()));
+    until("the list of managers is saved", || manager.state().join("managers.json").exists().then_some(()));
     manager.kill();
     let original = fs::read(manager.state().join("log.mark")).unwrap();
     fs::write(manager.state().join("log.mark"), b"torn").unwrap();
     for _ in 0..2 {
         let printed = manager.printed().len();
         manager.start();
-        assert_ne!(manager.ended(), Some(0));
-        let said = manager.printed()[printed..].to_owned();
-        let last = said.lines().last().unwrap();
-        assert!(last.contains("log.mark") && last.contains("no other manager is known") && last.contains("swarm leave --force"), "{said}");
+        assert_ne!(manager.wait_for_exit(), Some(0));
+        let output = manager.printed()[printed..].to_owned();
+        let last = output.lines().last().unwrap();
+        assert!(
+            last.contains("log.mark") && last.contains("no other manager is known") && last.contains("swarm leave --force"),
+            "{output}"
+        );
     }
-    // What the operator puts back is taken.
+    // The manager accepts a file that the operator restores.
     fs::write(manager.state().join("log.mark"), original).unwrap();
     manager.start();
     manager.ready();

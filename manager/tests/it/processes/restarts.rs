@@ -1,5 +1,4 @@
-//! Managers that are stopped, killed or lose their power, at other moments each time: the state is the one that was acknowledged.
-//! Power cuts need root and a loop device; where there are none, the managers are killed instead.
+//! Tests that acknowledged writes survive stops, kills and power cuts. Without root and a loop device, kills replace the power cuts.
 
 use super::{
     disk::Disk,
@@ -8,15 +7,15 @@ use super::{
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::BTreeMap;
 
-/// The managers, with all their snapshots and logs.
+/// Enough for the snapshots and logs of all managers.
 const DISK_BYTES: u64 = 3 << 30;
 const CONFIG_BYTES: usize = 1_000_000 - 1;
-/// More than the log keeps behind a snapshot, and less than a new snapshot is made for.
+/// More than the log keeps before a snapshot, and too few to trigger a new one.
 const LARGE_CONFIGS: usize = 34;
 const SMALL_CONFIGS: usize = 64;
 
-/// Writes, ends and starts managers, and knows what they acknowledged.
-struct Lives<'a> {
+/// Writes configs, restarts managers, and tracks the acknowledged writes.
+struct RestartTest<'a> {
     world: World,
     disk: Option<&'a Disk>,
     rng: StdRng,
@@ -24,13 +23,13 @@ struct Lives<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum StopKind {
     Terminated,
     Killed,
     PowerCut,
 }
 
-impl Lives<'_> {
+impl RestartTest<'_> {
     fn write(&mut self, bytes: usize) {
         let name = format!("c{:04}", self.rng.random_range(0..10_000));
         if self.acknowledged.contains_key(&name) {
@@ -47,19 +46,18 @@ impl Lives<'_> {
         self.acknowledged.remove(&name);
     }
 
-    /// Ends the managers of this range and starts them again.
-    fn restart(&mut self, which: std::ops::Range<usize>, end: End) {
+    fn restart(&mut self, which: std::ops::Range<usize>, end: StopKind) {
         println!("{which:?} {end:?} with {} configs", self.acknowledged.len());
         let managers = &mut self.world.managers;
         match (end, self.disk) {
-            (End::Terminated, _) => managers[which.clone()].iter_mut().for_each(|manager| manager.terminate()),
-            (End::PowerCut, Some(disk)) => {
+            (StopKind::Terminated, _) => managers[which.clone()].iter_mut().for_each(|manager| manager.terminate()),
+            (StopKind::PowerCut, Some(disk)) => {
                 disk.cut_power();
                 managers.iter_mut().for_each(|manager| manager.kill());
                 disk.unmount();
                 disk.mount();
             }
-            (End::Killed | End::PowerCut, _) => managers[which.clone()].iter_mut().for_each(|manager| manager.kill()),
+            (StopKind::Killed | StopKind::PowerCut, _) => managers[which.clone()].iter_mut().for_each(|manager| manager.kill()),
         }
         for manager in managers.iter_mut().filter(|manager| !manager.is_started()) {
             manager.start();
@@ -72,31 +70,31 @@ impl Lives<'_> {
     }
 }
 
-async fn live(managers: usize, seed: u64) {
+async fn run_restarts(managers: usize, seed: u64) {
     let disk = Disk::create(DISK_BYTES).inspect_err(|reason| println!("no power cuts: {reason}")).ok();
     if let Some(disk) = &disk {
         disk.mount();
     }
     let mount = disk.as_ref().map(Disk::mount_point);
-    let place = |dir: &std::path::Path, n: usize| mount.as_deref().unwrap_or(dir).join(format!("m{n}"));
-    let world = World::start_in(managers, &[], place).await;
-    let mut lives = Lives { world, disk: disk.as_ref(), rng: StdRng::seed_from_u64(seed), acknowledged: BTreeMap::new() };
-    (0..LARGE_CONFIGS).for_each(|_| lives.write(CONFIG_BYTES));
-    (0..SMALL_CONFIGS).for_each(|_| lives.write(10));
-    lives.restart(0..managers, End::Terminated);
-    lives.restart(0..managers, End::Terminated);
-    for end in [End::Killed, End::PowerCut, End::Terminated] {
-        for _ in 0..lives.rng.random_range(0..30) {
-            match lives.rng.random_range(0..4) {
-                0 => lives.delete(),
-                1 => lives.write(CONFIG_BYTES),
-                _ => lives.write(1000),
+    let dir_of = |dir: &std::path::Path, n: usize| mount.as_deref().unwrap_or(dir).join(format!("m{n}"));
+    let world = World::start_in(managers, &[], dir_of).await;
+    let mut test = RestartTest { world, disk: disk.as_ref(), rng: StdRng::seed_from_u64(seed), acknowledged: BTreeMap::new() };
+    (0..LARGE_CONFIGS).for_each(|_| test.write(CONFIG_BYTES));
+    (0..SMALL_CONFIGS).for_each(|_| test.write(10));
+    test.restart(0..managers, StopKind::Terminated);
+    test.restart(0..managers, StopKind::Terminated);
+    for end in [StopKind::Killed, StopKind::PowerCut, StopKind::Terminated] {
+        for _ in 0..test.rng.random_range(0..30) {
+            match test.rng.random_range(0..4) {
+                0 => test.delete(),
+                1 => test.write(CONFIG_BYTES),
+                _ => test.write(1000),
             }
         }
-        let first = lives.rng.random_range(0..managers);
-        lives.restart(first..managers, end);
+        let first = test.rng.random_range(0..managers);
+        test.restart(first..managers, end);
     }
-    drop(lives);
+    drop(test);
     if let Some(disk) = &disk {
         disk.unmount();
     }
@@ -104,10 +102,10 @@ async fn live(managers: usize, seed: u64) {
 
 #[tokio::test]
 async fn a_single_manager_has_every_acknowledged_write_after_any_restarts() {
-    live(1, 1).await;
+    run_restarts(1, 1).await;
 }
 
 #[tokio::test]
 async fn managers_have_every_acknowledged_write_after_any_restarts() {
-    live(3, 2).await;
+    run_restarts(3, 2).await;
 }

@@ -1,4 +1,4 @@
-//! Manager processes on addresses of the loopback network, and what a client asks them.
+//! Runs manager processes on loopback addresses, and sends API requests to them.
 
 use axum::body::Body;
 use base64::Engine;
@@ -20,14 +20,13 @@ use swarm_protocol::{IssueResponse, paths};
 use swarm_testkit::FaultInjector;
 use swarm_types::NodeId;
 
-/// Anything a test waits for comes within this time, on however busy a machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
-/// A single request is answered within this time, be it with an error: many times what it takes on a quiet machine.
-const ANSWER_WITHIN: Duration = Duration::from_secs(90);
-/// Between two looks at something that a test waits for.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The deadline for every wait, generous enough for a busy machine.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(240);
+/// The deadline for a single request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A manager's folder, and its process while it runs.
+/// A manager's directory, and its process while it runs.
 pub(crate) struct Manager {
     pub(crate) dir: PathBuf,
     pub(crate) addr: String,
@@ -38,19 +37,19 @@ pub(crate) struct Manager {
 }
 
 /// The manager of this build, or the optimized one of `scripts/test.sh`.
-fn program() -> PathBuf {
+fn binary() -> PathBuf {
     std::env::var_os("SWARM_BIN_DIR").map_or(env!("CARGO_BIN_EXE_swarm-manager").into(), |dir| Path::new(&dir).join("swarm-manager"))
 }
 
-/// Waits until `what` comes true.
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+/// Polls until `check` returns a value.
+pub(crate) fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = check() {
             return found;
         }
-        assert!(Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
-        std::thread::sleep(LOOK_EVERY);
+        assert!(Instant::now() < deadline, "{what}: not within {WAIT_TIMEOUT:?}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -73,26 +72,26 @@ impl Manager {
         Self { dir, addr, faults: None, args, child: None }
     }
 
-    /// The folder of its log.
+    /// The state directory.
     pub(crate) fn state(&self) -> PathBuf {
         self.dir.join("manager")
     }
 
     pub(crate) fn start(&mut self) {
-        self.start_by(Command::new(program()));
+        self.start_by(Command::new(binary()));
     }
 
-    /// Starts it as the first process of a container: whoever leads its session is out of its sight.
+    /// Starts the manager as PID 1 of a new PID namespace, which hides its session leader.
     pub(crate) fn start_in_container(&mut self) {
         let mut container = Command::new("unshare");
-        container.args(["--pid", "--fork", "--kill-child"]).arg(program());
+        container.args(["--pid", "--fork", "--kill-child"]).arg(binary());
         self.start_by(container);
     }
 
-    /// Starts it with a limit on open files that it cannot raise.
+    /// Starts the manager with a hard limit on open files.
     pub(crate) fn start_with_files(&mut self, files: u32) {
         let mut limited = Command::new("prlimit");
-        limited.arg(format!("--nofile={files}:{files}")).arg(program());
+        limited.arg(format!("--nofile={files}:{files}")).arg(binary());
         self.start_by(limited);
     }
 
@@ -104,50 +103,50 @@ impl Manager {
         self.child = Some(command.spawn().unwrap());
     }
 
-    /// Lets its wall clock be off by so many seconds from now on.
+    /// Offsets the manager's wall clock.
     pub(crate) fn set_clock(&self, seconds: i64) {
         self.faults.as_ref().unwrap().set_clock_offset(seconds).unwrap();
     }
 
-    /// Ends it at once, whatever it does.
+    /// Sends SIGKILL.
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // One that ended by itself cannot be killed.
+            // The process may have exited already.
             drop(child.kill());
             child.wait().unwrap();
         }
     }
 
-    /// Asks it to end, and waits until it has.
+    /// Sends SIGTERM and waits for the exit.
     pub(crate) fn terminate(&mut self) {
         let pid = i32::try_from(self.child.as_ref().unwrap().id()).unwrap();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGTERM).unwrap();
-        assert_eq!(self.ended(), Some(0), "{}", self.printed());
+        assert_eq!(self.wait_for_exit(), Some(0), "{}", self.printed());
     }
 
-    /// Waits until it ended by itself; its exit code.
-    pub(crate) fn ended(&mut self) -> Option<i32> {
+    /// Waits for the exit and returns the exit code.
+    pub(crate) fn wait_for_exit(&mut self) -> Option<i32> {
         let child = self.child.as_mut().unwrap();
         let code = until("the manager ends", || child.try_wait().unwrap()).code();
         self.child = None;
         code
     }
 
-    pub(crate) fn runs(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| child.try_wait().unwrap().is_none())
     }
 
-    /// Whether it was started, and not ended since.
+    /// Whether the manager was started and not stopped since.
     pub(crate) fn is_started(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Everything it ever printed.
+    /// The output of all runs.
     pub(crate) fn printed(&self) -> String {
         fs::read_to_string(self.dir.join("manager.log")).unwrap_or_default()
     }
 
-    /// Resident bytes of the process now, and at their most.
+    /// The current and the peak resident bytes.
     pub(crate) fn memory(&self) -> (u64, u64) {
         let pid = self.child.as_ref().unwrap().id();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -158,10 +157,10 @@ impl Manager {
         (kb("VmRSS:") << 10, kb("VmHWM:") << 10)
     }
 
-    /// Status and JSON body of a request; `None` if there is no manager behind the socket, or it broke off.
-    pub(crate) fn try_ask(&self, method: &str, path: &str, body: Option<&Value>) -> Option<(u16, Value)> {
+    /// Returns the status and JSON body of the response; `None` if the connection fails.
+    pub(crate) fn try_request(&self, method: &str, path: &str, body: Option<&Value>) -> Option<(u16, Value)> {
         let mut socket = UnixStream::connect(self.dir.join("manager.sock")).ok()?;
-        socket.set_read_timeout(Some(ANSWER_WITHIN)).unwrap();
+        socket.set_read_timeout(Some(REQUEST_TIMEOUT)).unwrap();
         let text = body.map_or_else(String::new, Value::to_string);
         let head = format!(
             "{method} {path} HTTP/1.1\r\nhost: manager\r\nconnection: close\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
@@ -169,70 +168,71 @@ impl Manager {
         );
         socket.write_all(head.as_bytes()).ok()?;
         socket.write_all(text.as_bytes()).ok()?;
-        let mut answer = Vec::new();
-        socket.read_to_end(&mut answer).ok()?;
-        let split = answer.windows(4).position(|w| w == b"\r\n\r\n")?;
-        let head = String::from_utf8_lossy(&answer[..split]).to_lowercase();
-        assert!(!head.contains("chunked"), "answers have lengths: {head}");
+        let mut response = Vec::new();
+        socket.read_to_end(&mut response).ok()?;
+        let split = response.windows(4).position(|w| w == b"\r\n\r\n")?;
+        let head = String::from_utf8_lossy(&response[..split]).to_lowercase();
+        assert!(!head.contains("chunked"), "responses have a content length: {head}");
         let status = head.split(' ').nth(1)?.parse().ok()?;
-        let body = &answer[split + 4..];
+        let body = &response[split + 4..];
         let value = serde_json::from_slice(body).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(body).into_owned()));
         Some((status, value))
     }
 
-    pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> (u16, Value) {
-        self.try_ask(method, path, body).unwrap_or_else(|| panic!("{}: no answer to {method} {path}\n{}", self.addr, self.printed()))
+    pub(crate) fn request(&self, method: &str, path: &str, body: Option<&Value>) -> (u16, Value) {
+        self.try_request(method, path, body).unwrap_or_else(|| panic!("{}: no response to {method} {path}\n{}", self.addr, self.printed()))
     }
 
     pub(crate) fn status(&self) -> Option<Value> {
-        self.try_ask("GET", paths::INTERNAL_STATUS, None).map(|(_, status)| status)
+        self.try_request("GET", paths::INTERNAL_STATUS, None).map(|(_, status)| status)
     }
 
-    /// Waits until it is a member that answers.
+    /// Waits until the manager is ready and knows a leader.
     pub(crate) fn ready(&mut self) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let status = self.status();
             if let Some(status) = status.as_ref().filter(|s| s["state"] == "ready" && s["has_leader"] == true) {
                 return status.clone();
             }
-            let gone = !self.runs();
+            let gone = !self.is_running();
             assert!(!gone && Instant::now() < deadline, "{} is not ready: {status:?}\n{}", self.addr, self.printed());
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.status().is_some_and(|status| status["leader"] == true)
     }
 
-    /// Creates a config; how it went.
+    /// Sends one request to create a config.
     pub(crate) fn try_write(&self, name: &str, bytes: &[u8]) -> Option<(u16, Value)> {
         let data = base64::engine::general_purpose::STANDARD.encode(bytes);
-        self.try_ask("POST", "/configs/create", Some(&json!({"Name": name, "Data": data, "Labels": {}})))
+        self.try_request("POST", "/configs/create", Some(&json!({"Name": name, "Data": data, "Labels": {}})))
     }
 
-    /// Creates a config, again while it does not work.
+    /// Creates a config, retrying on failure.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) {
         until(&format!("config {name} is written"), || match self.try_write(name, bytes)? {
-            // Stored by an earlier try whose answer was lost.
+            // 409 means that an earlier attempt succeeded and its response was lost.
             (201 | 409, _) => Some(()),
-            (status, answer) => {
-                println!("{}: {name} is not written yet: {status} {answer}", self.addr);
+            (status, response) => {
+                println!("{}: {name} is not written yet: {status} {response}", self.addr);
                 None
             }
         });
     }
 
-    /// Deletes a config. An election can take the answer, and leaves the config there or gone.
+    /// Deletes a config. Retries, because an election leaves the outcome unknown.
     pub(crate) fn delete(&self, name: &str) {
         let path = format!("/configs/{name}");
-        until(&format!("config {name} is deleted"), || matches!(self.ask("DELETE", &path, None), (204 | 404, _)).then_some(()));
+        until(&format!("config {name} is deleted"), || matches!(self.request("DELETE", &path, None), (204 | 404, _)).then_some(()));
     }
 
     /// Names and sizes of all configs, as this manager's own state has them.
     pub(crate) fn configs(&self) -> Vec<(String, usize)> {
-        let (_, list) = until("the configs are listed", || Some(self.ask("GET", "/configs", None)).filter(|(status, _)| *status == 200));
+        let (_, list) =
+            until("the configs are listed", || Some(self.request("GET", "/configs", None)).filter(|(status, _)| *status == 200));
         let entry = |config: &Value| {
             let data = config["Spec"]["Data"].as_str().unwrap_or_default();
             let bytes = base64::engine::general_purpose::STANDARD.decode(data).unwrap();
@@ -263,19 +263,18 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Starts one manager, in `dirs[0]` of the world if given.
     pub(crate) async fn start(count: usize, extra: &[&str]) -> Self {
         Self::start_in(count, extra, |dir, n| dir.join(format!("m{n}"))).await
     }
 
-    /// Starts managers whose folders are where `place` says.
-    pub(crate) async fn start_in(count: usize, extra: &[&str], place: impl Fn(&Path, usize) -> PathBuf) -> Self {
+    /// Starts managers in the directories that `dir_of` returns.
+    pub(crate) async fn start_in(count: usize, extra: &[&str], dir_of: impl Fn(&Path, usize) -> PathBuf) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // A network of its own on the loopback device, so that tests beside it have others.
+        // A random loopback subnet separates concurrent tests.
         let [a, b] = rand::random::<[u8; 2]>();
         let addr = |n: usize| format!("127.{}.{}.{}:2377", a.max(1), b, n + 1);
         let mut world = Self { managers: Vec::new(), _dir: dir };
-        let first = place(world._dir.path(), 0);
+        let first = dir_of(world._dir.path(), 0);
         fs::create_dir_all(&first).unwrap();
         let init = first.join("init.json");
         let node_id = NodeId::from_random(rand::random());
@@ -285,44 +284,44 @@ impl World {
         world.managers[0].start();
         world.managers[0].ready();
         for n in 1..count {
-            let folder = place(world._dir.path(), n);
-            world.join(folder, addr(n), extra).await;
+            let node_dir = dir_of(world._dir.path(), n);
+            world.join(node_dir, addr(n), extra).await;
         }
         world
     }
 
     /// Gives a node its certificate and starts its manager.
-    pub(crate) async fn join(&mut self, folder: PathBuf, addr: String, extra: &[&str]) {
-        certify(&self.managers[0], &folder, "Manager").await;
+    pub(crate) async fn join(&mut self, node_dir: PathBuf, addr: String, extra: &[&str]) {
+        certify(&self.managers[0], &node_dir, "Manager").await;
         let begin = ["--join".to_owned(), self.managers[0].addr.clone()];
-        let mut manager = Manager::new(folder, addr, begin, extra);
+        let mut manager = Manager::new(node_dir, addr, begin, extra);
         manager.start();
         manager.ready();
         self.managers.push(manager);
     }
 
-    /// The manager that leads, once one does.
+    /// Waits for a leader and returns its index.
     pub(crate) fn leader(&self) -> usize {
-        until("somebody leads", || self.managers.iter().position(Manager::leads))
+        until("a leader is elected", || self.managers.iter().position(Manager::is_leader))
     }
 }
 
-/// Gets a node its certificate against the token for this role, as an agent does.
-pub(crate) async fn certify(by: &Manager, folder: &Path, role: &str) {
-    let (_, swarm) = by.ask("GET", "/swarm", None);
+/// Requests a node certificate with the join token of `role`, as an agent does.
+pub(crate) async fn certify(by: &Manager, node_dir: &Path, role: &str) {
+    let (_, swarm) = by.request("GET", "/swarm", None);
     let token = swarm["JoinTokens"][role].as_str().unwrap_or_else(|| panic!("no token in {swarm}"));
     let roots = CertStore::new(&by.dir).load_roots().unwrap().unwrap();
     let key = NodeKey::generate().unwrap();
     let peers = Peers::new(Arc::new(swarm_pki::client_config_ca(&roots)));
     let body = json!({"csr": key.csr_pem().unwrap().to_string(), "token": token}).to_string();
     let request = Request::post(paths::CA_ISSUE).header(header::CONTENT_TYPE, "application/json").body(Body::from(body)).unwrap();
-    let answer = peers.send(&by.addr, request).await.unwrap();
-    let status = answer.status();
-    let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = peers.send(&by.addr, request).await.unwrap();
+    let status = response.status();
+    let bytes = response.into_body().collect().await.unwrap().to_bytes();
     assert!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&bytes));
     let issued: IssueResponse = serde_json::from_slice(&bytes).unwrap();
-    fs::create_dir_all(folder).unwrap();
-    let store = CertStore::new(folder);
+    fs::create_dir_all(node_dir).unwrap();
+    let store = CertStore::new(node_dir);
     store.save_roots(&RootBundle::from_pem(&issued.root_ca).unwrap()).unwrap();
     store.save(&Credentials::new(&issued.certificate, key).unwrap()).unwrap();
 }

@@ -1,4 +1,4 @@
-//! One manager has a wrong clock. The others go on, and it says what is wrong.
+//! Tests that a manager reports its wrong clock, and that the other managers keep working.
 
 use super::world::{World, until};
 use swarm_protocol::paths;
@@ -20,7 +20,7 @@ async fn world() -> World {
 }
 
 #[tokio::test]
-async fn one_manager_whose_clock_is_behind_disturbs_nobody() {
+async fn one_slow_clock_does_not_disturb_the_cluster() {
     let mut world = world().await;
     let leader = world.leader();
     let behind = (leader + 1) % 3;
@@ -28,7 +28,7 @@ async fn one_manager_whose_clock_is_behind_disturbs_nobody() {
     for n in 0..30 {
         world.managers[n % 3].write(&format!("running-{n}"), b"x");
     }
-    // Now all its connections are made anew, too.
+    // A restart also forces new TLS handshakes.
     world.managers[behind].kill();
     world.managers[behind].start();
     world.managers[behind].ready();
@@ -46,9 +46,9 @@ async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
     let former = world.leader();
     world.managers[former].set_clock(2 * HOUR);
     until("another manager leads", || {
-        // Requests must not keep it in the lead.
-        world.managers[former].try_ask("GET", "/nodes", None);
-        (0..3).find(|n| *n != former && world.managers[*n].leads())
+        // Client requests must not prevent the leadership transfer.
+        world.managers[former].try_request("GET", "/nodes", None);
+        (0..3).find(|n| *n != former && world.managers[*n].is_leader())
     });
     for n in 0..3 {
         world.managers[n].write(&format!("after-{n}"), b"x");
@@ -58,7 +58,7 @@ async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_manager_that_boots_a_year_ahead_says_so() {
+async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
     let mut world = world().await;
     world.managers[2].kill();
     world.managers[2].set_clock(YEAR);
@@ -66,10 +66,10 @@ async fn a_manager_that_boots_a_year_ahead_says_so() {
     for n in 0..2 {
         world.managers[n].write(&format!("without-{n}"), b"x");
     }
-    // To its clock all certificates have ended, so it reaches nobody.
-    let refusal = until("it says why it does not answer", || {
-        let (status, answer) = world.managers[2].try_ask("GET", "/nodes", None)?;
-        answer["message"].as_str().filter(|text| status >= 500 && text.contains("clock")).map(str::to_owned)
+    // By this manager's clock all certificates have expired, so it reaches no peer.
+    let refusal = until("it says why it does not respond", || {
+        let (status, response) = world.managers[2].try_request("GET", "/nodes", None)?;
+        response["message"].as_str().filter(|text| status >= 500 && text.contains("clock")).map(str::to_owned)
     });
     assert!(refusal.contains(", the swarm's certificates ended ") && refusal.ends_with(": set the clock"), "{refusal}");
     world.managers[2].set_clock(0);
@@ -80,11 +80,11 @@ async fn a_manager_that_boots_a_year_ahead_says_so() {
 #[tokio::test]
 async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
     let mut world = world().await;
-    // One against one: no majority can tell which clock is wrong.
+    // With two running managers no quorum can decide which clock is wrong.
     world.managers[2].kill();
     world.managers[1].set_clock(-60 * 24 * HOUR);
     let request = serde_json::json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
-    let renew = |n: usize| world.managers[n].try_ask("POST", paths::INTERNAL_RENEW, Some(&request));
+    let renew = |n: usize| world.managers[n].try_request("POST", paths::INTERNAL_RENEW, Some(&request));
     until("the other manager signs", || renew(0).filter(|(status, _)| *status == 200));
     until("it names its clock", || renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(()));
 }

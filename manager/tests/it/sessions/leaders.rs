@@ -1,4 +1,4 @@
-//! What agents notice of elections and of managers that are cut off.
+//! Tests sessions during elections and on partitioned managers.
 
 use super::world::{Agent, at, node, node_state, put, task, until_state, world};
 use std::{sync::Arc, time::Duration};
@@ -12,24 +12,24 @@ async fn reports_wait_for_a_leader() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     world.leadership.send_replace(Leadership::None);
     let running = TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
     let id = TaskId::from_random([1; 16]);
-    agent.say(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
-    agent.say(FromAgent::Heartbeat).await;
+    agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
+    agent.send(FromAgent::Heartbeat).await;
     world.leadership.send_replace(Leadership::Own { term: 2 });
     until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running)).await;
 }
 
-/// The end of the session of an agent that lives, if it comes within this time.
+/// Sends heartbeats for `time`, and returns the reason if the session closes meanwhile.
 async fn closed_within(agent: &mut Agent, time: Duration) -> Option<CloseReason> {
     let mut beat = tokio::time::interval(Duration::from_millis(100));
     let closed = async {
         loop {
             tokio::select! {
-                _ = beat.tick() => agent.say(FromAgent::Heartbeat).await,
-                heard = agent.hear() => if let FromManager::Close(reason) = heard { return reason },
+                _ = beat.tick() => agent.send(FromAgent::Heartbeat).await,
+                message = agent.receive() => if let FromManager::Close(reason) = message { return reason },
             }
         }
     };
@@ -37,22 +37,22 @@ async fn closed_within(agent: &mut Agent, time: Duration) -> Option<CloseReason>
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manager_without_a_leader_sends_its_agents_elsewhere() {
+async fn a_manager_without_a_leader_redirects_its_agents() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     world.leadership.send_replace(Leadership::None);
-    assert_eq!(closed_within(&mut agent, Duration::from_secs(3)).await, None, "the leader may come to be known");
+    assert_eq!(closed_within(&mut agent, Duration::from_secs(3)).await, None, "a leader may still appear");
     let closed = closed_within(&mut agent, Duration::from_secs(4)).await;
     assert!(matches!(&closed, Some(CloseReason::TryAnotherManager(why)) if why.contains("no leader")), "{closed:?}");
 }
 
-/// The leader hears of sessions through digests, which have to come more often than nodes are given up.
+/// Digests must reach the leader more often than the grace period expires.
 #[tokio::test(start_paused = true)]
 async fn a_node_stays_ready_with_a_heartbeat_period_below_a_second() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let mut states = world.store.watch_state();
     let went_down = states.wait_for(|state| node_state(state, node(1)) == NodeState::Down);
     tokio::select! {
@@ -66,33 +66,33 @@ async fn agents_do_not_notice_an_election_however_long() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
-    world.link.let_nobody_lead(true);
+    agent.receive_assignment().await;
+    world.link.set_leaderless(true);
     world.leadership.send_replace(Leadership::None);
     let running = TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
     let id = TaskId::from_random([1; 16]);
-    agent.say(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
+    agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
     assert_eq!(closed_within(&mut agent, Duration::from_secs(120)).await, None);
     world.leadership.send_replace(Leadership::Own { term: 2 });
     until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running)).await;
     assert_eq!(closed_within(&mut agent, Duration::from_secs(30)).await, None);
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
 
-    // The next one ends without this manager: others know a leader, and this one does not.
+    // The next election ends with a leader that only the other managers know.
     world.leadership.send_replace(Leadership::None);
     assert_eq!(closed_within(&mut agent, Duration::from_secs(30)).await, None);
-    world.link.let_nobody_lead(false);
+    world.link.set_leaderless(false);
     let closed = closed_within(&mut agent, Duration::from_secs(7)).await;
     assert!(matches!(closed, Some(CloseReason::TryAnotherManager(_))), "{closed:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn agents_do_not_notice_leaders_that_fall_one_after_the_other() {
+async fn sessions_survive_a_series_of_short_lived_leaders() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let other = |n| Leadership::Other(RemoteManager { node_id: node(n), addr: format!("10.0.0.{n}:2377") });
-    // None of them lives long enough to take this manager's word.
+    // Each leader is replaced before it accepts a digest.
     for n in (0..10).map(|round| 100 + round % 2) {
         world.leadership.send_replace(other(n));
         assert_eq!(closed_within(&mut agent, Duration::from_secs(2)).await, None);
@@ -102,35 +102,35 @@ async fn agents_do_not_notice_leaders_that_fall_one_after_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_comes_while_nobody_leads_is_not_turned_away_at_once() {
+async fn a_new_session_waits_while_the_cluster_has_no_leader() {
     let world = world().await;
-    world.link.let_nobody_lead(true);
+    world.link.set_leaderless(true);
     world.leadership.send_replace(Leadership::None);
-    world.log.let_reads_wait(true);
+    world.log.set_reads_blocked(true);
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    let answer = tokio::time::timeout(Duration::from_secs(4), agent.hear()).await;
-    assert!(answer.is_err(), "no other manager could do more: {answer:?}");
+    let response = tokio::time::timeout(Duration::from_secs(4), agent.receive()).await;
+    assert!(response.is_err(), "no other manager could do more: {response:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manager_without_a_leader_keeps_nobody_waiting() {
+async fn a_manager_without_a_leader_redirects_new_sessions_quickly() {
     let world = world().await;
     world.leadership.send_replace(Leadership::None);
-    world.log.let_reads_wait(true);
+    world.log.set_reads_blocked(true);
     let elsewhere = async || {
         let begun = tokio::time::Instant::now();
         let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-        let answer = agent.hear().await;
-        assert!(matches!(answer, FromManager::Close(CloseReason::TryAnotherManager(_))), "{answer:?}");
+        let response = agent.receive().await;
+        assert!(matches!(response, FromManager::Close(CloseReason::TryAnotherManager(_))), "{response:?}");
         begun.elapsed()
     };
-    // An election may be under way.
+    // The first session waits, because an election may be in progress.
     let first = elsewhere().await;
     assert!(first > Duration::from_millis(500) && first < Duration::from_secs(3), "{first:?}");
     let second = elsewhere().await;
     assert!(second < Duration::from_millis(500), "{second:?}");
-    world.log.let_reads_wait(false);
+    world.log.set_reads_blocked(false);
     world.leadership.send_replace(Leadership::Own { term: 2 });
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    assert!(matches!(agent.hear().await, FromManager::Welcome { .. }));
+    assert!(matches!(agent.receive().await, FromManager::Welcome { .. }));
 }

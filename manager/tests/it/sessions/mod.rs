@@ -15,32 +15,32 @@ use swarm_types::{Actor, NodeDescription, NodeId, NodeState, ReadingId, RemoteMa
 use world::{Agent, at, node, node_state, put, task, until_state, world};
 
 #[tokio::test(start_paused = true)]
-async fn a_session_registers_orders_changes_and_records_reports() {
+async fn a_session_registers_sends_assignments_and_records_reports() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    assert!(matches!(agent.hear().await, FromManager::Welcome { heartbeat_period: 200_000_000, .. }));
-    assert!(matches!(agent.hear().await, FromManager::Node(orders) if orders.root_ca == "ROOT" && orders.role == Role::Worker));
-    let assign = agent.hear_assignment().await;
+    assert!(matches!(agent.receive().await, FromManager::Welcome { heartbeat_period: 200_000_000, .. }));
+    assert!(matches!(agent.receive().await, FromManager::Node(config) if config.root_ca == "ROOT" && config.role == Role::Worker));
+    let assign = agent.receive_assignment().await;
     assert_eq!((assign.from, assign.tasks.len(), assign.specs.len()), (None, 1, 1));
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
     assert_eq!(world.store.state().node(node(1)).expect("the node").api.description.hostname, "h1");
 
-    // A task of another node is no news here; one of this node is, without the template it has.
+    // The agent receives only its own new task, without the template that it already has.
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(2, node(2))))]).await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(3, node(1))))]).await;
-    let delta = agent.hear_assignment().await;
+    let delta = agent.receive_assignment().await;
     assert_eq!((delta.from, delta.tasks.len(), delta.specs.len()), (Some(assign.generation), 1, 0));
     assert_eq!(delta.tasks[0].id, task(3, node(1)).id);
 
-    // Reports are recorded, those about another node's task are not, and the acknowledgement comes all the same.
+    // The report about another node's task is ignored, but the batch is still acknowledged.
     let running = TaskStatus { state: TaskState::Running, timestamp: at(), ..TaskStatus::default() };
     let report = |n| StatusReport { task_id: TaskId::from_random([n; 16]), status: running.clone() };
-    agent.say(FromAgent::Statuses { seq: 1, reports: vec![report(1), report(2)] }).await;
+    agent.send(FromAgent::Statuses { seq: 1, reports: vec![report(1), report(2)] }).await;
     loop {
-        match agent.hear().await {
+        match agent.receive().await {
             FromManager::StatusesAcked { seq } => break assert_eq!(seq, 1),
-            FromManager::Assign(echo) => panic!("its own report came back as an order: {echo:?}"),
+            FromManager::Assign(echo) => panic!("its own report came back as an assignment: {echo:?}"),
             _ => {}
         }
     }
@@ -52,11 +52,11 @@ async fn a_session_registers_orders_changes_and_records_reports() {
 async fn a_broken_session_makes_its_node_down_and_a_new_one_makes_it_ready() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     agent.frames = None;
     until_state(&world.store, |s| node_state(s, node(1)) == NodeState::Down).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
 }
 
@@ -64,25 +64,25 @@ async fn a_broken_session_makes_its_node_down_and_a_new_one_makes_it_ready() {
 async fn a_silent_session_ends() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
-    // The connection stays open; nothing is said on it.
+    agent.receive_assignment().await;
+    // The connection stays open without heartbeats.
     until_state(&world.store, |s| node_state(s, node(1)) == NodeState::Down).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_speaks_only_for_itself_and_only_while_it_is_in_the_cluster() {
+async fn a_session_requires_the_certificate_of_an_existing_node() {
     let world = world().await;
     let mut liar = Agent::connect(&world, node(1), node(2), 0).await;
-    assert!(matches!(liar.hear().await, FromManager::Close(CloseReason::Refused(_))));
+    assert!(matches!(liar.receive().await, FromManager::Close(CloseReason::Refused(_))));
     let mut stranger = Agent::connect(&world, node(3), node(3), 0).await;
-    assert_eq!(stranger.hear().await, FromManager::Close(CloseReason::Removed));
+    assert_eq!(stranger.receive().await, FromManager::Close(CloseReason::Removed));
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let stored = world.store.state().get(swarm_state::Key::Node(node(1))).expect("the node");
     let delete = Change::delete(&stored);
     world.store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![delete] }).await.expect("deleted");
     loop {
-        match agent.hear().await {
+        match agent.receive().await {
             FromManager::Close(reason) => break assert_eq!(reason, CloseReason::Removed),
             FromManager::Node(_) => {}
             other => panic!("{other:?}"),
@@ -95,16 +95,16 @@ async fn no_node_sends_control_characters_to_the_terminals_of_operators() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let status = TaskStatus { state: TaskState::Failed, timestamp: at(), err: "\u{1b}[2Jno\n\tdisk".into(), ..TaskStatus::default() };
-    agent.say(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: TaskId::from_random([1; 16]), status }] }).await;
+    agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: TaskId::from_random([1; 16]), status }] }).await;
     until_state(&world.store, |s| s.task(TaskId::from_random([1; 16])).expect("the task").status.err == "\u{fffd}[2Jno\n\tdisk").await;
 
     let mut description = NodeDescription { hostname: "h1".into(), ..NodeDescription::default() };
     description.engine.labels.insert("rack".into(), "\u{9b}2J".into());
-    agent.say(FromAgent::Description(Box::new(description))).await;
+    agent.send(FromAgent::Description(Box::new(description))).await;
     loop {
-        match agent.hear().await {
+        match agent.receive().await {
             FromManager::Close(CloseReason::Refused(why)) => {
                 break assert_eq!(why, "the label \"\\u{9b}2J\" of this host has control characters");
             }
@@ -114,54 +114,54 @@ async fn no_node_sends_control_characters_to_the_terminals_of_operators() {
     }
     assert!(world.store.state().node(node(1)).expect("the node").api.description.engine.labels.is_empty());
     let mut agent = Agent::named(&world, node(1), "h1\r\n").await;
-    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::Refused(why)) if why.contains("host name")));
+    assert!(matches!(agent.receive().await, FromManager::Close(CloseReason::Refused(why)) if why.contains("host name")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_is_called_for_its_logs_by_whoever_has_its_session() {
+async fn a_log_subscription_reaches_a_node_through_its_session() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let manager = RemoteManager { node_id: node(100), addr: "10.0.0.100:2377".into() };
     let call = LogSubscription { reading: ReadingId::from_random([5; 16]), manager };
-    assert_eq!(world.dispatcher.call_for_logs(&[node(1), node(2)], &call), [node(2)]);
-    assert_eq!(agent.hear().await, FromManager::ReadLogs(call));
+    assert_eq!(world.dispatcher.request_logs(&[node(1), node(2)], &call), [node(2)]);
+    assert_eq!(agent.receive().await, FromManager::ReadLogs(call));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_newer_session_replaces_the_older_one() {
     let world = world().await;
     let mut first = Agent::connect(&world, node(1), node(1), 0).await;
-    first.hear_assignment().await;
+    first.receive_assignment().await;
     let mut second = Agent::connect(&world, node(1), node(1), 0).await;
-    second.hear_assignment().await;
-    assert_eq!(first.hear().await, FromManager::Close(CloseReason::Replaced));
+    second.receive_assignment().await;
+    assert_eq!(first.receive().await, FromManager::Close(CloseReason::Replaced));
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manager_that_knows_less_than_the_agent_sends_it_elsewhere() {
+async fn a_manager_that_lags_behind_the_agent_redirects_it() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 1_000_000).await;
-    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
+    assert!(matches!(agent.receive().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_follow_a_cluster_that_was_made_anew_and_no_older_one() {
+async fn agents_accept_a_newer_epoch_but_not_an_older_one() {
     let world = world().await;
     let mut cluster = (**world.store.state().cluster().expect("is there")).clone();
     cluster.epoch = 1;
     put(&world.store, Actor::Operator, vec![Object::Cluster(Arc::new(cluster))]).await;
-    // It knows of entries that were lost with the other managers.
+    // The agent knows entries that were lost with the other managers.
     let known = Generation::of(1_000_000);
-    let mut agent = Agent::knowing(&world, node(1), node(1), known).await;
-    let assign = agent.hear_assignment().await;
+    let mut agent = Agent::with_generation(&world, node(1), node(1), known).await;
+    let assign = agent.receive_assignment().await;
     assert!(assign.from.is_none() && assign.generation > known, "{assign:?}");
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
-    let delta = agent.hear_assignment().await;
+    let delta = agent.receive_assignment().await;
     assert_eq!((delta.from, delta.generation.epoch), (Some(assign.generation), 1));
-    let mut agent = Agent::knowing(&world, node(2), node(2), Generation { epoch: 2, index: 1 }).await;
-    assert!(matches!(agent.hear().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
+    let mut agent = Agent::with_generation(&world, node(2), node(2), Generation { epoch: 2, index: 1 }).await;
+    assert!(matches!(agent.receive().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
 }
 
 fn statuses_of(n: u8, seq: u64, state: TaskState, message: &str) -> FromAgent {
@@ -178,7 +178,7 @@ fn statuses_for_leader(n: u8, on: NodeId, state: TaskState, message: &str) -> Le
 async fn of_two_reports_of_one_task_in_one_commit_the_later_counts() {
     let world = world().await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
-    let take = |state, message| world.dispatcher.take(node(100), statuses_for_leader(1, node(1), state, message));
+    let take = |state, message| world.dispatcher.handle_leader_message(node(100), statuses_for_leader(1, node(1), state, message));
     let (first, second) = tokio::join!(take(TaskState::Preparing, "early"), take(TaskState::Preparing, "late"));
     assert_eq!((first, second), (LeaderResponse::Done, LeaderResponse::Done));
     let state = world.store.state();
@@ -187,12 +187,12 @@ async fn of_two_reports_of_one_task_in_one_commit_the_later_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_come_and_go_at_once_end_as_their_last_session_says() {
+async fn a_registration_wins_over_a_concurrent_timeout() {
     let world = world().await;
     for round in 0..20 {
-        // Goes: the leader decides "down" at about the time at which the next session registers.
+        // The leader marks the node as down at about the time when the next session registers.
         let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-        agent.hear_assignment().await;
+        agent.receive_assignment().await;
         agent.frames = None;
         let mut back = tokio::time::interval(Duration::from_millis(5));
         let gone = tokio::time::Instant::now();
@@ -200,23 +200,23 @@ async fn nodes_that_come_and_go_at_once_end_as_their_last_session_says() {
             back.tick().await;
         }
         let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-        agent.hear_assignment().await;
+        agent.receive_assignment().await;
         assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready, "round {round}");
         drop(agent);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_session_of_a_silent_agent_ends_all_the_same() {
+async fn sending_assignments_does_not_reset_the_heartbeat_timeout() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
-    // Somebody reads, but nobody speaks.
-    let Agent { frames, mut answers, .. } = agent;
-    let reader = tokio::spawn(async move { while answers.next().await.is_some() {} });
-    let mut orders = tokio::time::interval(Duration::from_millis(50));
+    agent.receive_assignment().await;
+    // The agent reads but sends nothing.
+    let Agent { frames, mut responses, .. } = agent;
+    let reader = tokio::spawn(async move { while responses.next().await.is_some() {} });
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for n in 10..210 {
-        orders.tick().await;
+        ticker.tick().await;
         put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(n, node(1))))]).await;
         if node_state(&world.store.state(), node(1)) == NodeState::Down {
             reader.await.expect("the session ended");
@@ -230,11 +230,11 @@ async fn a_busy_session_of_a_silent_agent_ends_all_the_same() {
 async fn a_frame_larger_than_agents_need_ends_the_session_unread() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let header = Bytes::from_static(&[0x01, 0, 0, 0]);
     agent.frames.as_ref().expect("open").send(Ok(header)).await.expect("the session reads");
     loop {
-        match agent.hear().await {
+        match agent.receive().await {
             FromManager::Close(CloseReason::Refused(why)) => break assert!(why.contains("too large"), "{why}"),
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
@@ -245,11 +245,11 @@ async fn a_frame_larger_than_agents_need_ends_the_session_unread() {
 #[tokio::test(start_paused = true)]
 async fn a_session_does_not_outlive_its_certificate() {
     let mut world = world().await;
-    world.certificates_last = Duration::from_millis(300);
+    world.certificate_validity = Duration::from_millis(300);
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     loop {
-        match agent.hear().await {
+        match agent.receive().await {
             FromManager::Close(CloseReason::TryAnotherManager(why)) => break assert!(why.contains("expired"), "{why}"),
             FromManager::Close(other) => panic!("{other:?}"),
             _ => {}
@@ -258,43 +258,47 @@ async fn a_session_does_not_outlive_its_certificate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_tells_what_it_holds_and_what_it_cannot_have() {
+async fn a_node_reports_its_diagnosis_and_problems() {
     use swarm_types::NodeDiagnosis;
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     let dispatcher = world.dispatcher.clone();
-    let asked = tokio::spawn(async move { dispatcher.diagnose(DiagnoseRequest { network: None }).await });
-    let question = loop {
-        if let FromManager::Diagnose { request_id: question, network: None } = agent.hear().await {
-            break question;
+    let pending = tokio::spawn(async move { dispatcher.diagnose(DiagnoseRequest { network: None }).await });
+    let request_id = loop {
+        if let FromManager::Diagnose { request_id, network: None } = agent.receive().await {
+            break request_id;
         }
     };
-    let answer = NodeDiagnosis { node_id: Some(node(2)), repaired: 3, ..NodeDiagnosis::default() };
-    agent.say(FromAgent::Diagnosis { request_id: question, diagnosis: Box::new(answer) }).await;
-    let answers = asked.await.expect("ends");
-    assert_eq!(answers.iter().map(|a| (a.node_id, a.repaired)).collect::<Vec<_>>(), [(Some(node(1)), 3)], "a node speaks for itself");
+    let response = NodeDiagnosis { node_id: Some(node(2)), repaired: 3, ..NodeDiagnosis::default() };
+    agent.send(FromAgent::Diagnosis { request_id, diagnosis: Box::new(response) }).await;
+    let responses = pending.await.expect("ends");
+    assert_eq!(
+        responses.iter().map(|a| (a.node_id, a.repaired)).collect::<Vec<_>>(),
+        [(Some(node(1)), 3)],
+        "the node id comes from the session"
+    );
 
     let message = |s: &State| s.node(node(1)).expect("the node").api.status.message.clone();
-    agent.say(FromAgent::Problems(vec!["port 80 is taken".into(), "so is 81".into()])).await;
+    agent.send(FromAgent::Problems(vec!["port 80 is taken".into(), "so is 81".into()])).await;
     until_state(&world.store, |s| message(s) == "port 80 is taken; so is 81").await;
-    agent.say(FromAgent::Problems(vec![])).await;
+    agent.send(FromAgent::Problems(vec![])).await;
     until_state(&world.store, |s| message(s).is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_errors_of_tasks_are_not_stored_whole() {
+async fn long_task_errors_are_truncated() {
     use swarm_types::limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX};
     let world = world().await;
     let tasks = (1..=12).map(|n| Object::Task(Arc::new(task(n, node(1))))).collect();
     put(&world.store, Actor::Planner, tasks).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    agent.hear_assignment().await;
+    agent.receive_assignment().await;
     for n in 1..=12 {
         let err = "x".repeat(NODE_MESSAGE_BYTES_MAX - 1024);
         let status = TaskStatus { state: TaskState::Failed, timestamp: at(), err, ..TaskStatus::default() };
         let reports = vec![StatusReport { task_id: TaskId::from_random([n; 16]), status }];
-        agent.say(FromAgent::Statuses { seq: n.into(), reports }).await;
+        agent.send(FromAgent::Statuses { seq: n.into(), reports }).await;
     }
     until_state(&world.store, |s| s.tasks().all(|t| t.status.state == TaskState::Failed)).await;
     assert!(world.store.state().tasks().all(|t| t.status.err.len() <= STATUS_TEXT_BYTES_MAX));

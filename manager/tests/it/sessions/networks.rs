@@ -1,4 +1,4 @@
-//! Tasks and containers on cluster networks, as the nodes are told of them.
+//! Tests the network updates that nodes receive, draining, and container attachments.
 
 use super::world::{Agent, World, at, node, put, task, world};
 use std::{
@@ -27,7 +27,6 @@ async fn two_tasks_on_a_network(world: &World) -> swarm_types::NetworkId {
     id
 }
 
-/// The endpoints that an assignment tells of.
 fn endpoints(assign: &swarm_protocol::Assignment) -> Vec<&swarm_protocol::NetworkEndpoint> {
     assign.networks.parts().flat_map(|part| &part.endpoints).collect()
 }
@@ -37,7 +36,7 @@ async fn a_task_in_service_has_names_of_its_own() {
     let world = world().await;
     let network = two_tasks_on_a_network(&world).await;
     let mut agent = Agent::connect(&world, node(2), node(2), 0).await;
-    assert_eq!(endpoints(&agent.hear_assignment().await).iter().map(|e| e.task_aliases.len()).collect::<Vec<_>>(), [0, 0]);
+    assert_eq!(endpoints(&agent.receive_assignment().await).iter().map(|e| e.task_aliases.len()).collect::<Vec<_>>(), [0, 0]);
     let service = swarm_types::ServiceId::from_random([5; 16]);
     let state = world.store.state();
     let first = state.task(TaskId::from_random([1; 16])).expect("is stored");
@@ -53,17 +52,17 @@ async fn a_task_in_service_has_names_of_its_own() {
     third.status.container_status = Some(swarm_types::ContainerStatus { container_id: "0123456789abcdef".repeat(4), ..Default::default() });
     put(&world.store, Actor::Operator, vec![Object::Spec(Arc::new(spec))]).await;
     put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(third.clone()))]).await;
-    assert_eq!(endpoints(&agent.hear_assignment().await)[0].task_aliases, Vec::<String>::new());
+    assert_eq!(endpoints(&agent.receive_assignment().await)[0].task_aliases, Vec::<String>::new());
     third = (**world.store.state().task(third.id).expect("is stored")).clone();
     third.status.state = TaskState::Running;
     put(&world.store, Actor::Agent, vec![Object::Task(Arc::new(third))]).await;
-    assert_eq!(endpoints(&agent.hear_assignment().await)[0].task_aliases, ["0123456789ab", "kafka-7.web"]);
+    assert_eq!(endpoints(&agent.receive_assignment().await)[0].task_aliases, ["0123456789ab", "kafka-7.web"]);
     // Services that share nothing but the routing mesh do not see each other.
     let mut mesh = (**world.store.state().network(network).expect("is stored")).clone();
     mesh.spec.ingress = true;
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(mesh))]).await;
     let mut other = Agent::connect(&world, node(1), node(1), 0).await;
-    let assign = other.hear_assignment().await;
+    let assign = other.receive_assignment().await;
     assert!(endpoints(&assign).len() == 3 && endpoints(&assign).iter().all(|e| e.task_aliases.is_empty()), "{:?}", endpoints(&assign));
 }
 
@@ -77,58 +76,58 @@ async fn stop_tasks(world: &World, tasks: &[u8]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_is_told_to_stop_when_every_node_confirmed_that_it_left() {
+async fn a_task_stops_after_every_node_confirmed_its_removal() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
     let mut own = Agent::connect(&world, node(1), node(1), 0).await;
     let mut other = Agent::connect(&world, node(2), node(2), 0).await;
     for agent in [&mut own, &mut other] {
-        let first = agent.hear_assignment().await;
+        let first = agent.receive_assignment().await;
         assert_eq!((first.tasks.len(), endpoints(&first).len()), (1, 2));
-        agent.say(FromAgent::Applied { generation: first.generation }).await;
+        agent.send(FromAgent::Applied { generation: first.generation }).await;
     }
     stop_tasks(&world, &[1]).await;
     let mut generations = Vec::new();
     for agent in [&mut own, &mut other] {
-        let change = agent.hear_assignment().await;
+        let change = agent.receive_assignment().await;
         assert_eq!(change.tasks, []);
         assert_eq!(endpoints(&change).iter().map(|e| e.in_service).collect::<Vec<_>>(), [false]);
         generations.push(change.generation);
     }
-    own.say(FromAgent::Applied { generation: generations[0] }).await;
-    let early = tokio::time::timeout(Duration::from_millis(150), own.hear_assignment()).await;
+    own.send(FromAgent::Applied { generation: generations[0] }).await;
+    let early = tokio::time::timeout(Duration::from_millis(150), own.receive_assignment()).await;
     assert!(early.is_err(), "the other node has not confirmed: {early:?}");
-    other.say(FromAgent::Applied { generation: generations[1] }).await;
-    let stop = own.hear_assignment().await;
+    other.send(FromAgent::Applied { generation: generations[1] }).await;
+    let stop = own.receive_assignment().await;
     assert_eq!(stop.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_leaves_on_many_nodes_at_once_is_asked_about_once() {
+async fn concurrent_drains_share_one_request() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
     let mut agents = futures_util::future::join_all([1, 2].map(|n| Agent::connect(&world, node(n), node(n), 0))).await;
     for agent in &mut agents {
-        let first = agent.hear_assignment().await;
-        agent.say(FromAgent::Applied { generation: first.generation }).await;
+        let first = agent.receive_assignment().await;
+        agent.send(FromAgent::Applied { generation: first.generation }).await;
     }
     stop_tasks(&world, &[1, 2]).await;
     for agent in &mut agents {
-        let change = agent.hear_assignment().await;
+        let change = agent.receive_assignment().await;
         assert_eq!(endpoints(&change).iter().map(|e| e.in_service).collect::<Vec<_>>(), [false, false]);
-        agent.say(FromAgent::Applied { generation: change.generation }).await;
+        agent.send(FromAgent::Applied { generation: change.generation }).await;
     }
     for agent in &mut agents {
-        assert_eq!(agent.hear_assignment().await.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
+        assert_eq!(agent.receive_assignment().await.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
     }
-    assert_eq!(world.link.asked_others.load(Ordering::Relaxed), 1);
+    assert_eq!(world.link.drain_requests.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_tasks_hears_of_an_ingress_network_that_comes_and_goes() {
+async fn a_node_without_tasks_receives_changes_of_the_ingress_network() {
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    let first = agent.hear_assignment().await;
+    let first = agent.receive_assignment().await;
     assert_eq!(first.networks.parts().map(|part| part.networks.len()).sum::<usize>(), 0);
     let id = swarm_types::NetworkId::from_random([8; 16]);
     let ingress = serde_json::json!({
@@ -137,38 +136,38 @@ async fn a_node_without_tasks_hears_of_an_ingress_network_that_comes_and_goes() 
     });
     let ingress: swarm_state::Network = serde_json::from_value(ingress).expect("a network");
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(ingress))]).await;
-    let told = agent.hear_assignment().await;
-    assert_eq!(told.networks.parts().flat_map(|part| &part.networks).map(|n| n.id).collect::<Vec<_>>(), [id]);
+    let assignment = agent.receive_assignment().await;
+    assert_eq!(assignment.networks.parts().flat_map(|part| &part.networks).map(|n| n.id).collect::<Vec<_>>(), [id]);
     let mut removed = (**world.store.state().network(id).expect("is stored")).clone();
     removed.removed_at = Some(at());
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(removed))]).await;
-    assert_eq!(agent.hear_assignment().await.networks.networks_removed, [id]);
+    assert_eq!(agent.receive_assignment().await.networks.networks_removed, [id]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_are_gone_or_never_confirm_do_not_keep_a_task_from_its_end() {
+async fn nodes_that_never_confirm_do_not_block_a_shutdown() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
     let mut own = Agent::connect(&world, node(1), node(1), 0).await;
-    let first = own.hear_assignment().await;
-    own.say(FromAgent::Applied { generation: first.generation }).await;
+    let first = own.receive_assignment().await;
+    own.send(FromAgent::Applied { generation: first.generation }).await;
     let mut silent = Agent::connect(&world, node(2), node(2), 0).await;
-    silent.hear_assignment().await;
+    silent.receive_assignment().await;
     stop_tasks(&world, &[1]).await;
-    let change = own.hear_assignment().await;
+    let change = own.receive_assignment().await;
     assert_eq!(change.tasks, []);
-    own.say(FromAgent::Applied { generation: change.generation }).await;
-    let stop = own.hear_assignment().await;
+    own.send(FromAgent::Applied { generation: change.generation }).await;
+    let stop = own.receive_assignment().await;
     assert_eq!(stop.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
-    // An agent that comes back and knew of the end is told the truth at once.
+    // A reconnecting agent that already received the shutdown gets it again without a drain.
     drop(own);
     let mut again = Agent::connect(&world, node(1), node(1), stop.generation.index).await;
-    let whole = again.hear_assignment().await;
+    let whole = again.receive_assignment().await;
     assert_eq!(whole.tasks.iter().map(|t| t.desired_state).collect::<Vec<_>>(), [TaskState::Shutdown]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_of_its_own_gets_an_address_until_it_goes() {
+async fn a_standalone_container_keeps_its_address_until_it_is_detached() {
     use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
     let world = world().await;
     let id = two_tasks_on_a_network(&world).await;
@@ -179,7 +178,7 @@ async fn a_container_of_its_own_gets_an_address_until_it_goes() {
         addresses: addresses.iter().map(|a| a.parse().expect("an address")).collect(),
         aliases: vec![],
     };
-    let refused = |answer| match answer {
+    let refused = |response| match response {
         AttachResponse::Refused(text) => text,
         other => panic!("is refused: {other:?}"),
     };
@@ -195,14 +194,14 @@ async fn a_container_of_its_own_gets_an_address_until_it_goes() {
     assert!(matches!(find(&id.as_str()[..6]).await, FindNetworkResponse::Found(found) if found.id == id));
 
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
-    assert_eq!(agent.hear_assignment().await.tasks.len(), 1);
+    assert_eq!(agent.receive_assignment().await.tasks.len(), 1);
     let AttachResponse::Attached { task, attachment, network } = world.dispatcher.attach(node(1), request("c1", &[])).await else {
         panic!("is attached")
     };
     assert_eq!((network.name.as_str(), attachment.addresses[0].to_string().as_str()), ("blue", "10.0.1.4/24"));
-    let told = agent.hear_assignment().await;
-    assert_eq!(told.tasks, [], "the agent makes no container for it");
-    let endpoint = endpoints(&told)[0];
+    let assignment = agent.receive_assignment().await;
+    assert_eq!(assignment.tasks, [], "the agent makes no container for it");
+    let endpoint = endpoints(&assignment)[0];
     assert_eq!((endpoint.task, endpoint.name.as_str(), endpoint.in_service), (task, "c1-name", true));
 
     let again = world.dispatcher.attach(node(1), request("c1", &[])).await;
@@ -215,7 +214,7 @@ async fn a_container_of_its_own_gets_an_address_until_it_goes() {
     let fixed = world.dispatcher.attach(node(2), request("c2", &["10.0.1.77"])).await;
     assert!(matches!(fixed, AttachResponse::Attached { .. }), "{fixed:?}");
 
-    // A node speaks for its own containers only.
+    // A node can detach only its own containers.
     world.dispatcher.detach(node(2), DetachRequest::One(task)).await.expect("is noted");
     assert!(world.store.state().task(task).is_some());
     world.dispatcher.detach(node(1), DetachRequest::AllBut(vec![])).await.expect("is noted");

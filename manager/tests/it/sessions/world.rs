@@ -1,4 +1,4 @@
-//! A manager's dispatcher over a log without Raft, and agents that speak to it.
+//! A dispatcher over a log without Raft, and fake agents that connect to it.
 
 use axum::body::{Body, Bytes};
 use futures_util::StreamExt;
@@ -24,26 +24,25 @@ use tokio::sync::{mpsc, watch};
 
 /// Messages to the leader come back to the same dispatcher.
 #[derive(Default)]
-pub(crate) struct Loop {
+pub(crate) struct LoopbackLink {
     dispatcher: OnceLock<Dispatcher>,
-    /// What a majority of the managers says.
-    nobody_leads: AtomicBool,
-    /// How often the other managers were asked what their nodes know.
-    pub(crate) asked_others: AtomicUsize,
+    /// Whether a quorum reports that there is no leader.
+    is_leaderless: AtomicBool,
+    /// The number of drain requests to other managers.
+    pub(crate) drain_requests: AtomicUsize,
 }
 
-impl Loop {
-    /// Whether a majority of the managers says from now on that nobody leads.
-    pub(crate) fn let_nobody_lead(&self, nobody: bool) {
-        self.nobody_leads.store(nobody, Ordering::Relaxed);
+impl LoopbackLink {
+    pub(crate) fn set_leaderless(&self, is_leaderless: bool) {
+        self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
     }
 }
 
-impl LeaderLink for Loop {
+impl LeaderLink for LoopbackLink {
     fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
         Box::pin(async move {
             let dispatcher = self.dispatcher.get().expect("set before any session");
-            Ok(dispatcher.take(node(100), message).await)
+            Ok(dispatcher.handle_leader_message(node(100), message).await)
         })
     }
 
@@ -51,12 +50,12 @@ impl LeaderLink for Loop {
         Box::pin(async { true })
     }
 
-    fn nobody_leads(&self) -> LinkFuture<'_, bool> {
-        Box::pin(async { self.nobody_leads.load(Ordering::Relaxed) })
+    fn is_leaderless(&self) -> LinkFuture<'_, bool> {
+        Box::pin(async { self.is_leaderless.load(Ordering::Relaxed) })
     }
 
-    fn left_elsewhere<'a>(&'a self, _left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
-        self.asked_others.fetch_add(1, Ordering::Relaxed);
+    fn wait_for_remote_drain<'a>(&'a self, _removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
+        self.drain_requests.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::ready(()))
     }
 }
@@ -64,10 +63,10 @@ impl LeaderLink for Loop {
 pub(crate) struct World {
     pub(crate) store: Store,
     pub(crate) log: Arc<LocalLog>,
-    pub(crate) link: Arc<Loop>,
+    pub(crate) link: Arc<LoopbackLink>,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) leadership: watch::Sender<Leadership>,
-    pub(crate) certificates_last: Duration,
+    pub(crate) certificate_validity: Duration,
 }
 
 pub(crate) fn node(n: u8) -> NodeId {
@@ -106,25 +105,25 @@ pub(crate) async fn world() -> World {
     let spec = swarm_fixtures::spec(spec_id());
     let objects = vec![Object::Cluster(Arc::new(cluster)), stored_node(node(1)), stored_node(node(2)), Object::Spec(Arc::new(spec))];
     put(&store, Actor::Operator, objects).await;
-    let link = Arc::new(Loop::default());
+    let link = Arc::new(LoopbackLink::default());
     let timing = Timing { period: Some(Duration::from_millis(400)) };
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing);
     assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
-    World { store, log, link, dispatcher, leadership, certificates_last: Duration::from_secs(3600) }
+    World { store, log, link, dispatcher, leadership, certificate_validity: Duration::from_secs(3600) }
 }
 
 pub(crate) struct Agent {
     pub(crate) frames: Option<mpsc::Sender<Result<Bytes, Infallible>>>,
-    pub(crate) answers: axum::body::BodyDataStream,
+    pub(crate) responses: axum::body::BodyDataStream,
     decoder: FrameDecoder,
 }
 
 impl Agent {
     pub(crate) async fn connect(world: &World, certificate: NodeId, hello: NodeId, index: u64) -> Self {
-        Self::knowing(world, certificate, hello, Generation::of(index)).await
+        Self::with_generation(world, certificate, hello, Generation::of(index)).await
     }
 
-    pub(crate) async fn knowing(world: &World, certificate: NodeId, hello: NodeId, generation: Generation) -> Self {
+    pub(crate) async fn with_generation(world: &World, certificate: NodeId, hello: NodeId, generation: Generation) -> Self {
         Self::open(world, certificate, hello, generation, "h1").await
     }
 
@@ -140,14 +139,14 @@ impl Agent {
             role: swarm_pki::Role::Worker,
             cluster_id: String::new(),
             not_before: now,
-            not_after: now + world.certificates_last,
+            not_after: now + world.certificate_validity,
             issuer: Vec::new(),
             issued_from: None,
         };
         let (frames, receiver) = mpsc::channel(16);
         let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));
         let response = world.dispatcher.session(identity, "127.0.0.1:1".parse().expect("an address"), body).await;
-        let agent = Self { frames: Some(frames), answers: response.into_body().into_data_stream(), decoder: FrameDecoder::default() };
+        let agent = Self { frames: Some(frames), responses: response.into_body().into_data_stream(), decoder: FrameDecoder::default() };
         let description = NodeDescription { hostname: hostname.into(), ..NodeDescription::default() };
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
@@ -158,32 +157,32 @@ impl Agent {
             tunnel: None,
             has_logs: true,
         };
-        agent.say(FromAgent::Hello(Box::new(hello))).await;
+        agent.send(FromAgent::Hello(Box::new(hello))).await;
         agent
     }
 
-    pub(crate) async fn say(&self, message: FromAgent) {
+    pub(crate) async fn send(&self, message: FromAgent) {
         let frame = encode(&message).expect("a frame");
         self.frames.as_ref().expect("open").send(Ok(frame)).await.expect("the session reads");
     }
 
-    pub(crate) async fn hear(&mut self) -> FromManager {
+    pub(crate) async fn receive(&mut self) -> FromManager {
         let next = async {
             loop {
                 if let Some(message) = self.decoder.next_value().expect("a message") {
                     return message;
                 }
-                let bytes = self.answers.next().await.expect("the session goes on").expect("bytes");
+                let bytes = self.responses.next().await.expect("the session stays open").expect("bytes");
                 self.decoder.extend(&bytes);
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), next).await.expect("an answer in time")
+        tokio::time::timeout(Duration::from_secs(10), next).await.expect("a message in time")
     }
 
-    /// Up to and including the first assignment.
-    pub(crate) async fn hear_assignment(&mut self) -> swarm_protocol::Assignment {
+    /// Skips messages until the next assignment.
+    pub(crate) async fn receive_assignment(&mut self) -> swarm_protocol::Assignment {
         loop {
-            if let FromManager::Assign(assign) = self.hear().await {
+            if let FromManager::Assign(assign) = self.receive().await {
                 return *assign;
             }
         }
