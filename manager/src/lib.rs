@@ -31,3 +31,8 @@ pub mod server;
 pub mod store;
 
 pub use swarm_types::error_chain::chain;
+
+/// The wall-clock time.
+fn now() -> swarm_types::Timestamp {
+    swarm_types::Timestamp::from_system(std::time::SystemTime::now())
+}

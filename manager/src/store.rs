@@ -8,6 +8,8 @@ use tokio::sync::{broadcast, watch};
 /// A read fails if this manager does not apply the read index within this time, for example because it is partitioned.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// How often the dispatcher attempts a write that conflicts with other writes.
+pub(crate) const CONFLICT_RETRIES_MAX: usize = 20;
 /// A subscriber that lags by more entries must read the state again.
 const EVENTS_QUEUED_MAX: usize = 1024;
 

@@ -214,12 +214,6 @@ fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
         && *task_defaults == new.task_defaults
 }
 
-/// Whether a task change must reach the task's node. A status change counts only if it assigns or ends the task.
-pub(super) fn affects_node(old: &Task, new: &Task) -> bool {
-    let key = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
-    key(old) != key(new) || old.attachments != new.attachments
-}
-
 fn assigned(state: &State, task: &Task) -> AssignedTask {
     AssignedTask {
         id: task.id,

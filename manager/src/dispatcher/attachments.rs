@@ -1,8 +1,11 @@
 //! Attaches standalone containers to cluster networks and detaches them. The leader handles each request outside its main loop. Any manager
 //! resolves network names.
 
-use super::{leader::CONFLICT_RETRIES_MAX, leader::now, networks};
-use crate::store::{ProposeError, Store};
+use super::networks;
+use crate::{
+    now,
+    store::{CONFLICT_RETRIES_MAX, ProposeError, Store},
+};
 use swarm_planner::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse, LeaderResponse, TaskAttachment,

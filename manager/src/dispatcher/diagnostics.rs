@@ -1,6 +1,6 @@
 //! Collects network diagnoses from the nodes that have a session on this manager.
 
-use super::{DiagnoseSender, DispatcherState};
+use super::shared::{DiagnoseSender, DispatcherState};
 use std::{collections::HashMap, sync::Mutex, time::Duration};
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{NodeDiagnosis, NodeId};

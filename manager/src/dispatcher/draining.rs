@@ -6,7 +6,7 @@
 //! Draining is not replicated. The manager with the node's session queries the other managers, and the wait ends with the session. A node
 //! that reconnects to another manager may therefore stop a task slightly early.
 
-use super::DispatcherState;
+use super::shared::DispatcherState;
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared},

@@ -4,13 +4,12 @@
 //! sessions, so the cost of a change does not depend on the size of the network. The journal also records which entry last affected each
 //! node. A session scans its node's tasks only after such an entry.
 
-use super::assignments::affects_node;
 use super::networks::{self, ChangedRows};
 use crate::store::Committed;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use swarm_protocol::{NetworkDelta, SharedNetworkDelta};
-use swarm_state::{Key, Object, State};
-use swarm_types::{NetworkId, NodeId};
+use swarm_state::{Key, Object, State, Task};
+use swarm_types::{NetworkId, NodeId, TaskState};
 
 /// A session that lags by more entries sends a complete assignment.
 const ENTRIES_MAX: usize = 4096;
@@ -99,6 +98,12 @@ fn affected_nodes(committed: &Committed) -> Option<BTreeSet<NodeId>> {
         }
     }
     Some(nodes)
+}
+
+/// Whether a task change must reach the task's node. A status change counts only if it assigns or ends the task.
+fn affects_node(old: &Task, new: &Task) -> bool {
+    let key = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
+    key(old) != key(new) || old.attachments != new.attachments
 }
 
 /// The full table of a network at a log index.
@@ -269,5 +274,4 @@ impl Journal {
 }
 
 #[cfg(test)]
-#[path = "journal/tests.rs"]
 mod tests;

@@ -9,12 +9,10 @@ use super::{
 };
 use crate::{
     loops::Loops,
+    now,
     store::{Leadership, Store},
 };
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, State};
 use swarm_types::{NodeId, NodeState, Timestamp, limits::cut_status_text};
@@ -25,8 +23,6 @@ use tokio::{
 
 /// A full queue makes the senders wait.
 const MESSAGES_WAITING_MAX: usize = 4096;
-/// Tries at a write when others get in between.
-pub(super) const CONFLICT_RETRIES_MAX: usize = 20;
 /// The longest time between two liveness checks.
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// A tick that is this late means that the process was paused and could not read heartbeats.
@@ -100,10 +96,6 @@ impl LeaderHandle {
         // The loop drops pending requests when it loses leadership.
         response_rx.await.unwrap_or(LeaderResponse::NotLeader)
     }
-}
-
-pub(super) fn now() -> Timestamp {
-    Timestamp::from_system(SystemTime::now())
 }
 
 async fn run(

@@ -3,7 +3,7 @@
 //! Agents gain nothing by reconnecting during an election, however long it takes. So this manager redirects its agents only if another
 //! manager may know a leader.
 
-use super::DispatcherState;
+use super::shared::{DispatcherState, LeaderStatus};
 use crate::store::Leadership;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -12,17 +12,6 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long new sessions wait for a missing leader: about one election. A reconnecting agent has only a short grace period to find a
 /// manager with a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
-
-/// Whether an agent can reach a leader through this or another manager.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeaderStatus {
-    /// This manager knows the leader.
-    Known,
-    /// This manager knows no leader, but other managers may.
-    Unknown { since: Instant },
-    /// A quorum of the managers reports that there is no leader.
-    NoLeader,
-}
 
 impl DispatcherState {
     /// Waits until the status has been [`LeaderStatus::Unknown`] for [`LEADER_WAIT`].

@@ -3,8 +3,11 @@
 //! One commit is in flight at a time and includes the queued updates. So an older liveness change never overwrites a newer registration,
 //! and a thousand reconnecting nodes cost only a few commits.
 
-use super::{leader::CONFLICT_RETRIES_MAX, leader::now, liveness::Liveness};
-use crate::store::{ProposeError, Store};
+use super::liveness::Liveness;
+use crate::{
+    now,
+    store::{CONFLICT_RETRIES_MAX, ProposeError, Store},
+};
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,6 +1,6 @@
 //! Forwards a session's statuses, descriptions and problems to the leader, and retries until the leader accepts them.
 
-use super::DispatcherState;
+use super::shared::DispatcherState;
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_protocol::{LeaderMessage, LeaderResponse, StatusReport};

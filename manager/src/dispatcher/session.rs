@@ -1,6 +1,12 @@
 //! Runs one session: checks the hello, registers the node with the leader, then sends assignments and receives reports.
 
-use super::{DispatcherState, LinkError, SessionInbox, assignments::SentAssignments, draining::drain, outbox::Outbox};
+use super::{
+    LinkError,
+    assignments::SentAssignments,
+    draining::drain,
+    outbox::Outbox,
+    shared::{DispatcherState, SessionInbox},
+};
 use crate::quota::guard_bytes;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;

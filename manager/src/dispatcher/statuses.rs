@@ -2,8 +2,10 @@
 //!
 //! One commit is in flight at a time. So a node's earlier report never overwrites a later one, even if different managers forward them.
 
-use super::{leader::CONFLICT_RETRIES_MAX, leader::now};
-use crate::store::{ProposeError, Store};
+use crate::{
+    now,
+    store::{CONFLICT_RETRIES_MAX, ProposeError, Store},
+};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_protocol::{LeaderResponse, StatusReport};
 use swarm_state::Conflict;

@@ -8,9 +8,13 @@ use super::{
     Member, RaftNode,
     network::status_path,
     roles::{self, Step},
+    tuning::CATCH_UP_LAG_MAX,
 };
-use crate::store::{Committed, Peer, ProposeError, Store};
-use openraft::{ChangeMembers, ServerState, error::ClientWriteError, error::RaftError};
+use crate::store::{Committed, Leadership, Peer, ProposeError, Store};
+use openraft::{
+    ChangeMembers, ServerState,
+    error::{ClientWriteError, RaftError},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -24,8 +28,6 @@ use tokio::sync::{Mutex, broadcast};
 
 /// A learner that needs longer stays a learner and repeats its request.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A learner that lags by no more entries than this is made a voter.
-const CATCH_UP_LAG_MAX: u64 = 100;
 /// A membership change without a quorum fails after this time. It may still commit, and a retry continues from there.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The longest time between two reconciliations. A role change triggers one at once.
@@ -184,7 +186,7 @@ impl Membership {
     pub async fn run_reconciler(self) {
         let mut leadership = self.store.leadership();
         loop {
-            if leadership.wait_for(crate::store::Leadership::is_own).await.is_err() {
+            if leadership.wait_for(Leadership::is_own).await.is_err() {
                 return;
             }
             // Subscribing first ensures that no change is missed.
@@ -274,10 +276,10 @@ impl Membership {
     fn require_leadership(&self) -> Result<(), MembershipError> {
         match &*self.store.leadership().borrow() {
             // The leadership watch may lag behind a leader that has just removed itself.
-            crate::store::Leadership::Own { .. } if !self.node.is_leading_member() => Err(MembershipError::NotLeader(None)),
-            crate::store::Leadership::Own { .. } => Ok(()),
-            crate::store::Leadership::Other(leader) => Err(MembershipError::NotLeader(Some(leader.clone()))),
-            crate::store::Leadership::None => Err(MembershipError::NotLeader(None)),
+            Leadership::Own { .. } if !self.node.is_leading_member() => Err(MembershipError::NotLeader(None)),
+            Leadership::Own { .. } => Ok(()),
+            Leadership::Other(leader) => Err(MembershipError::NotLeader(Some(leader.clone()))),
+            Leadership::None => Err(MembershipError::NotLeader(None)),
         }
     }
 

@@ -25,12 +25,17 @@ mod roles;
 pub mod routes;
 mod runtime;
 mod single_flight;
+mod snapshot_stream;
+mod startup;
 pub mod state_machine;
+mod store_backend;
+mod tuning;
 
 pub(crate) use clock_check::check_clock_for_signing;
 pub use membership::MembershipError;
-pub use node::{OpenError, RaftNode, Tuning};
+pub use node::{OpenError, RaftNode};
 pub use proposal::Proposal;
+pub use tuning::{QUORUM_TIMEOUT, Tuning};
 
 use serde::{Deserialize, Serialize};
 use swarm_state::{Conflict, State};

@@ -1,41 +1,34 @@
-//! Sends Raft messages to other managers, and encodes and decodes snapshot streams.
+//! Sends Raft messages to other managers.
 
 use super::{
-    Member, StateSnapshot, TypeConfig,
+    Member, TypeConfig,
     elections::VoteRequests,
     message_check::ResponseVote,
     pipeline::{AppendResult, PendingAppend, Pipeline},
     runtime::RPC_TIMEOUT_MAX,
+    snapshot_stream::{SnapshotHeader, send_snapshot},
 };
-use crate::{blocking, peer::Peers};
-use axum::body::Body;
+use crate::peer::Peers;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use openraft::{
-    LogId, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, SnapshotMeta, Vote,
+    LogId, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
     error::{Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes},
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     future::Future,
-    io,
     sync::{Arc, Weak},
     time::Duration,
 };
 use swarm_protocol::paths;
 use swarm_rpc::RpcError;
-use tokio::sync::mpsc;
 
 /// The retry interval for an unreachable peer. A restarted manager is reached within two heartbeats.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A follower confirms a read only after its current sync, which can be slow.
 const READ_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The chunk size of a snapshot stream.
-const CHUNK_BYTES: usize = 256 << 10;
-/// Limits the chunks between the codec thread and the connection.
-const CHUNKS_QUEUED_MAX: usize = 4;
 
 /// Creates a [`PeerClient`] per member.
 #[derive(Clone)]
@@ -88,13 +81,6 @@ pub(super) fn status_path(raft_id: u64) -> String {
 }
 
 type RaftRpcError<E> = RPCError<u64, Member, E>;
-
-/// The length-prefixed header of a snapshot stream. The state follows it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SnapshotHeader {
-    pub vote: Vote<u64>,
-    pub meta: SnapshotMeta<u64, Member>,
-}
 
 impl PeerClient {
     async fn call<Q, A, E>(&self, kind: RPCTypes, path: &str, message: &Q, timeout: Duration) -> Result<A, RaftRpcError<RaftError<u64, E>>>
@@ -268,133 +254,6 @@ impl RaftNetwork<TypeConfig> for PeerClient {
 
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(RETRY_DELAY))
-    }
-}
-
-async fn send_snapshot(
-    peers: Arc<Peers>,
-    addr: String,
-    path: String,
-    header: SnapshotHeader,
-    snapshot: Box<StateSnapshot>,
-) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
-    if blocking::is_inline() {
-        let mut bytes = Vec::new();
-        let encoded = write_snapshot(&header, &snapshot, &mut bytes);
-        encoded.map_err(|e| RpcError::codec(&addr, e))?;
-        return post_snapshot(&peers, &addr, path, Body::from(bytes)).await;
-    }
-    let (sender, receiver) = mpsc::channel::<Result<Bytes, io::Error>>(CHUNKS_QUEUED_MAX);
-    // The encoder runs on a blocking thread; when the request ends early, its channel closes and it stops.
-    let encoder = tokio::task::spawn_blocking(move || encode_snapshot(&header, &snapshot, sender));
-    let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let response = post_snapshot(&peers, &addr, path, Body::from_stream(stream)).await?;
-    if let Ok(Err(error)) = encoder.await {
-        tracing::debug!(%addr, %error, "the snapshot stream ended early");
-    }
-    Ok(response)
-}
-
-async fn post_snapshot(peers: &Peers, addr: &str, path: String, body: Body) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
-    let request = http::Request::post(path).body(body).map_err(|e| RpcError::codec(addr, e))?;
-    let response = peers.send(addr, request).await?;
-    let bytes = swarm_rpc::read_response(addr, response, CHUNK_BYTES).await?;
-    rmp_serde::from_slice(&bytes).map_err(|e| RpcError::codec(addr, e))
-}
-
-fn encode_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, sender: mpsc::Sender<Result<Bytes, io::Error>>) -> io::Result<()> {
-    let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { sender });
-    let result = write_snapshot(header, snapshot, &mut out);
-    let result = result.and_then(|()| io::Write::flush(&mut out));
-    if let Err(error) = &result {
-        // The receiver must not mistake a truncated stream for a complete one.
-        let cut = io::Error::new(error.kind(), error.to_string());
-        let _ = out.get_ref().sender.blocking_send(Err(cut));
-    }
-    result
-}
-
-fn write_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, out: &mut impl io::Write) -> io::Result<()> {
-    let encoded = rmp_serde::to_vec_named(header).map_err(io::Error::other)?;
-    let length = u32::try_from(encoded.len()).map_err(io::Error::other)?;
-    out.write_all(&length.to_be_bytes())?;
-    out.write_all(&encoded)?;
-    snapshot.0.write_to(out).map_err(io::Error::other)
-}
-
-fn read_snapshot(input: &mut impl io::Read) -> io::Result<(SnapshotHeader, StateSnapshot)> {
-    let mut length = [0; 4];
-    input.read_exact(&mut length)?;
-    let mut header = vec![0; (u32::from_be_bytes(length) as usize).min(CHUNK_BYTES)];
-    input.read_exact(&mut header)?;
-    let header: SnapshotHeader = rmp_serde::from_slice(&header).map_err(io::Error::other)?;
-    let state = swarm_state::State::read_from(input).map_err(io::Error::other)?;
-    Ok((header, StateSnapshot(state)))
-}
-
-struct ChunkWriter {
-    sender: mpsc::Sender<Result<Bytes, io::Error>>,
-}
-
-impl io::Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.sender.blocking_send(Ok(Bytes::copy_from_slice(bytes))).map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Decodes a snapshot stream from the leader.
-pub async fn receive_snapshot(body: Body) -> io::Result<ReceivedSnapshot> {
-    if blocking::is_inline() {
-        let bytes = axum::body::to_bytes(body, usize::MAX).await.map_err(io::Error::other)?;
-        let (header, state) = read_snapshot(&mut &bytes[..])?;
-        return Ok(ReceivedSnapshot { header, state, bytes: bytes.len() as u64 });
-    }
-    let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(CHUNKS_QUEUED_MAX);
-    let decoder = tokio::task::spawn_blocking(move || {
-        let mut input = io::BufReader::with_capacity(CHUNK_BYTES, ChunkReader { receiver, chunk: Bytes::new() });
-        read_snapshot(&mut input)
-    });
-    let mut stream = body.into_data_stream();
-    let mut bytes = 0;
-    while let Some(chunk) = stream.next().await {
-        bytes += chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
-        if sender.send(chunk.map_err(io::Error::other)).await.is_err() {
-            break;
-        }
-    }
-    drop(sender);
-    let (header, state) = decoder.await.map_err(io::Error::other)??;
-    Ok(ReceivedSnapshot { header, state, bytes })
-}
-
-pub struct ReceivedSnapshot {
-    pub header: SnapshotHeader,
-    pub state: StateSnapshot,
-    /// The size on the wire.
-    pub bytes: u64,
-}
-
-struct ChunkReader {
-    receiver: mpsc::Receiver<io::Result<Bytes>>,
-    chunk: Bytes,
-}
-
-impl io::Read for ChunkReader {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() {
-            match self.receiver.blocking_recv() {
-                None => return Ok(0),
-                Some(chunk) => self.chunk = chunk?,
-            }
-        }
-        let length = out.len().min(self.chunk.len());
-        out[..length].copy_from_slice(&self.chunk.split_to(length));
-        Ok(length)
     }
 }
 

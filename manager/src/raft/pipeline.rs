@@ -17,7 +17,7 @@
 //! - A restarted leader never continues its term. Followers may hold entries that it lost, and it would reuse their log ids. So its vote is
 //!   read back as uncommitted, which forces a new election.
 
-use super::{Member, TypeConfig, network::PeerClient, node::QUORUM_TIMEOUT};
+use super::{Member, QUORUM_TIMEOUT, TypeConfig, network::PeerClient};
 use bytes::Bytes;
 use openraft::{
     Entry, EntryPayload, LogId, LogState, OptionalSend, RaftLogReader, StorageError, Vote,

@@ -4,8 +4,7 @@
 //! one entry.
 
 use super::{
-    Raft, TypeConfig,
-    node::QUORUM_TIMEOUT,
+    QUORUM_TIMEOUT, Raft, TypeConfig,
     pipeline::Pipeline,
     proposal::{EncodedBatch, Proposal},
 };
@@ -14,8 +13,7 @@ use crate::{
     loops::Loops,
     store::ProposeError,
 };
-use openraft::error::ClientWriteError;
-use openraft::raft::ClientWriteResult;
+use openraft::{error::ClientWriteError, raft::ClientWriteResult};
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Batch;
 use swarm_types::{RemoteManager, Version};

@@ -3,10 +3,7 @@
 //! A follower never receives the log entry that removes it. So the leader sends a separate notification, and a manager that missed it
 //! queries the other managers.
 
-use super::{
-    Member, RaftNode,
-    node::{OpenError, QUORUM_TIMEOUT, is_membership_committed},
-};
+use super::{Member, OpenError, QUORUM_TIMEOUT, RaftNode, node::is_membership_committed};
 use crate::store::{Leadership, ReadError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{RaftMetrics, ServerState, StoredMembership};

@@ -5,8 +5,8 @@ use super::{
     MembershipError, RaftNode, TypeConfig,
     membership::Membership,
     message_check::{ImpossibleMessage, LogPosition},
-    network::receive_snapshot,
     node::is_membership_committed,
+    snapshot_stream::receive_snapshot,
 };
 use crate::{
     ca,

@@ -1,10 +1,14 @@
 //! Merges concurrent reads into one read-index request.
 
+use crate::store::ReadError;
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared},
 };
 use std::sync::{Arc, Mutex, MutexGuard};
+
+/// Yields the leader's read index.
+pub(super) type ReadIndexQuery = SingleFlight<Result<u64, ReadError>>;
 
 /// One run of the query, shared by all callers that arrived before it started.
 type Flight<T> = Shared<BoxFuture<'static, T>>;

@@ -190,10 +190,5 @@ async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state
 }
 
 fn snapshot_error(meta: &Meta, error: SaveError) -> StorageError<u64> {
-    StorageIOError::write_snapshot(Some(meta.signature()), &as_io_error(error)).into()
-}
-
-/// openraft wants a sized error type; the chain of a boxed one is kept as text.
-fn as_io_error(error: Box<dyn std::error::Error + Send + Sync>) -> std::io::Error {
-    std::io::Error::other(error)
+    StorageIOError::write_snapshot(Some(meta.signature()), &std::io::Error::other(error)).into()
 }

@@ -1,3 +1,5 @@
+//! Tests the secrets and fallback addresses that a node receives.
+
 use super::*;
 use crate::{ca::first_node, dispatcher::journal::EntryEffect, store::Committed};
 use swarm_state::{Batch, Change, Object};

@@ -1,3 +1,5 @@
+//! Tests that incremental network updates give a node the same view as a complete one.
+
 use super::*;
 use crate::ca::first_node;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
+//! Tests the replication of large entries to a slow follower.
+
 use super::*;
 use crate::{peer::Transport, raft::proposal::EncodedBatch, raft::proposal::Proposal, server::Msgpack};
-use axum::response::IntoResponse;
+use axum::{body::Body, response::IntoResponse};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use openraft::{CommittedLeaderId, Entry, EntryPayload};

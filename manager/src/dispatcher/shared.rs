@@ -1,0 +1,162 @@
+//! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
+
+use super::{LeaderLink, Timing, diagnostics, draining, journal, leader};
+use crate::{loops::Loops, quota::Quota, store::Store};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{Arc, Mutex},
+};
+use swarm_protocol::{CloseReason, ClosedSession, LogSubscription};
+use swarm_types::{NetworkId, NodeId, SessionId};
+use tokio::{
+    sync::{Notify, mpsc, watch},
+    time::Instant,
+};
+
+/// Limits the queued log requests per agent. Further requests are dropped, and the caller retries.
+const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
+
+pub(super) struct DispatcherState {
+    pub(super) store: Store,
+    pub(super) link: Arc<dyn LeaderLink>,
+    pub(super) timing: Timing,
+    pub(super) sessions: Mutex<HashMap<NodeId, SessionHandle>>,
+    /// Sessions that are being opened, by the node of the certificate.
+    pub(super) opening: Quota<String>,
+    /// Bytes of frames that each node has not read.
+    pub(super) unread: Quota<String>,
+    pub(super) journal: Mutex<journal::Journal>,
+    /// Signals that the journal grew, or that a session sent or confirmed network changes, or ended.
+    pub(super) progress: watch::Sender<()>,
+    /// Signals that a node's data path address changed.
+    pub(super) data_path_changed: Notify,
+    pub(super) drains: draining::PendingDrains,
+    pub(super) diagnoses: diagnostics::PendingDiagnoses,
+    pub(super) closed: Mutex<Vec<ClosedSession>>,
+    pub(super) digest_now: Notify,
+    pub(super) leader: leader::LeaderHandle,
+    pub(super) leader_status: watch::Sender<LeaderStatus>,
+    pub(super) loops: Loops,
+    pub(super) stopping: watch::Sender<bool>,
+}
+
+/// Carries a request id and the network to diagnose; `None` means all networks.
+pub(super) type DiagnoseSender = mpsc::Sender<(u64, Option<NetworkId>)>;
+
+/// Controls a session on this manager.
+pub(super) struct SessionHandle {
+    pub(super) session_id: SessionId,
+    /// Signals a change that affects the node.
+    pub(super) wake: Arc<Notify>,
+    /// Closes the session when set.
+    pub(super) close: watch::Sender<Option<CloseReason>>,
+    pub(super) diagnose_tx: DiagnoseSender,
+    pub(super) progress: draining::NetworkProgress,
+    pub(super) log_subscriptions: mpsc::Sender<LogSubscription>,
+}
+
+/// The receiving ends of a [`SessionHandle`].
+pub(super) struct SessionInbox {
+    pub(super) wake: Arc<Notify>,
+    pub(super) closing: watch::Receiver<Option<CloseReason>>,
+    pub(super) diagnose_rx: mpsc::Receiver<(u64, Option<NetworkId>)>,
+    pub(super) log_subscriptions: mpsc::Receiver<LogSubscription>,
+}
+
+/// Whether an agent can reach a leader through this or another manager.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LeaderStatus {
+    /// This manager knows the leader.
+    Known,
+    /// This manager knows no leader, but other managers may.
+    Unknown { since: Instant },
+    /// A quorum of the managers reports that there is no leader.
+    NoLeader,
+}
+
+impl DispatcherState {
+    /// Adds a session, and closes the node's previous one.
+    pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId) -> SessionInbox {
+        let wake = Arc::new(Notify::new());
+        let close = watch::Sender::new(None);
+        let (diagnose_tx, diagnose_rx) = mpsc::channel(diagnostics::REQUESTS_QUEUED_MAX);
+        let (log_subscriptions, subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
+        let inbox = SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), diagnose_rx, log_subscriptions: subscriptions_rx };
+        let entry =
+            SessionHandle { session_id, wake, close, diagnose_tx, progress: draining::NetworkProgress::default(), log_subscriptions };
+        let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
+        if let Some(old) = old {
+            old.close.send_replace(Some(CloseReason::Replaced));
+        }
+        inbox
+    }
+
+    /// Removes a session and triggers a digest, unless a newer session replaced it.
+    pub(super) fn remove_session(&self, closed: ClosedSession) {
+        let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
+        if sessions.get(&closed.node_id).is_some_and(|e| e.session_id == closed.session_id) {
+            sessions.remove(&closed.node_id);
+            drop(sessions);
+            self.progress.send_replace(());
+            self.closed.lock().expect("the lock is not poisoned").push(closed);
+            self.digest_now.notify_one();
+        }
+    }
+
+    /// Closes all sessions, so that their agents connect to another manager.
+    pub(super) fn redirect_agents(&self, reason: &str) {
+        let sessions = self.sessions.lock().expect("the lock is not poisoned");
+        for entry in sessions.values() {
+            entry.close.send_replace(Some(CloseReason::TryAnotherManager(reason.into())));
+        }
+    }
+
+    /// Records a session's networks, whose changes wake it, and the log index that it has `processed`. `sent` is the generation of an
+    /// assignment with network changes.
+    pub(super) fn record_networks<'a>(
+        &self,
+        node_id: NodeId,
+        session_id: SessionId,
+        networks: impl Iterator<Item = &'a NetworkId> + Clone,
+        processed: u64,
+        sent: Option<u64>,
+    ) {
+        let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
+        if let Some(entry) = sessions.get_mut(&node_id).filter(|e| e.session_id == session_id) {
+            let progress = &mut entry.progress;
+            progress.processed = progress.processed.max(processed);
+            progress.sent = sent.unwrap_or(progress.sent);
+            if !progress.networks.iter().eq(networks.clone()) {
+                progress.networks = networks.copied().collect();
+                // Earlier changes of the new networks did not wake this session.
+                entry.wake.notify_one();
+            }
+        }
+        drop(sessions);
+        self.progress.send_replace(());
+    }
+
+    /// Records the generation that a node has confirmed.
+    pub(super) fn record_applied(&self, node_id: NodeId, session_id: SessionId, generation: u64) {
+        let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
+        if let Some(entry) = sessions.get_mut(&node_id).filter(|e| e.session_id == session_id) {
+            entry.progress.applied = entry.progress.applied.max(Some(generation));
+        }
+        drop(sessions);
+        self.progress.send_replace(());
+    }
+
+    /// Wakes the sessions whose node is on one of the networks.
+    pub(super) fn wake_on_networks(&self, networks: &BTreeSet<NetworkId>) {
+        let sessions = self.sessions.lock().expect("the lock is not poisoned");
+        sessions.values().filter(|e| !e.progress.networks.is_disjoint(networks)).for_each(|e| e.wake.notify_one());
+    }
+
+    pub(super) fn wake(&self, nodes: Option<&BTreeSet<NodeId>>) {
+        let sessions = self.sessions.lock().expect("the lock is not poisoned");
+        match nodes {
+            None => sessions.values().for_each(|e| e.wake.notify_one()),
+            Some(nodes) => nodes.iter().filter_map(|n| sessions.get(n)).for_each(|e| e.wake.notify_one()),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Starts a Raft member: loads its state from disk, starts openraft, and spawns the supporting loops.
+
+use super::{
+    OpenError, Raft, RaftNode, Tuning, TypeConfig, clock_check, compaction, elections,
+    leadership::watch_leadership,
+    leadership_transfer,
+    network::Network,
+    pipeline::{Pipeline, PipelinedLog},
+    proposer::Proposer,
+    state_machine::StateMachine,
+    store_backend::create_store,
+    tuning::CATCH_UP_LAG_MAX,
+};
+use crate::{blocking, disk_space::DiskSpace, loops::Loops, peer::Peers, store::Leadership};
+use futures_util::future::BoxFuture;
+use openraft::{
+    Config, SnapshotPolicy,
+    storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
+};
+use std::{num::NonZeroUsize, path::Path, sync::Arc, time::Duration};
+use swarm_raftlog::{Keys, LogStatus, RaftLog, SnapshotStore};
+use tokio::sync::{Notify, watch};
+
+impl RaftNode {
+    /// Opens the state in `dir` and starts Raft. The member participates once it is initialized or added to a group.
+    pub async fn open(dir: &Path, keys: &Keys, raft_id: u64, peers: Arc<Peers>, tuning: &Tuning) -> Result<Self, OpenError> {
+        let log = RaftLog::<TypeConfig>::open(dir, keys).await?;
+        Self::open_on(log, dir, keys, raft_id, peers, tuning).await
+    }
+
+    /// Like [`open`](Self::open), with a log that the caller opened. Snapshots are in `dir`.
+    pub fn open_on<'a>(
+        log: RaftLog<TypeConfig>,
+        dir: &'a Path,
+        keys: &'a Keys,
+        raft_id: u64,
+        peers: Arc<Peers>,
+        tuning: &'a Tuning,
+    ) -> BoxFuture<'a, Result<Self, OpenError>> {
+        // Without the box each crate that calls this compiles openraft again.
+        Box::pin(Self::start(log, dir, keys, raft_id, peers, tuning))
+    }
+
+    async fn start(
+        mut log: RaftLog<TypeConfig>,
+        dir: &Path,
+        keys: &Keys,
+        raft_id: u64,
+        peers: Arc<Peers>,
+        tuning: &Tuning,
+    ) -> Result<Self, OpenError> {
+        let keep = usize::try_from(tuning.old_snapshots).unwrap_or(usize::MAX).saturating_add(1);
+        let keep = NonZeroUsize::new(keep).unwrap_or(NonZeroUsize::MIN);
+        let snapshots = Arc::new(SnapshotStore::open(dir, keys, keep)?);
+        let disk_space = DiskSpace::new(dir);
+        let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());
+        let machine = match load_machine(Arc::clone(&snapshots), &disk_space, &mut log).await {
+            Ok(machine) => machine,
+            Err(error) => {
+                // The caller may reopen the directory at once, so the log must be closed first.
+                let mut status = log.status();
+                drop(log);
+                let _ = status.wait_for(|s| matches!(s, LogStatus::Closed(_))).await;
+                return Err(error);
+            }
+        };
+        let publisher = machine.publisher();
+        let config = Config {
+            cluster_name: "swarm".into(),
+            heartbeat_interval: tuning.heartbeat_ms,
+            election_timeout_min: tuning.election_ms.0,
+            election_timeout_max: tuning.election_ms.1,
+            install_snapshot_timeout: 5_000,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval.max(1)),
+            max_in_snapshot_log_to_keep: tuning.entries_for_slow_followers,
+            // The log then keeps at most twice this many entries before the snapshot.
+            purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
+            max_payload_entries: 64,
+            replication_lag_threshold: CATCH_UP_LAG_MAX,
+            // The `elections` module has its own timer.
+            enable_elect: false,
+            ..Config::default()
+        };
+        let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
+        let pipeline = Pipeline::new(Duration::from_millis(tuning.heartbeat_ms));
+        let vote_requests = elections::VoteRequests::default();
+        let network = Network { raft_id, peers: Arc::clone(&peers), pipeline: Arc::clone(&pipeline), vote_requests: vote_requests.clone() };
+        let log = PipelinedLog::new(log, Arc::clone(&snapshots), Arc::clone(&pipeline), raft_id);
+        let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
+        let removal_hint = Arc::new(Notify::new());
+        let loops = Loops::default();
+        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline);
+        let (is_transferring, (leadership_tx, leadership_rx)) = (Arc::default(), watch::channel(Leadership::None));
+        loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership_tx, Arc::clone(&is_transferring)));
+        let (store, reads) =
+            create_store(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&removal_hint), proposer);
+        let rejected_snapshot_bytes = Arc::default();
+        let (is_suspended, may_campaign) = (Arc::default(), Arc::new(watch::Sender::new(true)));
+        let (clock_fault_tx, clock_fault) = watch::channel(None);
+        let node = Self {
+            raft,
+            raft_id,
+            peers,
+            store,
+            reads,
+            log_status,
+            removal_hint,
+            is_suspended,
+            disk_space,
+            snapshots,
+            log_usage,
+            loops,
+            sync_time,
+            may_campaign,
+            is_transferring,
+            clock_fault,
+            rejected_snapshot_bytes,
+        };
+        node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone()));
+        node.loops.spawn("elections", elections::run(node.clone(), tuning.election_ms, vote_requests));
+        node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
+        node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
+        Ok(node)
+    }
+}
+
+/// Loads the newest snapshot, and checks that the log continues it.
+async fn load_machine(
+    snapshots: Arc<SnapshotStore<TypeConfig>>,
+    disk_space: &DiskSpace,
+    log: &mut RaftLog<TypeConfig>,
+) -> Result<StateMachine, OpenError> {
+    let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());
+    let (range, disk_space) = (log.index_range(), disk_space.clone());
+    let machine = blocking::run(move || StateMachine::load(snapshots, disk_space, &range)).await;
+    let mut machine = machine.map_err(|e| failed(&e))??;
+    // A crash during `install_snapshot` can leave a log that conflicts with the snapshot. The snapshot holds the committed entries.
+    if let (Some(last), _) = machine.applied_state().await.map_err(|e| failed(&e))? {
+        let logged = log.try_get_log_entries(last.index..=last.index).await.map_err(|e| failed(&e))?;
+        if logged.first().is_some_and(|entry| entry.log_id != last) {
+            log.truncate(last).await.map_err(|e| failed(&e))?;
+        }
+    }
+    let (purged, applied) = (log.last_purged().map_or(0, |l| l.index), machine.publisher().state().applied());
+    if purged > applied { Err(OpenError::Gap { purged, snapshot: applied }) } else { Ok(machine) }
+}
