@@ -7,8 +7,8 @@
 //! - A container that starts again while no manager answers gets the address back that it had.
 
 use super::{
-    driver::book::{Book, Left},
-    told::Told,
+    config::Told,
+    driver::state::{Book, Left},
 };
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
@@ -302,5 +302,4 @@ fn request(network: NetworkId, wish: &Wish, addresses: Vec<IpAddr>) -> AttachReq
 }
 
 #[cfg(test)]
-#[path = "attachments/tests.rs"]
 mod tests;

@@ -2,9 +2,9 @@
 
 use super::{
     Networks,
-    names::Names,
-    plane::{Applied, Request},
-    told::Member,
+    config::Member,
+    dataplane_loop::{Applied, Request},
+    dns::Names,
 };
 use crate::session::NetworkInspector;
 use futures_util::future::BoxFuture;

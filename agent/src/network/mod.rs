@@ -11,34 +11,34 @@
 //!   cannot: traffic goes on.
 
 mod attachments;
+mod config;
+mod container_setup;
+mod dataplane_loop;
 mod diagnosis;
+mod dns;
 mod driver;
-mod names;
-mod own_ports;
-mod placing;
+mod engine_network_gc;
+mod host_ports;
 mod plan;
-mod plane;
 mod resolver;
-mod shadows;
-mod told;
+mod routes;
 mod tunnel_key;
-mod ways;
 
 pub use attachments::{Managers, Unheard, Wish};
-pub(crate) use own_ports::numbered;
-pub use placing::{Ground, PlaceError, Resolving, option_of};
-pub use plane::Applied;
+pub use config::{Member, Told};
+pub use container_setup::{Ground, PlaceError, Resolving, option_of};
+pub use dataplane_loop::Applied;
+pub use engine_network_gc::{EngineNetworks, Observed, ShadowNetwork};
+pub(crate) use host_ports::numbered;
 pub use resolver::{Resolver, resolver};
-pub use shadows::{EngineNetworks, Observed, ShadowNetwork};
-pub use told::{Member, Told};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
 
 use attachments::{Attachments, ManagerLink, NameServers};
-use driver::{Driver, book::Book};
-use names::Names;
-use placing::Reserved;
-use plane::{PlaneLoop, Request, TunnelEnds};
-use shadows::{Left, ShadowLoop};
+use container_setup::Reserved;
+use dataplane_loop::{PlaneLoop, Request, TunnelEnds};
+use dns::Names;
+use driver::{Driver, state::Book};
+use engine_network_gc::{Left, ShadowLoop};
 use std::{
     collections::BTreeMap,
     os::unix::net::UnixListener,
@@ -123,7 +123,7 @@ impl NetworkLoops {
     pub async fn run(self, socket: Option<UnixListener>) {
         let _socket = socket.is_none().then(|| SocketGuard { path: self.socket.clone(), told: self.told.clone() });
         let (plane, driver, shadows) = (self.plane.run(), self.driver.serve(self.socket, socket), self.shadows.run());
-        tokio::join!(plane, driver, shadows, names::follow(self.names, self.told), self.attachments.run());
+        tokio::join!(plane, driver, shadows, dns::follow(self.names, self.told), self.attachments.run());
     }
 }
 

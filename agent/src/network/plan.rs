@@ -229,5 +229,4 @@ fn place_of(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
 }
 
 #[cfg(test)]
-#[path = "plan/tests.rs"]
 mod tests;

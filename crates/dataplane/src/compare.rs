@@ -7,13 +7,13 @@ use crate::dataplane::{Dataplane, MESH};
 use crate::desired::{Desired, Family, Network};
 use crate::error::{Error, chain};
 use crate::kernel::{Kernel, Link, Vxlan};
-use crate::loaded::Loaded;
 use crate::names::VXLAN;
 use crate::netns::Netns;
 use crate::routes::{Devices, Entries, Key, MAIN, Value, observe_entries};
 use crate::rules::TABLE;
+use crate::table_loader::Loaded;
 use crate::vxlan::Device;
-use crate::{nf_tables, nft, wanted};
+use crate::{desired_entries, nf_tables, nft};
 
 /// Kind of the entries that say who has an address of the network.
 const ADDRESSES: &str = "addresses";
@@ -74,7 +74,7 @@ impl Dataplane {
             Ok((links, actual, tables?, generation()?))
         })?;
         let vxlan = Device::of_network(desired, network);
-        entries(&mut kinds, (&links, VXLAN), &wanted::in_network(desired, network, &links, &uplinks), &actual);
+        entries(&mut kinds, (&links, VXLAN), &desired_entries::in_network(desired, network, &links, &uplinks), &actual);
         device(kinds.entry(DEVICES).or_default(), &vxlan, links.get(VXLAN));
         if !uplinks.is_empty() {
             self.compare_entry(&mut kinds, desired, network)?;
@@ -108,7 +108,7 @@ impl Dataplane {
         let link = links.get(&own.name);
         device(kinds.entry(DEVICES).or_default(), &own, link);
         if let Some(link) = link {
-            entries(kinds, (&links, &own.name), &wanted::in_host(desired, ingress, &self.uplinks, link.index), &actual);
+            entries(kinds, (&links, &own.name), &desired_entries::in_host(desired, ingress, &self.uplinks, link.index), &actual);
         }
         Ok(())
     }

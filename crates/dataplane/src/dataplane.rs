@@ -6,17 +6,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::desired::{Desired, Family, Mesh, Network};
 use crate::error::{Error, chain};
 use crate::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
-use crate::loaded::{Loaded, load};
 use crate::mesh::{self, Opened, Ports};
 use crate::names::{Prefix, TUNNEL, VXLAN, task_mac};
 use crate::netns::Netns;
-use crate::plug::TaskAddresses;
 use crate::routes::{Devices, ensure_entries};
 use crate::rules::{mesh_table, network_table};
+use crate::table_loader::{Loaded, load};
 use crate::tunnel::{Sealer, Tunnel};
+use crate::veth::TaskAddresses;
 use crate::vxlan::Device;
 use crate::watch::Watch;
-use crate::{conntrack, nft, plug, wanted};
+use crate::{conntrack, desired_entries, nft, veth};
 
 /// What a pass found and did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -203,7 +203,7 @@ impl Dataplane {
             return Err(Error::NoIpv6);
         }
         let mac = mac.unwrap_or_else(|| task_mac(task.ipv4));
-        self.namespace(network)?.enter(|| plug::plug(&self.host, task, mac, &name, mtu))?;
+        self.namespace(network)?.enter(|| veth::plug(&self.host, task, mac, &name, mtu))?;
         Ok(name)
     }
 
@@ -213,7 +213,7 @@ impl Dataplane {
     /// When the kernel refuses.
     pub fn unplug(&self, network: &str, address: Ipv4Addr) -> Result<(), Error> {
         match Netns::find(&self.prefix.namespace(network))? {
-            Some(namespace) => namespace.enter(|| plug::unplug(address)),
+            Some(namespace) => namespace.enter(|| veth::unplug(address)),
             None => Ok(()),
         }
     }
@@ -361,7 +361,7 @@ impl Dataplane {
                 for index in links.get(VXLAN).iter().filter(|link| !link.up).map(|link| link.index) {
                     kernel.set_up(index).await?;
                 }
-                let wanted = wanted::in_network(desired, network, &links, &uplinks);
+                let wanted = desired_entries::in_network(desired, network, &links, &uplinks);
                 ensure_entries(kernel, Devices::of_network(&links), &families, &wanted, report).await
             })?;
             // Nobody else has rules here.
@@ -574,7 +574,7 @@ async fn prepare(kernel: &Kernel, vxlan: &Device, report: &mut Report) -> Result
         report.added += 1;
     }
     for name in links.keys().filter(|name| crate::names::task_of(name).is_some()) {
-        plug::ensure_link_settings(name)?;
+        veth::ensure_link_settings(name)?;
     }
     vxlan.prepare(kernel, links.get(VXLAN), report).await
 }

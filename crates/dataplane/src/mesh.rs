@@ -10,14 +10,14 @@ use netlink_packet_route::route::RouteType;
 
 use crate::dataplane::Report;
 use crate::desired::{Desired, Family, Mesh, Network, Protocol};
+use crate::desired_entries;
 use crate::error::Error;
-use crate::holder::{Holder, hold, holder, unspecified};
 use crate::kernel::{End, Kernel, ensure_setting, has_ipv6};
 use crate::names::{HOST_UPLINK_GROUP, Prefix, UPLINK, UPLINK_GROUP, uplink_bits};
 use crate::netns::Netns;
 use crate::nft;
+use crate::port_reservation::{Holder, hold, holder, unspecified};
 use crate::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
-use crate::wanted;
 
 /// The published ports of this host that are held, each by a socket that keeps others from taking it. SCTP ports are not
 /// guarded: few kernels have it, and hosts hardly use it.
@@ -181,7 +181,7 @@ pub(crate) fn ensure_entry(
                 take_loopback(kernel, link.index).await?;
             }
         }
-        let wanted = wanted::in_host(desired, ingress, families, link.index);
+        let wanted = desired_entries::in_host(desired, ingress, families, link.index);
         let families: Vec<_> = families.iter().copied().collect();
         ensure_entries(kernel, Devices::only(link.index), &families, &wanted, report).await
     })

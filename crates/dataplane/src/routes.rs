@@ -15,8 +15,8 @@ use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 use crate::dataplane::Report;
 use crate::desired::Family;
 use crate::error::Error;
+use crate::fwmark_rules::MarkRule;
 use crate::kernel::{Kernel, Link, ignore};
-use crate::marks::MarkRule;
 use crate::names::{UPLINK, VXLAN, task_of};
 
 /// The kernel's main routing table.

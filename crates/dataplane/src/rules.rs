@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 use crate::desired::{Desired, Family, Mesh, Network, Protocol, Published};
-use crate::marks::NODE_MARKS;
+use crate::fwmark_rules::NODE_MARKS;
 use crate::mesh::Opened;
 use crate::names::{ENTRY_GROUP, HOST_UPLINK_GROUP, Prefix, VXLAN_GROUP, entry_mac, node_address, uplinks};
 use crate::nf_tables::Transaction;

@@ -3,7 +3,7 @@
 use crate::{
     manager::{addr, call},
     net::{Net, Port},
-    witness::{Outcome, Witness},
+    oracle::{Outcome, Witness},
 };
 use serde_json::{Value, json};
 use std::{

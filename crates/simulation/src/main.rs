@@ -15,15 +15,15 @@ mod disk;
 mod engine;
 mod faults;
 mod history;
-mod host;
 mod intruder;
 mod manager;
 mod net;
 mod networks;
 mod operator;
+mod oracle;
+mod process;
 mod runner;
 mod system;
-mod witness;
 mod world;
 
 use anyhow::{Context, Result, bail};

@@ -4,8 +4,8 @@ use crate::{
     bug::Bug,
     disk::Disk,
     net::{Delivery, Net, Port},
+    oracle::Witness,
     system,
-    witness::Witness,
     world::NODES,
 };
 use axum::{Router, body::Body};

@@ -9,14 +9,14 @@ use crate::{
     client::{self, Client, KEY_PREFIX, KEYS},
     disk::{Disk, GOOD_SYNC_MS},
     engine::{Addresses, Engine},
-    host::Host,
     intruder::{self, Intruder},
     manager::{self, Running, Start, addr, node_id},
     net::Net,
     networks::Kernel,
     operator::Operator,
+    oracle::Witness,
+    process::Host,
     system::{self, Dice},
-    witness::Witness,
 };
 use std::{
     collections::BTreeSet,

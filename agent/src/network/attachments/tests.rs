@@ -1,7 +1,7 @@
 //! Containers that come and go, with managers that only note what they are asked.
 
 use super::*;
-use crate::network::{driver::Driver, told::Member};
+use crate::network::{config::Member, driver::Driver};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use swarm_protocol::{Generation, NetworkEndpoint, NetworkTable, NetworkView, NodeNetwork, TaskAttachment};

@@ -9,9 +9,9 @@ use super::{
 use crate::network::{
     OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK,
     attachments::Attached,
-    driver::book::Endpoint,
-    plane::{Place, Request},
-    ways::Way,
+    dataplane_loop::{Place, Request},
+    driver::state::Endpoint,
+    routes::Way,
 };
 use ipnet::{Ipv4Net, Ipv6Net};
 use std::{net::IpAddr, sync::Arc};

@@ -6,16 +6,15 @@
 //! - A link belongs to the endpoint that joined last with its address, so late calls for an old one take nothing away.
 //! - While the agent is not there containers go on; the engine waits up to 15 seconds for each call and then refuses.
 
-pub(in crate::network) mod book;
 mod calls;
 mod protocol;
+pub(in crate::network) mod state;
 
 use super::{
     attachments::{AttachError, Attachments},
-    plane::Request,
+    dataplane_loop::Request,
 };
 use crate::error_chain::chain;
-use book::Book;
 use bytes::Bytes;
 use http::{Request as HttpRequest, Response, header};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -24,6 +23,7 @@ use hyper_util::rt::TokioIo;
 use protocol::{CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, MEDIA_TYPE, Refusal};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use state::Book;
 use std::{
     collections::BTreeSet,
     fs, io,

@@ -3,8 +3,8 @@
 use super::*;
 use crate::network::{
     attachments::NameServers,
-    plane::{Place, Plugged},
-    ways::{Way, Ways},
+    dataplane_loop::{Place, Plugged},
+    routes::{Way, Ways},
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use swarm_types::NetworkId;

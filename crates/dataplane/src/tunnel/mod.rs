@@ -4,14 +4,14 @@
 //! packet that finds no tunnel finds no way at all. The kernel's own WireGuard is behind that device where there is one, else
 //! a process; either speaks with either, and both go on without the agent.
 
+mod forwarder;
 mod in_kernel;
 mod key;
-mod sealer;
 mod tun;
-mod wire;
+mod userspace;
 
 pub use key::PrivateKey;
-pub use sealer::{Sealer, seal};
+pub use userspace::{Sealer, seal};
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::bed::{Bed, NET, desired, ip};
+use crate::testbed::{Bed, NET, desired, ip};
 use swarm_dataplane::{ENTRY_VNI, Mesh, Netns};
 
 const TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);

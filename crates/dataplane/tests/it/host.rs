@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::bed::{Bed, NET, ask, desired, ip, serve, serve_at};
+use crate::testbed::{Bed, NET, ask, desired, ip, serve, serve_at};
 use socket2::{Domain, Socket, Type};
 use swarm_dataplane::{Desired, Mesh, Netns, Protocol, Published, Report};
 

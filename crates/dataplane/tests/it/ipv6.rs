@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::bed::{Bed, NET, ask, desired, ip, serve_at};
+use crate::testbed::{Bed, NET, ask, desired, ip, serve_at};
 use swarm_dataplane::{Desired, Mesh, Netns, Peer, Protocol, Published, Report, Subnet};
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);

@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use crate::bed::{Bed, NET, ask, desired, ip, serve};
+use crate::testbed::{Bed, NET, ask, desired, ip, serve};
 use socket2::{Domain, Socket, Type};
 use swarm_dataplane::{Mesh, Netns, Protocol, Published, Report};
 

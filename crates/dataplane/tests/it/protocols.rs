@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::FromRawFd as _;
 use std::time::Duration;
 
-use crate::bed::{Bed, NET, desired, ip};
+use crate::testbed::{Bed, NET, desired, ip};
 use swarm_dataplane::{Dataplane, Mesh, Netns, Protocol, Published};
 
 const LIMIT: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::bed::{Bed, NET, desired, ip};
+use crate::testbed::{Bed, NET, desired, ip};
 use swarm_dataplane::Mesh;
 
 /// Far below the time between two comparisons.

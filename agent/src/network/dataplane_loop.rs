@@ -4,11 +4,11 @@
 //! and before a container is linked. One thing is done at a time, on a thread where it may block.
 
 use super::{
-    names::Names,
+    config::{Member, Told},
+    dns::Names,
     plan::{OwnEnd, Plan, PlanError, needs_tunnel, place, plan},
-    told::{Member, Told},
+    routes::{Ways, ways},
     tunnel_key::KeyFile,
-    ways::{Ways, ways},
 };
 use crate::error_chain::chain;
 use std::{
@@ -462,5 +462,4 @@ fn pass(dataplane: &mut Dataplane, by: Means, names: &Names, tunnel: &TunnelEnds
 }
 
 #[cfg(test)]
-#[path = "plane/tests.rs"]
 mod tests;

@@ -6,7 +6,7 @@
 
 use super::{
     attachments::NameServers,
-    told::{Member, Told},
+    config::{Member, Told},
 };
 use crate::error_chain::chain;
 use std::{
@@ -229,5 +229,4 @@ fn forward(places: &[Place<'_>], servers: Option<&Vec<IpAddr>>) -> Forward {
 }
 
 #[cfg(test)]
-#[path = "names/tests.rs"]
 mod tests;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::bed::{Bed, NET, desired};
+use crate::testbed::{Bed, NET, desired};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use swarm_dataplane::Netns;
@@ -283,9 +283,9 @@ fn it_listens_again_in_a_new_namespace() {
         thread::sleep(Duration::from_millis(5));
     }
     let link = names.bed.planes[0].plug(NET, ONE, "again", None, 1450).expect("a link");
-    crate::bed::ip(&format!("-n {host} link set {link} netns {container}"));
+    crate::testbed::ip(&format!("-n {host} link set {link} netns {container}"));
     for command in ["link set LINK name eth1", "addr add 10.0.1.3/24 dev eth1", "link set eth1 up"] {
-        crate::bed::ip(&format!("-n {container} {}", command.replace("LINK", &link)));
+        crate::testbed::ip(&format!("-n {container} {}", command.replace("LINK", &link)));
     }
     assert_eq!(addresses(&names.ask("web")), ["10.0.1.2"]);
     names.server.close(NET);

@@ -21,7 +21,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::wire::Wire;
+use super::forwarder::Wire;
 use super::{Made, PrivateKey, TunnelPeer, listen, tun};
 use crate::error::{Error, chain};
 use crate::names::{TUNNEL, tunnel_address};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::desired::{Desired, Family, Network};
+use crate::fwmark_rules::{NODE_MARKS, rules_of};
 use crate::kernel::Link;
-use crate::marks::{NODE_MARKS, rules_of};
 use crate::names::{UPLINK, VXLAN, entry_hop, entry_mac, node_address, node_hop, node_mac, tunnel_address};
 use crate::routes::{Entries, Key, MAIN, Value, anywhere, plugged};
 use crate::vxlan::ENTRY_VNI;

@@ -54,7 +54,7 @@ impl Bed {
         let sealer = Sealer {
             program: std::env::current_exe().expect("this program"),
             // The last word tells it from those of other hosts.
-            args: ["--exact", "--ignored", "--nocapture", "bed::sealer", &self.prefix(host).to_string()].map(OsString::from).to_vec(),
+            args: ["--exact", "--ignored", "--nocapture", "testbed::sealer", &self.prefix(host).to_string()].map(OsString::from).to_vec(),
             socket: self.folder.path().join(format!("{host}.sock")),
             log: self.folder.path().join(format!("{host}.log")),
         };

@@ -4,9 +4,9 @@
 //! that is killed, or that asked while the agent was away, says nothing about them later.
 
 use super::{
+    config::{Member, Told},
+    container_setup::Reserved,
     driver::Driver,
-    placing::Reserved,
-    told::{Member, Told},
 };
 use crate::{
     error_chain::chain,
@@ -220,8 +220,8 @@ mod tests {
     use super::*;
     use crate::network::{
         attachments::{Attachments, NameServers},
-        driver::book::Book,
-        plane::Request,
+        dataplane_loop::Request,
+        driver::state::Book,
     };
     use futures_util::FutureExt as _;
     use serde_json::json;

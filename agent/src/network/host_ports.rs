@@ -61,5 +61,4 @@ fn ipv4_of(endpoint: &Arc<NetworkEndpoint>) -> Option<Ipv4Addr> {
 }
 
 #[cfg(test)]
-#[path = "own_ports/tests.rs"]
 mod tests;
