@@ -2,10 +2,10 @@
 
 use clap::Parser as _;
 use std::process::ExitCode;
-use swarm_agent::{chain, config::Flags, daemon, network::SEALER};
+use swarm_agent::{chain, config::Flags, daemon, network::TUNNEL_SUBCOMMAND};
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|word| word == SEALER) {
+    if std::env::args_os().nth(1).is_some_and(|word| word == TUNNEL_SUBCOMMAND) {
         return outcome(daemon::seal());
     }
     let config = match Flags::parse().config() {

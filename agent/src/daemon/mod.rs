@@ -114,7 +114,7 @@ pub fn run(config: Config) -> Result<(), DaemonError> {
 /// When no agent started it.
 pub fn seal() -> io::Result<()> {
     logging::init(LogLevel::Info, LogFormat::Text);
-    swarm_dataplane::seal()
+    swarm_dataplane::run_userspace_tunnel()
 }
 
 async fn serve(config: Config) -> Result<(), DaemonError> {
@@ -135,7 +135,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let executor = Arc::new(executor.with_files(paths.files.clone()));
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
-    executor.watch_networks(networks.applied());
+    executor.watch_networks(networks.status());
     let executor: Arc<dyn crate::executor::Executor> = executor;
     let engine = Engine::new(config.docker_host.clone());
 

@@ -3,7 +3,7 @@
 //! Pure: the same task, template and node give the same order, and nothing of the host is looked at.
 
 use super::TaskFile;
-use crate::network::numbered;
+use crate::network::assign_host_ports;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -138,7 +138,7 @@ impl ContainerConfig {
         // The engine opens ports by its own way out, which a task of the mesh does not have.
         let table_of = |a: &Attachment| Some((a.address.addr(), networks.tables.get(&a.network).filter(|t| t.network.ingress)?));
         let (host_ports, mesh_ports) = match attachments.iter().find_map(table_of) {
-            Some((address, mesh)) => (Vec::new(), numbered(task.id, address, node_id, mesh, host_ports(shared))),
+            Some((address, mesh)) => (Vec::new(), assign_host_ports(task.id, address, node_id, mesh, host_ports(shared))),
             None => (host_ports(shared), Vec::new()),
         };
         TemplateContext::new(task, shared, node_id, node).expand(&mut spec)?;

@@ -5,7 +5,7 @@
 //! without a cluster network go to the engine as they came.
 
 use super::{Gateway, Target, body, networks::relay, reply::Body, route, status::ApiError, target::query_pairs};
-use crate::network::{Networks, OPTION_CONTAINER, OPTION_NETWORK, PlaceError, RESOLV_CONF, Resolving, Wish, option_of};
+use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, OPTION_NETWORK, RESOLV_CONF};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -39,19 +39,23 @@ impl Gateway {
         let mut found = Vec::new();
         for requested in networks_of(&config) {
             if let Some(network) = self.cluster_network(networks, &requested).await? {
-                let reservation = networks.ensure_ground(&network).await.map_err(|error| failure(&requested, &error))?;
+                let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(&requested, &error))?;
                 found.push((requested, reservation.name.clone(), network));
                 reservations.push(reservation);
             }
         }
         let Some((first, ..)) = found.first() else { return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?)) };
         let (name, query) = ensure_name(&target.query);
-        let attachment =
-            Wish { container: format!("{:032x}", rand::random::<u128>()), name, servers: servers_of(&config), ..Wish::default() };
+        let attachment = AttachRequest {
+            container: format!("{:032x}", rand::random::<u128>()),
+            name,
+            servers: servers_of(&config),
+            ..AttachRequest::default()
+        };
         // Names are answered for all networks of a container on each of them.
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) = found.iter().find(|(requested, ..)| *requested == mode).unwrap_or(&found[0]);
-        let resolving = networks.resolving(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
+        let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
         tracing::debug!(container = attachment.name, network = first, "a container is made on a cluster network");
         for (requested, name, _) in &found {
             attach_to_network(&mut config, requested, name, &attachment);
@@ -79,13 +83,13 @@ impl Gateway {
             return Ok(relay(inspection));
         }
         let inspected: Value = serde_json::from_slice(&inspection.body).unwrap_or_default();
-        let attachment = Wish {
+        let attachment = AttachRequest {
             container: text(&inspected["Id"]),
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
             servers: servers_of(&inspected),
-            ..Wish::default()
+            ..AttachRequest::default()
         };
-        let reservation = networks.ensure_ground(&network).await.map_err(|error| failure(&requested, &error))?;
+        let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(&requested, &error))?;
         let endpoint = with_driver_options(config["EndpointConfig"].clone(), attachment);
         let body = json!({"Container": container, "EndpointConfig": endpoint});
         let on = target.at(format!("/networks/{}/connect", reservation.name));
@@ -120,14 +124,14 @@ impl Gateway {
 }
 
 /// In Docker's words, where it has some.
-fn failure(network: &str, error: &PlaceError) -> ApiError {
+fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
     let (status, message) = match error {
-        PlaceError::Refused(reason) => {
+        NetworkSetupError::Refused(reason) => {
             (StatusCode::FORBIDDEN, format!("Could not attach to network {network}: rpc error: code = PermissionDenied desc = {reason}"))
         }
-        PlaceError::Ambiguous(reason) => (StatusCode::BAD_REQUEST, reason.clone()),
-        PlaceError::Unheard { .. } => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        PlaceError::Engine(error) => {
+        NetworkSetupError::Ambiguous(reason) => (StatusCode::BAD_REQUEST, reason.clone()),
+        NetworkSetupError::ManagersUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+        NetworkSetupError::Engine(error) => {
             (StatusCode::INTERNAL_SERVER_ERROR, format!("Could not attach to network {network}: {}", crate::error_chain::chain(error)))
         }
     };
@@ -172,7 +176,7 @@ fn spec_of(config: &Value) -> ContainerSpec {
 }
 
 /// Puts the container on the engine's network `name` instead of `requested`.
-fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment: &Wish) {
+fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment: &AttachRequest) {
     let endpoints = object(object(config, "NetworkingConfig"), "EndpointsConfig");
     let endpoint = endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested)).unwrap_or_default();
     endpoints[name] = with_driver_options(endpoint, attachment.clone());
@@ -183,18 +187,18 @@ fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment
 
 /// What a container asks for on a network, for our driver: the engine would look for an address in a subnet of its own, and answer
 /// names by itself.
-fn with_driver_options(endpoint: Value, attachment: Wish) -> Value {
+fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
     let fields = endpoint.as_object_mut().expect("it is one");
     let (aliases, ipam) = (fields.remove("Aliases").unwrap_or_default(), fields.remove("IPAMConfig").unwrap_or_default());
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
     let addresses = given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
-    let attachment = Wish { aliases: texts(&aliases), addresses, ..attachment };
-    object(&mut endpoint, "DriverOpts")[OPTION_CONTAINER] = option_of(&attachment).into();
+    let attachment = AttachRequest { aliases: texts(&aliases), addresses, ..attachment };
+    object(&mut endpoint, "DriverOpts")[OPTION_CONTAINER] = attachment.to_option().into();
     endpoint
 }
 
-fn set_dns(config: &mut Value, resolving: Resolving) {
+fn set_dns(config: &mut Value, resolving: ContainerDns) {
     let host = object(config, "HostConfig");
     let mounted = texts(&host["Binds"]).iter().any(|bind| bind.split(':').nth(1) == Some(RESOLV_CONF))
         || host["Mounts"].as_array().is_some_and(|mounts| mounts.iter().any(|mount| mount["Target"] == RESOLV_CONF));
@@ -230,8 +234,8 @@ fn texts(value: &Value) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn attachment() -> Wish {
-        Wish { container: "c".into(), name: "one".into(), ..Wish::default() }
+    fn attachment() -> AttachRequest {
+        AttachRequest { container: "c".into(), name: "one".into(), ..AttachRequest::default() }
     }
 
     #[test]
@@ -276,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_user_s_own_resolv_conf_stays() {
-        let resolving = || Resolving { servers: vec!["10.0.1.1".into()], file: Some("/f".into()), ..Resolving::default() };
+        let resolving = || ContainerDns { servers: vec!["10.0.1.1".into()], file: Some("/f".into()), ..ContainerDns::default() };
         let mut config = json!({"HostConfig": {"Binds": ["/my:/etc/resolv.conf:ro"]}});
         set_dns(&mut config, resolving());
         assert_eq!((&config["HostConfig"]["Mounts"], &config["HostConfig"]["Dns"]), (&Value::Null, &json!(["10.0.1.1"])));

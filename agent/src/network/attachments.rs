@@ -7,12 +7,12 @@
 //! - A container that starts again while no manager answers gets the address back that it had.
 
 use super::{
-    config::Told,
-    driver::state::{Book, Left},
+    config::NetworkConfig,
+    driver::state::{Attachment, DriverState, PendingDetach},
+    options::AttachRequest,
 };
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -23,7 +23,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::{AttachRequest, AttachResponse, DetachRequest, FindNetworkResponse};
+use swarm_protocol::{AttachResponse, DetachRequest, FindNetworkResponse};
 use swarm_types::{NetworkId, TaskId};
 use tokio::{
     sync::{Notify, RwLock, RwLockReadGuard, watch},
@@ -31,68 +31,38 @@ use tokio::{
 };
 
 /// How long a manager is waited for that accepts this node, as after the agent's start. The engine waits 15 s for each answer.
-const LINK_WITHIN: Duration = Duration::from_secs(3);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long this node may take to hear of a network that one of its containers was attached to.
-const TOLD_WITHIN: Duration = Duration::from_secs(4);
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(4);
 /// How soon managers that did not answer are told again what there is.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// What a container asks for on a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Wish {
-    /// Tells the container from all others of this host.
-    pub container: String,
-    /// Its name.
-    pub name: String,
-    /// Further names on this network.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub aliases: Vec<String>,
-    /// Addresses that it wants; none are chosen.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub addresses: Vec<IpAddr>,
-    /// Who answers names that are not of the cluster; none is as the host has it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub servers: Vec<IpAddr>,
-}
-
-/// What a container got.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::network) struct Attached {
-    /// Stands for it in the cluster.
-    pub(in crate::network) task: TaskId,
-    /// Its addresses, with the length of the prefix.
-    pub(in crate::network) addresses: Vec<IpNet>,
-    /// What it asked for.
-    pub(in crate::network) wish: Wish,
-}
-
 /// No manager answered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no manager could be asked: {why}")]
-pub struct Unheard {
+#[error("no manager could be asked: {reason}")]
+pub struct ManagersUnavailable {
     /// Why, of the last one tried.
-    pub why: String,
+    pub reason: String,
     /// Whether one may have done what it was asked for all the same.
-    pub is_doubtful: bool,
+    pub may_have_applied: bool,
 }
 
 /// What is asked of the managers about this host's containers. Any of them answers for all.
-pub trait Managers: Send + Sync + 'static {
+pub trait AttachmentApi: Send + Sync + 'static {
     /// Which network is meant?
-    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, Unheard>>;
+    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>>;
     /// A container is to be on a network. Asking twice gives the same.
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, Unheard>>;
+    fn attach(&self, request: swarm_protocol::AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>>;
     /// Containers are attached no more.
-    fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), Unheard>>;
+    fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>>;
 }
 
 /// The managers, once one has accepted this node.
 #[derive(Clone, Default)]
 pub(super) struct ManagerLink {
-    pub(super) managers: Option<Arc<dyn Managers>>,
+    pub(super) managers: Option<Arc<dyn AttachmentApi>>,
     /// Rises each time a manager accepts this node: it may have forgotten containers, or count some that are gone.
-    pub(super) accepted: u64,
+    pub(super) session_count: u64,
 }
 
 /// A container cannot be on a network now.
@@ -100,7 +70,7 @@ pub(super) struct ManagerLink {
 pub(in crate::network) enum AttachError {
     /// What came with the container cannot be read.
     #[error("what the container asks for cannot be read: {0}")]
-    Wish(#[from] serde_json::Error),
+    InvalidOption(#[from] serde_json::Error),
     /// The host is in no cluster, or has just begun.
     #[error("no manager has accepted this node yet")]
     NoManagers,
@@ -109,13 +79,13 @@ pub(in crate::network) enum AttachError {
     Refused(String),
     /// The book cannot be written.
     #[error("could not write the network driver's book")]
-    Book(#[from] io::Error),
+    SaveState(#[from] io::Error),
     /// Nobody could decide.
     #[error(transparent)]
-    Unheard(#[from] Unheard),
+    ManagersUnavailable(#[from] ManagersUnavailable),
     /// The network did not come.
     #[error("the managers gave an address, and did not tell this node of the network in time")]
-    NotTold,
+    ConfigTimeout,
 }
 
 /// Servers of names that containers were given by their users, by the container's name.
@@ -123,14 +93,14 @@ pub(super) type NameServers = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
 
 /// This host's containers on cluster networks.
 pub(in crate::network) struct Attachments {
-    book: Arc<Mutex<Book>>,
+    state: Arc<Mutex<DriverState>>,
     link: watch::Receiver<ManagerLink>,
-    told: watch::Receiver<Told>,
+    config: watch::Receiver<NetworkConfig>,
     /// Shared by those who attach containers, until that is in the book. Who tells the managers what there is has it alone.
-    making: RwLock<()>,
+    attach_lock: RwLock<()>,
     /// The managers may count containers that are gone.
-    is_untold: AtomicBool,
-    untold: Notify,
+    needs_report: AtomicBool,
+    report_wake: Notify,
     servers: NameServers,
 }
 
@@ -142,14 +112,21 @@ impl std::fmt::Debug for Attachments {
 
 impl Attachments {
     pub(super) fn new(
-        book: Arc<Mutex<Book>>,
+        state: Arc<Mutex<DriverState>>,
         link: watch::Receiver<ManagerLink>,
-        told: watch::Receiver<Told>,
+        config: watch::Receiver<NetworkConfig>,
         servers: NameServers,
     ) -> Arc<Self> {
-        let attachments =
-            Self { book, link, told, making: RwLock::default(), is_untold: AtomicBool::new(false), untold: Notify::new(), servers };
-        attachments.keep_servers();
+        let attachments = Self {
+            state,
+            link,
+            config,
+            attach_lock: RwLock::default(),
+            needs_report: AtomicBool::new(false),
+            report_wake: Notify::new(),
+            servers,
+        };
+        attachments.prune_name_servers();
         Arc::new(attachments)
     }
 
@@ -157,74 +134,80 @@ impl Attachments {
     pub(in crate::network) async fn attach(
         &self,
         network: NetworkId,
-        wish: &str,
-    ) -> Result<(Attached, RwLockReadGuard<'_, ()>), AttachError> {
-        let wish: Wish = serde_json::from_str(wish)?;
-        let making = self.making.read().await;
+        request: &str,
+    ) -> Result<(Attachment, RwLockReadGuard<'_, ()>), AttachError> {
+        let request: AttachRequest = serde_json::from_str(request)?;
+        let guard = self.attach_lock.read().await;
         // Before this node is told of the container, which makes its names.
-        self.servers().insert(wish.name.clone(), wish.servers.clone());
-        let left = self.book().take_left(network, &wish.container)?;
-        let attached = match left {
-            Some(Left { attached, is_doubtful: false, .. }) => Attached { wish, ..attached },
-            Some(Left { attached, .. }) => self.ask(network, wish, attached.addresses.iter().map(IpNet::addr).collect()).await?,
+        self.servers().insert(request.name.clone(), request.servers.clone());
+        let pending_detach = self.state().take_pending_detach(network, &request.container)?;
+        let attachment = match pending_detach {
+            Some(PendingDetach { attachment, may_have_applied: false, .. }) => Attachment { request, ..attachment },
+            Some(PendingDetach { attachment, .. }) => {
+                self.request_attach(network, request, attachment.addresses.iter().map(IpNet::addr).collect()).await?
+            }
             None => {
-                let addresses = wish.addresses.clone();
-                self.ask(network, wish, addresses).await?
+                let addresses = request.addresses.clone();
+                self.request_attach(network, request, addresses).await?
             }
         };
-        let mut told = self.told.clone();
-        let is_told = told.wait_for(|told| {
-            let table = told.member().and_then(|member| member.view.tables.get(&network));
-            table.is_some_and(|table| table.endpoints.contains_key(&attached.task))
+        let mut config = self.config.clone();
+        let has_endpoint = config.wait_for(|config| {
+            let table = config.member().and_then(|member| member.view.tables.get(&network));
+            table.is_some_and(|table| table.endpoints.contains_key(&attachment.task))
         });
-        if !matches!(timeout(TOLD_WITHIN, is_told).await, Ok(Ok(_))) {
-            self.ended();
-            return Err(AttachError::NotTold);
+        if !matches!(timeout(CONFIG_TIMEOUT, has_endpoint).await, Ok(Ok(_))) {
+            self.request_report();
+            return Err(AttachError::ConfigTimeout);
         }
-        Ok((attached, making))
+        Ok((attachment, guard))
     }
 
-    async fn ask(&self, network: NetworkId, wish: Wish, addresses: Vec<IpAddr>) -> Result<Attached, AttachError> {
+    async fn request_attach(&self, network: NetworkId, request: AttachRequest, addresses: Vec<IpAddr>) -> Result<Attachment, AttachError> {
         let mut link = self.link.clone();
-        let managers = match timeout(LINK_WITHIN, link.wait_for(|link| link.managers.is_some())).await {
+        let managers = match timeout(SESSION_TIMEOUT, link.wait_for(|link| link.managers.is_some())).await {
             Ok(Ok(link)) => link.managers.clone(),
             _ => None,
         };
-        let request = request(network, &wish, addresses);
-        let answer = managers.ok_or(AttachError::NoManagers)?.attach(request).await;
-        let unheard = match answer {
-            Ok(AttachResponse::Attached { task, attachment, .. }) => return Ok(Attached { task, addresses: attachment.addresses, wish }),
-            Ok(AttachResponse::Refused(why)) => return Err(AttachError::Refused(why)),
-            Ok(AttachResponse::Unavailable(why)) => Unheard { why, is_doubtful: true },
-            Err(unheard) => unheard,
+        let message = wire_request(network, &request, addresses);
+        let response = managers.ok_or(AttachError::NoManagers)?.attach(message).await;
+        let unavailable = match response {
+            Ok(AttachResponse::Attached { task, attachment, .. }) => {
+                return Ok(Attachment { task, addresses: attachment.addresses, request });
+            }
+            Ok(AttachResponse::Refused(reason)) => return Err(AttachError::Refused(reason)),
+            Ok(AttachResponse::Unavailable(reason)) => ManagersUnavailable { reason, may_have_applied: true },
+            Err(unavailable) => unavailable,
         };
         // It may have been done all the same.
-        self.ended();
-        Err(unheard.into())
+        self.request_report();
+        Err(unavailable.into())
     }
 
     /// The managers may count a container that is not in the book, and are to hear what is.
-    pub(in crate::network) fn ended(&self) {
-        self.is_untold.store(true, Ordering::Release);
-        self.untold.notify_one();
+    pub(in crate::network) fn request_report(&self) {
+        self.needs_report.store(true, Ordering::Release);
+        self.report_wake.notify_one();
     }
 
     /// Tells the managers what there is: when a container ended, and when one of them accepts this node anew. Runs until dropped.
     pub(super) async fn run(self: Arc<Self>) {
         let mut link = self.link.clone();
-        let mut accepted = 0;
+        let mut session_count = 0;
         loop {
             let now = link.borrow_and_update().clone();
-            let is_new = now.accepted != accepted;
+            let is_new_session = now.session_count != session_count;
             let is_done = match &now.managers {
-                Some(managers) if is_new || self.is_untold.load(Ordering::Acquire) => self.tell(&**managers, is_new).await,
+                Some(managers) if is_new_session || self.needs_report.load(Ordering::Acquire) => {
+                    self.report(&**managers, is_new_session).await
+                }
                 _ => true,
             };
             // Managers may act late on what they were told in vain, and forget a container that came since: next time all are named
             // to them again.
-            accepted = if is_done { now.accepted } else { 0 };
+            session_count = if is_done { now.session_count } else { 0 };
             tokio::select! {
-                () = self.untold.notified() => {}
+                () = self.report_wake.notified() => {}
                 changed = link.changed() => if changed.is_err() { return },
                 () = sleep(RETRY_AFTER), if !is_done => {}
             }
@@ -232,23 +215,23 @@ impl Attachments {
     }
 
     /// Whether the managers know now what there is.
-    async fn tell(&self, managers: &dyn Managers, is_new: bool) -> bool {
-        let _all_is_in_the_book = self.making.write().await;
-        self.is_untold.store(false, Ordering::Release);
-        let live = self.book().attached();
-        let tasks: BTreeSet<TaskId> = live.iter().map(|(_, attached)| attached.task).collect();
-        if let Err(unheard) = managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await {
-            tracing::debug!(error = %unheard, "the managers have not heard yet which containers are on cluster networks");
-            self.is_untold.store(true, Ordering::Release);
-            if unheard.is_doubtful {
-                noted(self.book().doubt_left());
+    async fn report(&self, managers: &dyn AttachmentApi, is_new_session: bool) -> bool {
+        let _no_attach_in_flight = self.attach_lock.write().await;
+        self.needs_report.store(false, Ordering::Release);
+        let live = self.state().attachments();
+        let tasks: BTreeSet<TaskId> = live.iter().map(|(_, attachment)| attachment.task).collect();
+        if let Err(unavailable) = managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await {
+            tracing::debug!(error = %unavailable, "the managers have not heard yet which containers are on cluster networks");
+            self.needs_report.store(true, Ordering::Release);
+            if unavailable.may_have_applied {
+                warn_if_unsaved(self.state().mark_detaches_sent());
             }
             return false;
         }
-        noted(self.book().forget_left());
-        self.keep_servers();
-        for (network, attached) in live.iter().filter(|_| is_new) {
-            if !self.renew(managers, *network, attached).await {
+        warn_if_unsaved(self.state().clear_pending_detaches());
+        self.prune_name_servers();
+        for (network, attachment) in live.iter().filter(|_| is_new_session) {
+            if !self.reattach(managers, *network, attachment).await {
                 return false;
             }
         }
@@ -256,18 +239,18 @@ impl Attachments {
     }
 
     /// A cluster that gave this node up has forgotten its containers; those that run on are to keep their places.
-    async fn renew(&self, managers: &dyn Managers, network: NetworkId, attached: &Attached) -> bool {
-        let addresses = attached.addresses.iter().map(IpNet::addr).collect();
-        match managers.attach(request(network, &attached.wish, addresses)).await {
+    async fn reattach(&self, managers: &dyn AttachmentApi, network: NetworkId, attachment: &Attachment) -> bool {
+        let addresses = attachment.addresses.iter().map(IpNet::addr).collect();
+        match managers.attach(wire_request(network, &attachment.request, addresses)).await {
             Ok(AttachResponse::Attached { task, .. }) => {
-                if task != attached.task {
-                    tracing::info!(container = attached.wish.name, %network, "a container is on its network again");
-                    noted(self.book().replace_task(attached.task, task));
+                if task != attachment.task {
+                    tracing::info!(container = attachment.request.name, %network, "a container is on its network again");
+                    warn_if_unsaved(self.state().replace_task(attachment.task, task));
                 }
                 true
             }
-            Ok(AttachResponse::Refused(why)) => {
-                tracing::error!(container = attached.wish.name, %network, why, "a container lost its place on a network; restart it");
+            Ok(AttachResponse::Refused(reason)) => {
+                tracing::error!(container = attachment.request.name, %network, reason, "a container lost its place on a network; restart it");
                 true
             }
             Ok(AttachResponse::Unavailable(_)) | Err(_) => false,
@@ -275,13 +258,13 @@ impl Attachments {
     }
 
     /// Forgets the servers of containers that are gone.
-    fn keep_servers(&self) {
-        let live = self.book().attached();
-        *self.servers() = live.into_iter().map(|(_, attached)| (attached.wish.name, attached.wish.servers)).collect();
+    fn prune_name_servers(&self) {
+        let live = self.state().attachments();
+        *self.servers() = live.into_iter().map(|(_, attachment)| (attachment.request.name, attachment.request.servers)).collect();
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, DriverState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn servers(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
@@ -290,15 +273,15 @@ impl Attachments {
 }
 
 /// What the book says of the past alone may be lost: the managers are told what there is.
-fn noted(written: io::Result<()>) {
+fn warn_if_unsaved(written: io::Result<()>) {
     if let Err(error) = written {
         tracing::warn!(%error, "the network driver's book cannot be written");
     }
 }
 
-fn request(network: NetworkId, wish: &Wish, addresses: Vec<IpAddr>) -> AttachRequest {
-    let Wish { container, name, aliases, .. } = wish.clone();
-    AttachRequest { container, name, network: network.to_string(), addresses, aliases }
+fn wire_request(network: NetworkId, request: &AttachRequest, addresses: Vec<IpAddr>) -> swarm_protocol::AttachRequest {
+    let AttachRequest { container, name, aliases, .. } = request.clone();
+    swarm_protocol::AttachRequest { container, name, network: network.to_string(), addresses, aliases }
 }
 
 #[cfg(test)]

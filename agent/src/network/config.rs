@@ -6,19 +6,19 @@ use swarm_types::{NodeId, TaskId};
 
 /// What this host knows of cluster networks.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub enum Told {
+pub enum NetworkConfig {
     /// Nothing yet: the agent has just begun. What is there stays as it is.
     #[default]
     Unknown,
     /// The host is in no cluster, so it carries no network.
-    Outside,
+    NoCluster,
     /// The host is a node.
-    Member(Member),
+    Member(MemberConfig),
 }
 
 /// What a node was told.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Member {
+pub struct MemberConfig {
     /// This node.
     pub node: NodeId,
     /// The state that `view` is derived from.
@@ -29,21 +29,21 @@ pub struct Member {
     pub name_servers: BTreeMap<TaskId, Vec<IpAddr>>,
 }
 
-impl Told {
+impl NetworkConfig {
     /// What was told, if the host is a node.
     #[must_use]
-    pub fn member(&self) -> Option<&Member> {
+    pub fn member(&self) -> Option<&MemberConfig> {
         match self {
             Self::Member(member) => Some(member),
-            Self::Unknown | Self::Outside => None,
+            Self::Unknown | Self::NoCluster => None,
         }
     }
 }
 
-impl Member {
+impl MemberConfig {
     /// What `node` was told, out of everything it was.
     #[must_use]
-    pub fn of(node: NodeId, view: &AgentView) -> Self {
+    pub fn from_view(node: NodeId, view: &AgentView) -> Self {
         let name_servers = view.tasks.values().filter_map(|task| {
             let dns = view.specs.get(&task.spec)?.template.container_spec.as_ref()?.dns_config.as_ref()?;
             let servers: Vec<IpAddr> = dns.nameservers.iter().filter_map(|server| server.parse().ok()).collect();
@@ -53,7 +53,7 @@ impl Member {
     }
 
     /// Takes over what changed when that was no task.
-    pub(crate) fn follow(&mut self, view: &AgentView) {
+    pub(crate) fn update_networks(&mut self, view: &AgentView) {
         self.generation = view.generation;
         self.view = view.networks.clone();
     }

@@ -2,23 +2,19 @@
 //! names are resolved there.
 
 use super::{
-    Networks, RESOLV_CONF, Told, Wish,
-    attachments::{ManagerLink, Managers, Unheard},
+    NetworkConfig, Networks, RESOLV_CONF,
+    attachments::{AttachmentApi, ManagerLink, ManagersUnavailable},
+    reservations::Reservation,
     resolver,
 };
 use crate::executor::ExecutorError;
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_protocol::{FindNetworkResponse, NodeNetwork};
 use swarm_types::{ContainerSpec, NetworkId};
 
 /// A container cannot be put on a network.
 #[derive(Debug, thiserror::Error)]
-pub enum PlaceError {
+pub enum NetworkSetupError {
     /// It is for tasks only.
     #[error("{0}")]
     Refused(String),
@@ -26,12 +22,12 @@ pub enum PlaceError {
     #[error("{0}")]
     Ambiguous(String),
     /// No manager tells whether there is such a network.
-    #[error("could not find out whether the cluster has network {network}: {why}")]
-    Unheard {
+    #[error("could not find out whether the cluster has network {network}: {reason}")]
+    ManagersUnavailable {
         /// What was asked for.
         network: String,
         /// Why.
-        why: String,
+        reason: String,
     },
     /// The engine does not do its part.
     #[error(transparent)]
@@ -40,15 +36,15 @@ pub enum PlaceError {
 
 /// A network as the engine has it, for as long as this is kept, and after that as long as a container is on it.
 #[derive(Debug)]
-pub struct Ground {
+pub struct EngineNetwork {
     /// The engine's name of it.
     pub name: String,
-    _reserved: Reservation,
+    _reservation: Reservation,
 }
 
 /// How a container resolves names; empty lists are the engine's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Resolving {
+pub struct ContainerDns {
     /// The servers that the engine's resolver asks.
     pub servers: Vec<String>,
     /// Domains to look in.
@@ -61,8 +57,8 @@ pub struct Resolving {
 
 impl Networks {
     /// A manager has accepted this node; these are to be asked from now on.
-    pub fn accepted_by(&self, managers: Arc<dyn Managers>) {
-        self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), accepted: link.accepted + 1 });
+    pub fn on_session_opened(&self, managers: Arc<dyn AttachmentApi>) {
+        self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
     }
 
     /// The cluster network that is meant by a name, an id or the beginning of one, if containers may be on it; `None` if the cluster has
@@ -70,25 +66,25 @@ impl Networks {
     ///
     /// # Errors
     /// [`PlaceError`].
-    pub async fn find(&self, asked: &str) -> Result<Option<NodeNetwork>, PlaceError> {
-        if let Some(known) = known(&self.told.borrow(), asked) {
+    pub async fn find(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
+        if let Some(known) = find_in_config(&self.config.borrow(), name_or_id) {
             return match known.attachable {
                 true => Ok(Some(known)),
-                false => Err(PlaceError::Refused(format!("network {} not manually attachable", known.name))),
+                false => Err(NetworkSetupError::Refused(format!("network {} not manually attachable", known.name))),
             };
         }
-        if matches!(*self.told.borrow(), Told::Outside) {
+        if matches!(*self.config.borrow(), NetworkConfig::NoCluster) {
             return Ok(None);
         }
-        let unheard = |why: String| PlaceError::Unheard { network: asked.to_owned(), why };
+        let unavailable = |reason: String| NetworkSetupError::ManagersUnavailable { network: name_or_id.to_owned(), reason };
         let managers = self.link.borrow().managers.clone();
-        let managers = managers.ok_or_else(|| unheard("no manager has accepted this node yet".to_owned()))?;
-        match managers.find(asked.to_owned()).await {
+        let managers = managers.ok_or_else(|| unavailable("no manager has accepted this node yet".to_owned()))?;
+        match managers.find(name_or_id.to_owned()).await {
             Ok(FindNetworkResponse::Found(network)) => Ok(Some(*network)),
             Ok(FindNetworkResponse::Missing) => Ok(None),
-            Ok(FindNetworkResponse::Refused(why)) => Err(PlaceError::Refused(why)),
-            Ok(FindNetworkResponse::Ambiguous(why)) => Err(PlaceError::Ambiguous(why)),
-            Ok(FindNetworkResponse::Unavailable(why)) | Err(Unheard { why, .. }) => Err(unheard(why)),
+            Ok(FindNetworkResponse::Refused(reason)) => Err(NetworkSetupError::Refused(reason)),
+            Ok(FindNetworkResponse::Ambiguous(reason)) => Err(NetworkSetupError::Ambiguous(reason)),
+            Ok(FindNetworkResponse::Unavailable(reason)) | Err(ManagersUnavailable { reason, .. }) => Err(unavailable(reason)),
         }
     }
 
@@ -96,17 +92,17 @@ impl Networks {
     ///
     /// # Errors
     /// [`PlaceError::Engine`].
-    pub async fn ensure_ground(&self, network: &NodeNetwork) -> Result<Ground, PlaceError> {
+    pub async fn ensure_engine_network(&self, network: &NodeNetwork) -> Result<EngineNetwork, NetworkSetupError> {
         // First: what is reserved is not taken away any more.
-        let reserved = self.reserved.take(network.id);
-        Ok(Ground { name: self.engine.ensure_network(network).await?, _reserved: reserved })
+        let reservation = self.reservations.reserve(network.id);
+        Ok(EngineNetwork { name: self.engine.ensure_network(network).await?, _reservation: reservation })
     }
 
     /// How a container on this network resolves names, that asks for `spec`. `None` on networks without an address for it.
     ///
     /// # Errors
     /// [`PlaceError::Engine`] when its file cannot be written.
-    pub async fn resolving(&self, network: &NodeNetwork, spec: &ContainerSpec) -> Result<Option<Resolving>, PlaceError> {
+    pub async fn container_dns(&self, network: &NodeNetwork, spec: &ContainerSpec) -> Result<Option<ContainerDns>, NetworkSetupError> {
         let gateway = network.subnets.iter().map(|subnet| subnet.gateway).find(IpAddr::is_ipv4);
         let Some(gateway) = gateway else { return Ok(None) };
         // Without the file there is nothing that it adds.
@@ -116,54 +112,14 @@ impl Networks {
             Some(content) => Some(self.engine.ensure_resolv_conf(content).await?),
             None => None,
         };
-        Ok(Some(Resolving { servers: resolver.servers, search: resolver.search, options: resolver.options, file }))
+        Ok(Some(ContainerDns { servers: resolver.servers, search: resolver.search, options: resolver.options, file }))
     }
 }
 
 /// The network among those that this host has been told of.
-fn known(told: &Told, asked: &str) -> Option<NodeNetwork> {
-    let tables = &told.member()?.view.tables;
-    let by_id = NetworkId::parse(asked).ok().and_then(|id| tables.get(&id));
-    let table = by_id.or_else(|| tables.values().find(|table| table.network.name == asked))?;
+fn find_in_config(config: &NetworkConfig, name_or_id: &str) -> Option<NodeNetwork> {
+    let tables = &config.member()?.view.tables;
+    let by_id = NetworkId::parse(name_or_id).ok().and_then(|id| tables.get(&id));
+    let table = by_id.or_else(|| tables.values().find(|table| table.network.name == name_or_id))?;
     Some(table.network.clone())
-}
-
-/// The name and id under which a container of this host is known, with what else it asks for, as the option that goes with it.
-#[must_use]
-pub fn option_of(wish: &Wish) -> String {
-    serde_json::to_string(wish).expect("a wish is plain JSON")
-}
-
-/// Networks that containers are being made on, and how many.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Reserved(Arc<Mutex<BTreeMap<NetworkId, usize>>>);
-
-impl Reserved {
-    fn take(&self, network: NetworkId) -> Reservation {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(network).or_default() += 1;
-        Reservation { all: self.clone(), network }
-    }
-
-    /// Whether somebody is making a container on it.
-    pub(super) fn has(&self, network: NetworkId) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&network)
-    }
-}
-
-#[derive(Debug)]
-struct Reservation {
-    all: Reserved,
-    network: NetworkId,
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        let mut all = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = all.get_mut(&self.network) {
-            *count -= 1;
-            if *count == 0 {
-                all.remove(&self.network);
-            }
-        }
-    }
 }

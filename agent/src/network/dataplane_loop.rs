@@ -4,10 +4,10 @@
 //! and before a container is linked. One thing is done at a time, on a thread where it may block.
 
 use super::{
-    config::{Member, Told},
-    dns::Names,
-    plan::{OwnEnd, Plan, PlanError, needs_tunnel, place, plan},
-    routes::{Ways, ways},
+    config::{MemberConfig, NetworkConfig},
+    dns::DnsService,
+    plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan},
+    routes::{ContainerRoutes, container_routes},
     tunnel_key::KeyFile,
 };
 use crate::error_chain::chain;
@@ -17,7 +17,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use swarm_dataplane::{Comparison, Dataplane, Desired, Report, Watch};
+use swarm_dataplane::{Comparison, Dataplane, DesiredState, KernelWatch, Report};
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId};
 use tokio::{
@@ -26,13 +26,13 @@ use tokio::{
 };
 
 /// How often the kernel is compared with what it should hold, when nothing changes.
-const LOOK_EVERY: Duration = Duration::from_secs(15);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(15);
 /// How soon it is compared when others changed something: what belongs together comes within this time.
-const SETTLE: Duration = Duration::from_millis(50);
+const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Between two comparisons for that reason, at least: who keeps changing it does not keep this host busy.
-const HURRY_EVERY: Duration = Duration::from_millis(500);
+const RECONCILE_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// How soon it is compared after this agent changed something: what others did meanwhile was not told apart from that.
-const LOOK_AFTER_OWN: Duration = Duration::from_secs(5);
+const RECONCILE_AFTER_OWN_CHANGE: Duration = Duration::from_secs(5);
 /// How soon a pass with faults is tried again, and at first one that met what somebody else has.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How seldom it becomes when somebody else keeps it.
@@ -42,7 +42,7 @@ const MTU_DEFAULT: u32 = 1500;
 
 /// What was done last.
 #[derive(Debug, Clone, Default)]
-pub struct Applied {
+pub struct NetworkStatus {
     /// The state that the kernel is made after.
     pub generation: Generation,
     /// Ids of the networks that there are on this node; of these, those refused reach no other node.
@@ -50,9 +50,9 @@ pub struct Applied {
     /// Networks that this node does not carry, by id, and why.
     pub refused: BTreeMap<String, String>,
     /// What could not be done in the last pass, for operators.
-    pub faults: Vec<String>,
+    pub errors: Vec<String>,
     /// What this host cannot have, which sends no traffic to a task that is leaving.
-    pub limits: Vec<String>,
+    pub warnings: Vec<String>,
     /// Entries that others had changed and that were put right, since the agent started.
     pub repaired: u64,
     /// Tracked connections that were forgotten since the agent started.
@@ -61,20 +61,20 @@ pub struct Applied {
     pub is_clear: bool,
 }
 
-impl Applied {
+impl NetworkStatus {
     /// Everything that is not as it should be.
-    pub(super) fn complaints(&self) -> impl Iterator<Item = &String> {
-        self.faults.iter().chain(&self.limits)
+    pub(super) fn problems(&self) -> impl Iterator<Item = &String> {
+        self.errors.iter().chain(&self.warnings)
     }
 }
 
 /// A container's link, made.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Plugged {
+pub(super) struct ContainerLink {
     /// Name of the container's end, in the host's namespace.
-    pub(super) link: String,
+    pub(super) name: String,
     /// Who routes for it, and what is behind him.
-    pub(super) ways: Ways,
+    pub(super) routes: ContainerRoutes,
     /// The network has no way out of the cluster.
     pub(super) internal: bool,
     /// The network carries the routing mesh.
@@ -83,7 +83,7 @@ pub(super) struct Plugged {
 
 /// A container's place on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct LinkSpec {
     pub(super) network: NetworkId,
     pub(super) address: Ipv4Addr,
     pub(super) ipv6: Option<Ipv6Addr>,
@@ -96,65 +96,65 @@ pub(super) struct Place {
 #[derive(Debug)]
 pub(super) enum Request {
     /// Make a container's link.
-    Plug(Place, oneshot::Sender<Result<Plugged, String>>),
+    CreateLink(LinkSpec, oneshot::Sender<Result<ContainerLink, String>>),
     /// Take the link of this address away.
-    Unplug(NetworkId, Ipv4Addr, oneshot::Sender<Result<(), String>>),
+    RemoveLink(NetworkId, Ipv4Addr, oneshot::Sender<Result<(), String>>),
     /// Compare the kernel with what it should hold, of this network or of all, and leave it as it is.
     Compare(Option<NetworkId>, oneshot::Sender<BTreeMap<String, Comparison>>),
 }
 
 /// How a pass makes the kernel what is desired.
-type Means = fn(&mut Dataplane, &Desired) -> Report;
+type PassFn = fn(&mut Dataplane, &DesiredState) -> Report;
 
 /// Owns the kernel side.
-pub(super) struct PlaneLoop {
+pub(super) struct DataplaneLoop {
     dataplane: Arc<Mutex<Dataplane>>,
-    watch: Arc<Mutex<Watch>>,
-    looked_at: Instant,
+    watch: Arc<Mutex<KernelWatch>>,
+    last_pass_at: Instant,
     /// When everything is looked at next, at the latest.
-    look_at: Instant,
+    next_full_pass_at: Instant,
     /// The last look put right what others had changed: they may have gone on meanwhile, unheard.
-    was_disturbed: bool,
-    told: watch::Receiver<Told>,
+    has_repaired: bool,
+    config: watch::Receiver<NetworkConfig>,
     requests: mpsc::Receiver<Request>,
-    applied: watch::Sender<Applied>,
+    status: watch::Sender<NetworkStatus>,
     /// Up to which generation everything is in place.
-    in_place: watch::Sender<Generation>,
-    names: Arc<Names>,
-    tunnel: TunnelEnds,
+    applied_generation: watch::Sender<Generation>,
+    dns: Arc<DnsService>,
+    tunnel: TunnelSettings,
     plan: Option<Plan>,
     /// What is in place.
-    done: Option<(NodeId, NetworkView)>,
+    applied_view: Option<(NodeId, NetworkView)>,
     is_clear: bool,
     /// How long the last pass that met limits waits for the next.
     backoff: Backoff,
 }
 
-impl PlaneLoop {
+impl DataplaneLoop {
     /// For this host's networks, which nobody else changes.
     pub(super) fn new(
         dataplane: Dataplane,
-        told: watch::Receiver<Told>,
+        config: watch::Receiver<NetworkConfig>,
         requests: mpsc::Receiver<Request>,
-        applied: watch::Sender<Applied>,
-        in_place: watch::Sender<Generation>,
-        names: Arc<Names>,
-        tunnel: TunnelEnds,
+        status: watch::Sender<NetworkStatus>,
+        applied_generation: watch::Sender<Generation>,
+        dns: Arc<DnsService>,
+        tunnel: TunnelSettings,
     ) -> Self {
         Self {
             watch: Arc::new(Mutex::new(dataplane.watch())),
             dataplane: Arc::new(Mutex::new(dataplane)),
-            looked_at: Instant::now(),
-            look_at: Instant::now(),
-            was_disturbed: false,
-            told,
+            last_pass_at: Instant::now(),
+            next_full_pass_at: Instant::now(),
+            has_repaired: false,
+            config,
             requests,
-            applied,
-            in_place,
-            names,
+            status,
+            applied_generation,
+            dns,
             tunnel,
             plan: None,
-            done: None,
+            applied_view: None,
             is_clear: false,
             backoff: Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX),
         }
@@ -163,172 +163,173 @@ impl PlaneLoop {
     /// Runs until nobody can ask or tell any more. Everything in the kernel stays: containers go on.
     pub(super) async fn run(mut self) {
         loop {
-            let changed_by_others = lock(&self.watch).changed();
+            let external_change = lock(&self.watch).changed();
             tokio::select! {
                 // In no order: news that keep coming do not keep containers waiting, and a link asks for news itself.
-                changed = self.told.changed() => {
+                changed = self.config.changed() => {
                     if changed.is_err() {
                         return;
                     }
-                    if !self.skip() {
+                    if !self.confirm_if_unchanged() {
                         // To change the kernel drowns what others did to it before.
-                        let is_disturbed = lock(&self.watch).heard();
-                        if is_disturbed { self.look_at_everything().await } else { self.look_at_news().await }
+                        let has_external_change = lock(&self.watch).take_changed();
+                        if has_external_change { self.full_pass().await } else { self.incremental_pass().await }
                     }
                 }
                 request = self.requests.recv() => match request {
                     Some(request) => self.serve(request).await,
                     None => return,
                 },
-                () = changed_by_others => self.look_by((Instant::now() + SETTLE).max(self.looked_at + HURRY_EVERY)),
-                () = sleep_until(self.look_at) => self.look_at_everything().await,
+                () = external_change => self.schedule_full_pass((Instant::now() + DEBOUNCE).max(self.last_pass_at + RECONCILE_INTERVAL_MIN)),
+                () = sleep_until(self.next_full_pass_at) => self.full_pass().await,
             }
         }
     }
 
     /// Whether what was told last says nothing new of networks, and everything is in place.
-    fn skip(&mut self) -> bool {
-        let told = self.told.borrow_and_update().clone();
-        let (Told::Member(member), Some((node, view))) = (told, &self.done) else { return false };
+    fn confirm_if_unchanged(&mut self) -> bool {
+        let config = self.config.borrow_and_update().clone();
+        let (NetworkConfig::Member(member), Some((node, view))) = (config, &self.applied_view) else { return false };
         if *node != member.node || !is_same(view, &member.view) {
             return false;
         }
-        self.names.publish(&self.told);
-        self.in_place.send_replace(member.generation);
-        self.applied.send_modify(|applied| applied.generation = member.generation);
+        self.dns.publish(&self.config);
+        self.applied_generation.send_replace(member.generation);
+        self.status.send_modify(|status| status.generation = member.generation);
         true
     }
 
-    async fn look_at_everything(&mut self) {
-        self.look_at = self.look(Dataplane::ensure).await;
+    async fn full_pass(&mut self) {
+        self.next_full_pass_at = self.reconcile(Dataplane::ensure).await;
     }
 
-    async fn look_at_news(&mut self) {
-        let next = self.look(Dataplane::update).await;
-        self.look_by(next.min(self.looked_at + LOOK_AFTER_OWN));
+    async fn incremental_pass(&mut self) {
+        let next = self.reconcile(Dataplane::update).await;
+        self.schedule_full_pass(next.min(self.last_pass_at + RECONCILE_AFTER_OWN_CHANGE));
     }
 
     /// Looks at everything at this time at the latest: whatever comes does not put that off.
-    fn look_by(&mut self, at: Instant) {
-        self.look_at = self.look_at.min(at);
+    fn schedule_full_pass(&mut self, at: Instant) {
+        self.next_full_pass_at = self.next_full_pass_at.min(at);
     }
 
     /// To be called when this agent has changed something outside of a look.
-    fn forget(&mut self) {
-        lock(&self.watch).forget();
-        self.look_by(Instant::now() + LOOK_AFTER_OWN);
+    fn after_own_change(&mut self) {
+        lock(&self.watch).discard_events();
+        self.schedule_full_pass(Instant::now() + RECONCILE_AFTER_OWN_CHANGE);
     }
 
     /// Makes the kernel what was told last, by looking at everything or at the news. When to look again.
-    async fn look(&mut self, by: Means) -> Instant {
-        let told = self.told.borrow_and_update().clone();
-        self.was_disturbed = false;
+    async fn reconcile(&mut self, pass_fn: PassFn) -> Instant {
+        let config = self.config.borrow_and_update().clone();
+        self.has_repaired = false;
         // Who is no longer in service loses its names before its place in the kernel, and before anybody hears that it lost both.
-        self.names.publish(&self.told);
-        let is_well = match told {
-            Told::Unknown => true,
-            Told::Outside => self.clear().await,
-            Told::Member(member) => self.ensure(member, by).await,
+        self.dns.publish(&self.config);
+        let succeeded = match config {
+            NetworkConfig::Unknown => true,
+            NetworkConfig::NoCluster => self.clear().await,
+            NetworkConfig::Member(member) => self.ensure(member, pass_fn).await,
         };
-        self.looked_at = Instant::now();
-        let pause = self.pause_after(is_well);
-        self.looked_at + if self.was_disturbed { HURRY_EVERY } else { pause }
+        self.last_pass_at = Instant::now();
+        let delay = self.next_delay(succeeded);
+        self.last_pass_at + if self.has_repaired { RECONCILE_INTERVAL_MIN } else { delay }
     }
 
-    fn pause_after(&mut self, is_well: bool) -> Duration {
-        let is_limited = !self.applied.borrow().limits.is_empty();
-        if is_well && is_limited {
+    fn next_delay(&mut self, succeeded: bool) -> Duration {
+        let has_warnings = !self.status.borrow().warnings.is_empty();
+        if succeeded && has_warnings {
             return self.backoff.next_delay();
         }
         self.backoff.reset();
-        if is_well { LOOK_EVERY } else { RETRY_AFTER }
+        if succeeded { RECONCILE_INTERVAL } else { RETRY_AFTER }
     }
 
     async fn clear(&mut self) -> bool {
         self.plan = None;
-        self.done = None;
+        self.applied_view = None;
         if !self.is_clear {
             // Its sockets would keep the namespaces.
-            self.names.close();
+            self.dns.close();
             lock(&self.watch).close();
             let cleared = self.blocking(Dataplane::clear).await;
             self.is_clear = cleared.is_ok();
-            let faults = cleared.err().unwrap_or_default();
-            self.publish(Applied { faults, is_clear: self.is_clear, ..Applied::default() });
+            let errors = cleared.err().unwrap_or_default();
+            self.publish(NetworkStatus { errors, is_clear: self.is_clear, ..NetworkStatus::default() });
         }
         self.is_clear
     }
 
-    async fn ensure(&mut self, member: Member, by: Means) -> bool {
+    async fn ensure(&mut self, member: MemberConfig, pass_fn: PassFn) -> bool {
         self.is_clear = false;
-        self.applied.send_modify(|applied| applied.is_clear = false);
+        self.status.send_modify(|status| status.is_clear = false);
         let generation = member.generation;
-        let wanted = (member.node, member.view.clone());
-        let (names, tunnel, watch) = (Arc::clone(&self.names), self.tunnel.clone(), Arc::clone(&self.watch));
-        let done = self.blocking(move |dataplane| {
-            let done = pass(dataplane, by, &names, &tunnel, &member);
+        let target = (member.node, member.view.clone());
+        let (dns, tunnel, watch) = (Arc::clone(&self.dns), self.tunnel.clone(), Arc::clone(&self.watch));
+        let result = self.blocking(move |dataplane| {
+            let result = pass(dataplane, pass_fn, &dns, &tunnel, &member);
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
-            if let Err(error) = lock(&watch).follow(networks.iter().map(String::as_str)) {
+            if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str)) {
                 tracing::debug!(error = %chain(&error), "changes by others are noticed later");
             }
-            done
+            result
         });
-        let done = done.await;
-        let mut applied = self.applied.borrow().clone();
-        let is_well = match done {
-            Ok(Pass { plan, report }) => {
-                self.was_disturbed = report.repaired > 0;
-                if self.was_disturbed {
+        let result = result.await;
+        let mut status = self.status.borrow().clone();
+        let succeeded = match result {
+            Ok(PassOutcome { plan, report }) => {
+                self.has_repaired = report.repaired > 0;
+                if self.has_repaired {
                     tracing::warn!(entries = report.repaired, "entries of cluster networks had been changed by others and were put right");
                 }
-                let is_well = report.faults.is_empty();
-                applied.generation = generation;
-                applied.refused = refused(&plan, &report);
-                applied.carried = plan.desired.networks.keys().cloned().collect();
-                applied.faults = report.faults;
-                applied.limits = plan.refused.values().chain(&plan.no_key).chain(&plan.apart).cloned().chain(report.limits).collect();
-                applied.repaired += u64::try_from(report.repaired).unwrap_or(u64::MAX);
-                applied.purged += u64::try_from(report.purged).unwrap_or(u64::MAX);
+                let succeeded = report.errors.is_empty();
+                status.generation = generation;
+                status.refused = refused(&plan, &report);
+                status.carried = plan.desired.networks.keys().cloned().collect();
+                status.errors = report.errors;
+                status.warnings =
+                    plan.refused.values().chain(&plan.key_error).chain(&plan.unreachable_warning).cloned().chain(report.warnings).collect();
+                status.repaired += u64::try_from(report.repaired).unwrap_or(u64::MAX);
+                status.purged += u64::try_from(report.purged).unwrap_or(u64::MAX);
                 self.plan = Some(plan);
-                is_well
+                succeeded
             }
             // A node without a place in the data path carries nothing, unless it had one before.
-            Err(Unplanned::NoPlace(error)) if self.plan.is_none() => {
-                applied.faults.clear();
-                applied.limits = vec![error.to_string()];
+            Err(PassError::Plan(error)) if self.plan.is_none() => {
+                status.errors.clear();
+                status.warnings = vec![error.to_string()];
                 true
             }
-            Err(unplanned) => {
-                applied.faults = vec![chain(&unplanned)];
+            Err(error) => {
+                status.errors = vec![chain(&error)];
                 false
             }
         };
         // With faults a task may still get new connections: managers then wait their longest before they stop one.
-        self.done = is_well.then_some(wanted);
-        if is_well {
-            self.in_place.send_replace(generation);
+        self.applied_view = succeeded.then_some(target);
+        if succeeded {
+            self.applied_generation.send_replace(generation);
         }
-        self.publish(applied);
-        is_well
+        self.publish(status);
+        succeeded
     }
 
     /// Tells what was done; faults go to the log once.
-    fn publish(&self, applied: Applied) {
-        let known = self.applied.borrow().clone();
-        for fault in applied.complaints().filter(|fault| !known.complaints().any(|known| known == *fault)) {
-            tracing::warn!(fault, "cluster networks are not as they should be");
+    fn publish(&self, status: NetworkStatus) {
+        let known = self.status.borrow().clone();
+        for problem in status.problems().filter(|problem| !known.problems().any(|known| known == *problem)) {
+            tracing::warn!(problem, "cluster networks are not as they should be");
         }
-        self.applied.send_replace(applied);
+        self.status.send_replace(status);
     }
 
     async fn serve(&mut self, request: Request) {
         match request {
-            Request::Plug(place, reply) => drop(reply.send(self.plug(place).await)),
+            Request::CreateLink(spec, reply) => drop(reply.send(self.create_link(spec).await)),
             Request::Compare(network, reply) => drop(reply.send(self.compare(network).await)),
-            Request::Unplug(network, address, reply) => {
-                let unplugged = self.blocking(move |dataplane| dataplane.unplug(&network.to_string(), address)).await;
-                self.forget();
-                drop(reply.send(unplugged.map_err(|error| chain(&error))));
+            Request::RemoveLink(network, address, reply) => {
+                let removed = self.blocking(move |dataplane| dataplane.remove_link(&network.to_string(), address)).await;
+                self.after_own_change();
+                drop(reply.send(removed.map_err(|error| chain(&error))));
             }
         }
     }
@@ -340,54 +341,55 @@ impl PlaneLoop {
         self.blocking(move |dataplane| dataplane.compare(&desired)).await
     }
 
-    async fn plug(&mut self, place: Place) -> Result<Plugged, String> {
-        let id = place.network.to_string();
+    async fn create_link(&mut self, spec: LinkSpec) -> Result<ContainerLink, String> {
+        let id = spec.network.to_string();
         let is_carried = |plan: &Option<Plan>| plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id));
-        let is_there = self.blocking({
+        let has_namespace = self.blocking({
             let id = id.clone();
             move |dataplane| dataplane.namespace(&id).is_ok()
         });
         // After a boot nothing is there yet.
-        if !is_there.await || !is_carried(&self.plan) {
-            self.look_at_everything().await;
+        if !has_namespace.await || !is_carried(&self.plan) {
+            self.full_pass().await;
         }
         // Its tasks would reach nobody, and a task that cannot do its work is to run somewhere else.
-        if let Some(why) = self.applied.borrow().refused.get(&id) {
-            return Err(why.clone());
+        if let Some(reason) = self.status.borrow().refused.get(&id) {
+            return Err(reason.clone());
         }
         let Some(network) = self.plan.as_ref().and_then(|plan| plan.desired.networks.get(&id)) else {
-            let faults = self.applied.borrow().complaints().cloned().collect::<Vec<_>>().join("; ");
-            return Err(format!("this node does not carry network {id} {faults}").trim_end().to_owned());
+            let errors = self.status.borrow().problems().cloned().collect::<Vec<_>>().join("; ");
+            return Err(format!("this node does not carry network {id} {errors}").trim_end().to_owned());
         };
-        let ways = ways(network, place.address, place.ipv6).map_err(|address| format!("address {address} is not one of network {id}"))?;
-        let (mtu, addresses) = (network.mtu, ways.addresses(place.address, place.ipv6));
-        let (internal, ingress) = self.traits_of(place.network);
-        let plugged = self.blocking(move |dataplane| {
-            let Place { network, mac, endpoint, .. } = place;
-            dataplane.plug(&network.to_string(), addresses, &endpoint, Some(mac), mtu)
+        let routes = container_routes(network, spec.address, spec.ipv6)
+            .map_err(|address| format!("address {address} is not one of network {id}"))?;
+        let (mtu, addresses) = (network.mtu, routes.addresses(spec.address, spec.ipv6));
+        let (internal, ingress) = self.network_flags(spec.network);
+        let created = self.blocking(move |dataplane| {
+            let LinkSpec { network, mac, endpoint, .. } = spec;
+            dataplane.create_link(&network.to_string(), addresses, &endpoint, Some(mac), mtu)
         });
-        let plugged = plugged.await;
-        self.forget();
-        let link = plugged.map_err(|error| chain(&error))?;
-        Ok(Plugged { link, ways, internal, ingress })
+        let created = created.await;
+        self.after_own_change();
+        let link = created.map_err(|error| chain(&error))?;
+        Ok(ContainerLink { name: link, routes, internal, ingress })
     }
 
     /// Whether a network is internal, and whether it carries the mesh.
-    fn traits_of(&self, network: NetworkId) -> (bool, bool) {
-        let told = self.told.borrow();
-        let table = told.member().and_then(|member| member.view.tables.get(&network));
+    fn network_flags(&self, network: NetworkId) -> (bool, bool) {
+        let config = self.config.borrow();
+        let table = config.member().and_then(|member| member.view.tables.get(&network));
         table.map_or((false, false), |table| (table.network.internal, table.network.ingress))
     }
 
     /// Runs what blocks on a thread for it.
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&mut Dataplane) -> T + Send + 'static) -> T {
         let dataplane = Arc::clone(&self.dataplane);
-        let done = tokio::task::spawn_blocking(move || {
+        let result = tokio::task::spawn_blocking(move || {
             // A pass that panicked has not spoilt what the next one starts from: it compares with the kernel.
             work(&mut lock(&dataplane))
         });
-        match done.await {
-            Ok(done) => done,
+        match result.await {
+            Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 Err(_) => std::future::pending().await, // The runtime is going down, and this loop with it.
@@ -409,56 +411,62 @@ fn is_same(a: &NetworkView, b: &NetworkView) -> bool {
 
 /// Where this node's end of the sealed way comes from.
 #[derive(Debug, Clone)]
-pub(super) struct TunnelEnds {
+pub(super) struct TunnelSettings {
     pub(super) key: KeyFile,
     pub(super) port: u16,
 }
 
-impl TunnelEnds {
-    fn own(&self) -> Result<OwnEnd, String> {
-        let cannot = |why: String| format!("encrypted networks cannot be carried: {why}");
+impl TunnelSettings {
+    fn load(&self) -> Result<LocalTunnel, String> {
+        let cannot = |reason: String| format!("encrypted networks cannot be carried: {reason}");
         let key = self.key.load().map_err(|error| cannot(error.to_string()))?;
         let key = key.ok_or_else(|| cannot("this node has no key yet".into()))?;
-        Ok(OwnEnd { key, port: self.port })
+        Ok(LocalTunnel { key, port: self.port })
     }
 }
 
 /// Networks that this node does not carry, and why: those that cannot be planned, and encrypted ones without a sealed way.
 fn refused(plan: &Plan, report: &Report) -> BTreeMap<String, String> {
     let mut refused = plan.refused.clone();
-    if let Some(why) = report.no_tunnel.as_ref().or(plan.no_key.as_ref()) {
-        let sealed = plan.desired.networks.iter().filter(|(_, network)| network.encrypted);
-        refused.extend(sealed.map(|(id, _)| (id.clone(), why.clone())));
+    if let Some(reason) = report.tunnel_error.as_ref().or(plan.key_error.as_ref()) {
+        let encrypted = plan.desired.networks.iter().filter(|(_, network)| network.encrypted);
+        refused.extend(encrypted.map(|(id, _)| (id.clone(), reason.clone())));
     }
     refused
 }
 
-struct Pass {
+struct PassOutcome {
     plan: Plan,
     report: Report,
 }
 
 /// Why there was no pass.
 #[derive(Debug, thiserror::Error)]
-enum Unplanned {
+enum PassError {
     #[error(transparent)]
-    NoPlace(#[from] PlanError),
+    Plan(#[from] PlanError),
     #[error("the kernel cannot be looked at")]
     Kernel(#[from] swarm_dataplane::Error),
 }
 
-fn pass(dataplane: &mut Dataplane, by: Means, names: &Names, tunnel: &TunnelEnds, member: &Member) -> Result<Pass, Unplanned> {
+fn pass(
+    dataplane: &mut Dataplane,
+    pass_fn: PassFn,
+    dns: &DnsService,
+    tunnel: &TunnelSettings,
+    member: &MemberConfig,
+) -> Result<PassOutcome, PassError> {
     // Where the network is there already, as after the agent's start, its tasks wait for answers.
-    for fault in names.listen(&member.view) {
-        tracing::debug!(fault, "names cannot be answered yet");
+    for problem in dns.listen(&member.view) {
+        tracing::debug!(problem, "names cannot be answered yet");
     }
-    let (_, vtep) = place(member.node, &member.view)?;
+    let (_, vtep) = data_path_identity(member.node, &member.view)?;
     let underlay = dataplane.underlay_mtu(vtep)?;
-    let tunnel = if needs_tunnel(&member.view) { tunnel.own() } else { Err(String::new()) };
+    let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
     let plan = plan(member.node, &member.view, underlay.unwrap_or(MTU_DEFAULT), tunnel)?;
-    let mut report = by(dataplane, &plan.desired);
-    report.limits.extend(names.listen(&member.view));
-    Ok(Pass { plan, report })
+    let mut report = pass_fn(dataplane, &plan.desired);
+    report.warnings.extend(dns.listen(&member.view));
+    Ok(PassOutcome { plan, report })
 }
 
 #[cfg(test)]

@@ -2,43 +2,43 @@
 
 use super::{
     Networks,
-    config::Member,
-    dataplane_loop::{Applied, Request},
-    dns::Names,
+    config::MemberConfig,
+    dataplane_loop::{NetworkStatus, Request},
+    dns::DnsService,
 };
 use crate::session::NetworkInspector;
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_dataplane::{Compared, Comparison};
+use swarm_dataplane::{Comparison, EntryDiff};
 use swarm_protocol::NetworkTable;
 use swarm_types::{DiagnosedEntries, NetworkDiagnosis, NetworkId, NodeDiagnosis};
 use tokio::sync::oneshot;
 
 /// Entries that are named at most, of each kind on a network; the numbers tell how many there are.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 impl NetworkInspector for Networks {
     fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis> {
         Box::pin(async move {
-            let (reply, answer) = oneshot::channel();
-            let asked = self.requests.send(Request::Compare(network, reply)).await;
-            let compared = match asked {
-                Ok(()) => answer.await.unwrap_or_default(),
+            let (reply, reply_rx) = oneshot::channel();
+            let sent = self.requests.send(Request::Compare(network, reply)).await;
+            let compared = match sent {
+                Ok(()) => reply_rx.await.unwrap_or_default(),
                 Err(_) => BTreeMap::new(),
             };
-            let applied = self.applied.borrow().clone();
-            let told = self.told.borrow().clone();
-            let diagnosis = told.member().map(|member| diagnosis(member, network, &compared, &applied, &self.names));
+            let status = self.status.borrow().clone();
+            let config = self.config.borrow().clone();
+            let diagnosis = config.member().map(|member| diagnosis(member, network, &compared, &status, &self.dns));
             diagnosis.unwrap_or_default()
         })
     }
 
-    fn next_problems<'a>(&'a self, told: &'a [String]) -> BoxFuture<'a, Vec<String>> {
-        let mut applied = self.applied.clone();
+    fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>> {
+        let mut status = self.status.clone();
         Box::pin(async move {
-            let others = applied.wait_for(|applied| applied.limits != told).await.map(|applied| applied.limits.clone());
-            match others {
-                Ok(others) => others,
+            let problems = status.wait_for(|status| status.warnings != reported).await.map(|status| status.warnings.clone());
+            match problems {
+                Ok(problems) => problems,
                 Err(_) => std::future::pending().await,
             }
         })
@@ -46,11 +46,11 @@ impl NetworkInspector for Networks {
 }
 
 fn diagnosis(
-    member: &Member,
+    member: &MemberConfig,
     only: Option<NetworkId>,
     compared: &BTreeMap<String, Comparison>,
-    applied: &Applied,
-    names: &Names,
+    status: &NetworkStatus,
+    dns: &DnsService,
 ) -> NodeDiagnosis {
     let tables = member.view.tables.iter().filter(|(id, _)| only.is_none_or(|only| only == **id));
     let networks = tables.map(|(id, table)| {
@@ -61,28 +61,28 @@ fn diagnosis(
             }
             Some(Err(error)) => NetworkDiagnosis { error: error.clone(), ..NetworkDiagnosis::default() },
             None => {
-                let error = applied.refused.get(id.as_str()).cloned().unwrap_or_else(|| "this node does not carry it yet".to_owned());
+                let error = status.refused.get(id.as_str()).cloned().unwrap_or_else(|| "this node does not carry it yet".to_owned());
                 NetworkDiagnosis { error, ..NetworkDiagnosis::default() }
             }
         };
-        diagnosis.entries.insert("names".to_owned(), entries(&names_of(table, names)));
+        diagnosis.entries.insert("names".to_owned(), entries(&compare_dns(table, dns)));
         NetworkDiagnosis { id: Some(*id), name: table.network.name.clone(), ..diagnosis }
     });
-    let problems = applied.complaints().cloned().collect();
-    NodeDiagnosis { problems, repaired: applied.repaired, networks: networks.collect(), ..NodeDiagnosis::default() }
+    let problems = status.problems().cloned().collect();
+    NodeDiagnosis { problems, repaired: status.repaired, networks: networks.collect(), ..NodeDiagnosis::default() }
 }
 
-fn names_of(table: &Arc<NetworkTable>, names: &Names) -> Compared {
-    let mut compared = names.compare(table);
+fn compare_dns(table: &Arc<NetworkTable>, dns: &DnsService) -> EntryDiff {
+    let mut compared = dns.compare(table);
     // The same order each time, since only the first are named.
     compared.missing.sort();
     compared.unexpected.sort();
     compared
 }
 
-fn entries(compared: &Compared) -> DiagnosedEntries {
+fn entries(compared: &EntryDiff) -> DiagnosedEntries {
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-    let first = |texts: &[String]| texts.iter().take(NAMED_MAX).cloned().collect();
+    let first = |texts: &[String]| texts.iter().take(LISTED_MAX).cloned().collect();
     DiagnosedEntries {
         desired: count(compared.desired),
         actual: count(compared.actual),

@@ -6,7 +6,7 @@
 
 use super::{
     attachments::NameServers,
-    config::{Member, Told},
+    config::{MemberConfig, NetworkConfig},
 };
 use crate::error_chain::chain;
 use std::{
@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 use swarm_dataplane::{
-    Compared, Netns, Prefix,
+    EntryDiff, Netns, Prefix,
     dns::{Client, Forward, Server, Tables, Zone},
 };
 use swarm_protocol::{NetworkTable, NetworkView};
@@ -28,7 +28,7 @@ const DNS_PORT: u16 = 53;
 
 /// The names of this host's networks.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(super) struct DnsService {
     server: Server,
     prefix: Prefix,
     zones: Mutex<Zones>,
@@ -39,26 +39,26 @@ pub(super) struct Names {
 /// Zones as they were made, with the tables that they were made of.
 type Zones = HashMap<NetworkId, (Arc<NetworkTable>, Arc<Zone>)>;
 
-impl Names {
+impl DnsService {
     /// Nothing is known and nobody answered yet. `resolv_conf` is the host's, `servers` are those of containers that are no tasks.
     pub(super) fn new(prefix: Prefix, resolv_conf: PathBuf, servers: NameServers) -> Self {
         Self { server: Server::new(resolv_conf), prefix, zones: Mutex::default(), servers }
     }
 
     /// Answers by what was told last from now on.
-    pub(super) fn publish(&self, told: &watch::Receiver<Told>) {
+    pub(super) fn publish(&self, config: &watch::Receiver<NetworkConfig>) {
         let mut zones = self.zones.lock().unwrap_or_else(PoisonError::into_inner);
         // Looked at under the lock, so that of two callers the later one has the newer.
-        let told = told.borrow().clone();
-        let tables = match &told {
+        let config = config.borrow().clone();
+        let tables = match &config {
             // What the server knew before is nothing, too.
-            Told::Unknown => return,
-            Told::Outside => {
+            NetworkConfig::Unknown => return,
+            NetworkConfig::NoCluster => {
                 zones.clear();
                 Tables::default()
             }
-            Told::Member(member) => {
-                renew(&mut zones, &member.view);
+            NetworkConfig::Member(member) => {
+                refresh_zones(&mut zones, &member.view);
                 tables(member, &zones, &self.servers.lock().unwrap_or_else(PoisonError::into_inner))
             }
         };
@@ -68,9 +68,9 @@ impl Names {
     /// Listens on the gateways of all networks that have a namespace by now, and on no others. Returns what could not be
     /// done. Must be called from within a runtime, and blocks shortly.
     pub(super) fn listen(&self, view: &NetworkView) -> Vec<String> {
-        let mut faults = Vec::new();
-        let wanted: BTreeSet<String> = view.tables.keys().map(ToString::to_string).collect();
-        for id in self.server.listening().into_iter().filter(|id| !wanted.contains(id)) {
+        let mut errors = Vec::new();
+        let desired: BTreeSet<String> = view.tables.keys().map(ToString::to_string).collect();
+        for id in self.server.listening().into_iter().filter(|id| !desired.contains(id)) {
             self.server.close(&id);
         }
         for (id, table) in &view.tables {
@@ -83,23 +83,23 @@ impl Names {
                 }
             });
             if let Err(error) = listened {
-                faults.push(format!("names of network {}: {}", table.network.name, chain(&error)));
+                errors.push(format!("names of network {}: {}", table.network.name, chain(&error)));
             }
         }
-        faults
+        errors
     }
 
     /// The names of a network as they are answered, beside those that it has.
-    pub(super) fn compare(&self, table: &NetworkTable) -> Compared {
+    pub(super) fn compare(&self, table: &NetworkTable) -> EntryDiff {
         let id = table.network.id.to_string();
-        let (wanted, tables) = (zone(table), self.server.tables());
+        let (desired, tables) = (zone(table), self.server.tables());
         let known = |zone: &Zone| -> BTreeSet<String> { zone.names().map(|(name, addresses)| format!("{name} {addresses:?}")).collect() };
-        let (wanted, actual) = (known(&wanted), tables.zones.get(&id).map(|zone| known(zone)).unwrap_or_default());
-        let mut compared = Compared {
-            desired: wanted.len(),
+        let (desired, actual) = (known(&desired), tables.zones.get(&id).map(|zone| known(zone)).unwrap_or_default());
+        let mut compared = EntryDiff {
+            desired: desired.len(),
             actual: actual.len(),
-            missing: wanted.difference(&actual).cloned().collect(),
-            unexpected: actual.difference(&wanted).cloned().collect(),
+            missing: desired.difference(&actual).cloned().collect(),
+            unexpected: actual.difference(&desired).cloned().collect(),
         };
         if !self.server.listening().contains(&id) {
             compared.actual = 0;
@@ -115,11 +115,11 @@ impl Names {
 }
 
 /// Publishes what is told as soon as it is, until nobody can tell any more.
-pub(super) async fn follow(names: Arc<Names>, mut told: watch::Receiver<Told>) {
+pub(super) async fn publish_changes(dns: Arc<DnsService>, mut config: watch::Receiver<NetworkConfig>) {
     loop {
-        told.borrow_and_update();
-        names.publish(&told);
-        if told.changed().await.is_err() {
+        config.borrow_and_update();
+        dns.publish(&config);
+        if config.changed().await.is_err() {
             return;
         }
     }
@@ -131,7 +131,7 @@ fn gateways(table: &NetworkTable) -> Vec<IpAddr> {
 }
 
 /// Makes the zones of tables that changed, and keeps the others.
-fn renew(zones: &mut Zones, view: &NetworkView) {
+fn refresh_zones(zones: &mut Zones, view: &NetworkView) {
     zones.retain(|id, _| view.tables.contains_key(id));
     for (id, table) in &view.tables {
         if !zones.get(id).is_some_and(|(of, _)| Arc::ptr_eq(of, table)) {
@@ -170,56 +170,56 @@ fn zone(table: &NetworkTable) -> Zone {
     zone
 }
 
-fn tables(member: &Member, zones: &Zones, servers: &BTreeMap<String, Vec<IpAddr>>) -> Tables {
+fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<IpAddr>>) -> Tables {
     let mut clients = HashMap::<String, HashMap<IpAddr, Arc<Client>>>::new();
-    for (who, places) in local_clients(member.node, &member.view) {
-        let servers = match who {
-            Who::Task(task) => member.name_servers.get(&task),
-            Who::Container(name) => servers.get(name),
+    for (client_id, endpoints) in local_clients(member.node, &member.view) {
+        let servers = match client_id {
+            ClientId::Task(task) => member.name_servers.get(&task),
+            ClientId::Container(name) => servers.get(name),
         };
-        let forward = forward(&places, servers);
-        let networks = places.iter().map(|place| place.table.network.id.to_string()).collect();
+        let forward = forward(&endpoints, servers);
+        let networks = endpoints.iter().map(|endpoint| endpoint.table.network.id.to_string()).collect();
         let client = Arc::new(Client { networks, forward });
-        for place in places {
-            let clients = clients.entry(place.table.network.id.to_string()).or_default();
-            clients.extend(place.addresses.iter().map(|address| (*address, Arc::clone(&client))));
+        for endpoint in endpoints {
+            let clients = clients.entry(endpoint.table.network.id.to_string()).or_default();
+            clients.extend(endpoint.addresses.iter().map(|address| (*address, Arc::clone(&client))));
         }
     }
     Tables { zones: zones.iter().map(|(id, (_, zone))| (id.to_string(), Arc::clone(zone))).collect(), clients }
 }
 
 /// A task's place on a network.
-struct Place<'a> {
+struct ClientEndpoint<'a> {
     table: &'a NetworkTable,
     addresses: &'a [IpAddr],
 }
 
 /// Who asks for names. A container that is no task is several to the managers, one on each of its networks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Who<'a> {
+enum ClientId<'a> {
     Task(TaskId),
     Container(&'a str),
 }
 
 /// The clients on this node with their networks, in the order in which names are looked for: the ingress network last, the
 /// others by name.
-fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<Who<'_>, Vec<Place<'_>>> {
+fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec<ClientEndpoint<'_>>> {
     let mut tables: Vec<_> = view.tables.values().collect();
     tables.sort_by_key(|table| (table.network.ingress, &table.network.name));
-    let mut clients = BTreeMap::<Who<'_>, Vec<Place<'_>>>::new();
+    let mut clients = BTreeMap::<ClientId<'_>, Vec<ClientEndpoint<'_>>>::new();
     for table in tables {
         for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node) {
-            let who = if endpoint.service.is_some() { Who::Task(endpoint.task) } else { Who::Container(&endpoint.name) };
-            clients.entry(who).or_default().push(Place { table, addresses: &endpoint.addresses });
+            let client_id = if endpoint.service.is_some() { ClientId::Task(endpoint.task) } else { ClientId::Container(&endpoint.name) };
+            clients.entry(client_id).or_default().push(ClientEndpoint { table, addresses: &endpoint.addresses });
         }
     }
     clients
 }
 
 /// Where a task's other questions go. On internal networks alone there is no way out of the cluster, for names neither.
-fn forward(places: &[Place<'_>], servers: Option<&Vec<IpAddr>>) -> Forward {
+fn forward(endpoints: &[ClientEndpoint<'_>], servers: Option<&Vec<IpAddr>>) -> Forward {
     let servers = servers.filter(|servers| !servers.is_empty());
-    if places.iter().all(|place| place.table.network.internal) {
+    if endpoints.iter().all(|endpoint| endpoint.table.network.internal) {
         return Forward::Nowhere(servers.is_some());
     }
     match servers {

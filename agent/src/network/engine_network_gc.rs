@@ -4,9 +4,9 @@
 //! that is killed, or that asked while the agent was away, says nothing about them later.
 
 use super::{
-    config::{Member, Told},
-    container_setup::Reserved,
+    config::{MemberConfig, NetworkConfig},
     driver::Driver,
+    reservations::Reservations,
 };
 use crate::{
     error_chain::chain,
@@ -26,21 +26,21 @@ use tokio::{
 };
 
 /// How often the engine is looked at when nothing changes.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 /// How soon it is looked at again while something is to go that cannot yet.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// How long an endpoint may be known to the driver and not to the engine that made it: a container that is just starting is not
 /// listed.
-const STARTING_MAX: Duration = Duration::from_secs(60);
+const START_GRACE: Duration = Duration::from_secs(60);
 
 /// The engine's networks of our driver.
 pub trait EngineNetworks: Send + Sync + 'static {
     /// What there is.
-    fn observe(&self) -> ExecutorFuture<'_, Observed>;
+    fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks>;
     /// Removes a network unless `is_needed` says at the last moment, when no container can come to need it, that it stays.
     /// Whether it is gone. One that does not exist is no error; one that is in use is. Containers that are no tasks keep it, running
     /// or not, unless the host left the cluster: then they are `evicted`.
-    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), evicted: bool) -> ExecutorFuture<'a, bool>;
+    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), force: bool) -> ExecutorFuture<'a, bool>;
     /// Makes sure that there is a network behind which this cluster network is. Its name.
     fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String>;
     /// Makes sure of a file with this content, for containers to have as their `resolv.conf`.
@@ -49,16 +49,16 @@ pub trait EngineNetworks: Send + Sync + 'static {
 
 /// What the engine has of our driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedNetworks {
     /// Its networks.
-    pub networks: Vec<ShadowNetwork>,
+    pub networks: Vec<ObservedNetwork>,
     /// The ids of the endpoints that containers have on them.
     pub endpoints: BTreeSet<String>,
 }
 
 /// The engine's network behind which a cluster network is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShadowNetwork {
+pub struct ObservedNetwork {
     /// The engine's id.
     pub id: String,
     /// The cluster network; `None` if it is not told.
@@ -67,106 +67,108 @@ pub struct ShadowNetwork {
 
 /// What the engine has of a host that is in no cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Left {
+pub(super) enum CleanupState {
     /// Something, or that is not known yet.
     #[default]
-    Something,
+    Pending,
     /// Nothing.
-    Nothing,
+    Complete,
     /// The engine does not answer.
-    Unknown,
+    EngineUnreachable,
 }
 
 /// The loop.
-pub(super) struct ShadowLoop {
+pub(super) struct EngineNetworkGc {
     pub(super) engine: Arc<dyn EngineNetworks>,
     pub(super) driver: Driver,
-    pub(super) told: watch::Receiver<Told>,
+    pub(super) config: watch::Receiver<NetworkConfig>,
     /// Networks on which containers are being made.
-    pub(super) reserved: Reserved,
+    pub(super) reservations: Reservations,
     /// Endpoints that the engine did not show, and since when.
     pub(super) missing: BTreeMap<String, Instant>,
     /// Tells what the engine has, while the host is in no cluster.
-    pub(super) left: watch::Sender<Left>,
+    pub(super) cleanup: watch::Sender<CleanupState>,
 }
 
-impl ShadowLoop {
+impl EngineNetworkGc {
     /// Runs until nobody tells anything any more.
     pub(super) async fn run(mut self) {
-        let mut look_at = Instant::now();
+        let mut collect_at = Instant::now();
         let mut needed = None;
-        let mut earlier = self.driver.earlier();
+        let mut endpoints_at_activation = self.driver.endpoints_at_activation();
         loop {
             tokio::select! {
                 // An engine that was killed told of no end.
-                Ok(()) = earlier.changed() => look_at = Instant::now(),
-                changed = self.told.changed() => {
+                Ok(()) = endpoints_at_activation.changed() => collect_at = Instant::now(),
+                changed = self.config.changed() => {
                     if changed.is_err() {
                         return;
                     }
-                    let (is_outside, now_needed) = {
-                        let told = self.told.borrow_and_update();
-                        (matches!(*told, Told::Outside), needed_of(&told))
+                    let (has_left, now_needed) = {
+                        let config = self.config.borrow_and_update();
+                        (matches!(*config, NetworkConfig::NoCluster), needed_networks(&config))
                     };
                     if now_needed.as_ref().is_none_or(|needed| !needed.is_empty()) {
-                        self.left.send_replace(Left::Something);
+                        self.cleanup.send_replace(CleanupState::Pending);
                     }
                     // A node that needs no network any more needs none after leaving either: who leaves waits for this look.
-                    if is_outside || now_needed != needed {
+                    if has_left || now_needed != needed {
                         needed = now_needed;
-                        look_at = Instant::now();
+                        collect_at = Instant::now();
                     }
                 }
-                () = sleep_until(look_at) => {
-                    let outside = matches!(*self.told.borrow(), Told::Outside);
-                    let (is_settled, left) = match self.look().await {
-                        Ok(true) => (true, Left::Nothing),
-                        Ok(false) => (false, Left::Something),
+                () = sleep_until(collect_at) => {
+                    let has_left = matches!(*self.config.borrow(), NetworkConfig::NoCluster);
+                    let (is_settled, cleanup) = match self.collect().await {
+                        Ok(true) => (true, CleanupState::Complete),
+                        Ok(false) => (false, CleanupState::Pending),
                         Err(error) => {
                             tracing::debug!(error = %chain(&error), "the engine's networks cannot be looked at");
-                            (false, Left::Unknown)
+                            (false, CleanupState::EngineUnreachable)
                         }
                     };
-                    self.left.send_replace(if outside { left } else { Left::Something });
-                    look_at = Instant::now() + if is_settled { LOOK_EVERY } else { RETRY_AFTER };
+                    self.cleanup.send_replace(if has_left { cleanup } else { CleanupState::Pending });
+                    collect_at = Instant::now() + if is_settled { COLLECT_INTERVAL } else { RETRY_AFTER };
                 }
             }
         }
     }
 
     /// Whether nothing is left that should go.
-    async fn look(&mut self) -> Result<bool, ExecutorError> {
+    async fn collect(&mut self) -> Result<bool, ExecutorError> {
         // What the driver knew before the engine was asked: what it learns meanwhile is not missing.
-        let known: Vec<String> = self.driver.book().endpoints().keys().cloned().collect();
+        let known: Vec<String> = self.driver.state().endpoints().keys().cloned().collect();
         let observed = self.engine.observe().await?;
-        self.learn(&observed);
-        self.forget_endpoints(known, &observed.endpoints).await;
-        let (mut is_settled, mut staying) = (true, observed.networks.len());
-        for shadow in observed.networks {
+        self.restore_networks(&observed);
+        self.remove_stale_endpoints(known, &observed.endpoints).await;
+        let (mut is_settled, mut remaining) = (true, observed.networks.len());
+        for engine_network in observed.networks {
             // Asked anew each time: while networks are removed one by one, a task may be told that needs the next.
-            let is_needed = || match needed_of(&self.told.borrow()) {
-                Some(needed) => shadow.network.is_some_and(|network| needed.contains(&network) || self.reserved.has(network)),
+            let is_needed = || match needed_networks(&self.config.borrow()) {
+                Some(needed) => {
+                    engine_network.network.is_some_and(|network| needed.contains(&network) || self.reservations.contains(network))
+                }
                 None => true,
             };
             if is_needed() {
                 continue;
             }
-            let evicted = matches!(*self.told.borrow(), Told::Outside);
-            match self.engine.remove_network(&shadow.id, &is_needed, evicted).await {
+            let force = matches!(*self.config.borrow(), NetworkConfig::NoCluster);
+            match self.engine.remove_network(&engine_network.id, &is_needed, force).await {
                 Ok(true) => {
-                    staying -= 1;
-                    tracing::info!(network = shadow.id, "removed the engine's network of a cluster network");
+                    remaining -= 1;
+                    tracing::info!(network = engine_network.id, "removed the engine's network of a cluster network");
                 }
                 Ok(false) => {}
                 Err(error) => {
                     is_settled = false;
-                    tracing::debug!(network = shadow.id, error = %chain(&error), "a network is not needed and still in use");
+                    tracing::debug!(network = engine_network.id, error = %chain(&error), "a network is not needed and still in use");
                 }
             }
         }
-        if staying == 0
-            && matches!(*self.told.borrow(), Told::Outside)
-            && let Err(error) = self.driver.book().clear()
+        if remaining == 0
+            && matches!(*self.config.borrow(), NetworkConfig::NoCluster)
+            && let Err(error) = self.driver.state().clear()
         {
             tracing::warn!(%error, "the network driver's book stays behind");
             is_settled = false;
@@ -175,24 +177,24 @@ impl ShadowLoop {
     }
 
     /// Notes the engine's networks that the book has lost.
-    fn learn(&self, observed: &Observed) {
-        for (id, network) in observed.networks.iter().filter_map(|shadow| Some((&shadow.id, shadow.network?))) {
-            let mut book = self.driver.book();
-            if book.network(id).is_none()
-                && let Err(error) = book.add_network(id, network)
+    fn restore_networks(&self, observed: &ObservedNetworks) {
+        for (id, network) in observed.networks.iter().filter_map(|engine_network| Some((&engine_network.id, engine_network.network?))) {
+            let mut state = self.driver.state();
+            if state.network(id).is_none()
+                && let Err(error) = state.add_network(id, network)
             {
                 tracing::warn!(%error, "the network driver's book cannot be written");
             }
         }
     }
 
-    async fn forget_endpoints(&mut self, known: Vec<String>, shown: &BTreeSet<String>) {
+    async fn remove_stale_endpoints(&mut self, known: Vec<String>, listed: &BTreeSet<String>) {
         let now = Instant::now();
-        let earlier = self.driver.earlier().borrow().clone();
-        self.missing.retain(|id, _| known.contains(id) && !shown.contains(id));
-        for id in known.into_iter().filter(|id| !shown.contains(id)) {
+        let endpoints_at_activation = self.driver.endpoints_at_activation().borrow().clone();
+        self.missing.retain(|id, _| known.contains(id) && !listed.contains(id));
+        for id in known.into_iter().filter(|id| !listed.contains(id)) {
             let since = *self.missing.entry(id.clone()).or_insert(now);
-            if now - since < STARTING_MAX && !earlier.contains(&id) {
+            if now - since < START_GRACE && !endpoints_at_activation.contains(&id) {
                 continue;
             }
             tracing::info!(endpoint = id, "an endpoint whose container is gone is taken away");
@@ -204,11 +206,11 @@ impl ShadowLoop {
 }
 
 /// The networks that tasks of this node need; `None` as long as that is not known.
-fn needed_of(told: &Told) -> Option<BTreeSet<NetworkId>> {
-    match told {
-        Told::Unknown => None,
-        Told::Outside => Some(BTreeSet::new()),
-        Told::Member(Member { node, view, .. }) => {
+fn needed_networks(config: &NetworkConfig) -> Option<BTreeSet<NetworkId>> {
+    match config {
+        NetworkConfig::Unknown => None,
+        NetworkConfig::NoCluster => Some(BTreeSet::new()),
+        NetworkConfig::Member(MemberConfig { node, view, .. }) => {
             let needed = view.tables.iter().filter(|(_, table)| table.endpoints.values().any(|endpoint| endpoint.node == *node));
             Some(needed.map(|(id, _)| *id).collect())
         }
@@ -221,7 +223,7 @@ mod tests {
     use crate::network::{
         attachments::{Attachments, NameServers},
         dataplane_loop::Request,
-        driver::state::Book,
+        driver::state::DriverState,
     };
     use futures_util::FutureExt as _;
     use serde_json::json;
@@ -230,12 +232,12 @@ mod tests {
     use swarm_types::NodeId;
     use tokio::sync::mpsc;
 
-    type Meanwhile = Box<dyn FnOnce() + Send>;
+    type Hook = Box<dyn FnOnce() + Send>;
 
-    struct FakeEngine(Mutex<Observed>, Mutex<Option<Meanwhile>>);
+    struct FakeEngine(Mutex<ObservedNetworks>, Mutex<Option<Hook>>);
 
     impl EngineNetworks for FakeEngine {
-        fn observe(&self) -> ExecutorFuture<'_, Observed> {
+        fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
             let observed = self.0.lock().expect("no panic").clone();
             async { Ok(observed) }.boxed()
         }
@@ -250,84 +252,92 @@ mod tests {
 
         fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), _: bool) -> ExecutorFuture<'a, bool> {
             // A task that needs it is told of just before.
-            if let Some(told) = self.1.lock().expect("no panic").take() {
-                told();
+            if let Some(hook) = self.1.lock().expect("no panic").take() {
+                hook();
             }
-            let goes = !is_needed();
-            self.0.lock().expect("no panic").networks.retain(|network| network.id != id || !goes);
-            async move { Ok(goes) }.boxed()
+            let is_removed = !is_needed();
+            self.0.lock().expect("no panic").networks.retain(|network| network.id != id || !is_removed);
+            async move { Ok(is_removed) }.boxed()
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_nobody_needs_goes_and_what_is_just_starting_stays() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (requests, mut received) = mpsc::channel(4);
+        let (requests, mut requests_rx) = mpsc::channel(4);
         tokio::spawn(async move {
-            while let Some(Request::Unplug(_, _, reply)) = received.recv().await {
+            while let Some(Request::RemoveLink(_, _, reply)) = requests_rx.recv().await {
                 reply.send(Ok(())).ok();
             }
         });
-        let book = Arc::new(Mutex::new(Book::open(&dir.path().join("driver.json"))));
+        let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
         let (link, known) = (watch::Sender::default(), watch::Sender::default());
-        let attachments = Attachments::new(Arc::clone(&book), link.subscribe(), known.subscribe(), NameServers::default());
-        let driver = Driver::new(book, requests, attachments);
+        let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), known.subscribe(), NameServers::default());
+        let driver = Driver::new(state, requests, attachments);
         let network = NetworkId::from_random([1; 16]);
-        let shadow = ShadowNetwork { id: "n".into(), network: Some(network) };
-        let engine =
-            Arc::new(FakeEngine(Mutex::new(Observed { networks: vec![shadow], endpoints: ["shown".to_owned()].into() }), Mutex::default()));
-        let (told, told_seen) = watch::channel(Told::Unknown);
-        let (left, left_seen) = watch::channel(Left::default());
-        let reserved = Reserved::default();
-        let shadows =
-            ShadowLoop { engine: engine.clone(), driver: driver.clone(), told: told_seen, reserved, missing: BTreeMap::new(), left };
-        tokio::spawn(shadows.run());
+        let engine_network = ObservedNetwork { id: "n".into(), network: Some(network) };
+        let engine = Arc::new(FakeEngine(
+            Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into() }),
+            Mutex::default(),
+        ));
+        let (config, config_rx) = watch::channel(NetworkConfig::Unknown);
+        let (cleanup, cleanup_rx) = watch::channel(CleanupState::default());
+        let reservations = Reservations::default();
+        let gc = EngineNetworkGc {
+            engine: engine.clone(),
+            driver: driver.clone(),
+            config: config_rx,
+            reservations,
+            missing: BTreeMap::new(),
+            cleanup,
+        };
+        tokio::spawn(gc.run());
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(driver.book().network("n"), Some(network), "a book that was lost is filled again");
+        assert_eq!(driver.state().network("n"), Some(network), "a book that was lost is filled again");
 
         let endpoint = |last| json!({"network": network, "address": format!("10.0.1.{last}"), "mac": [2, 0, 0, 0, 0, last], "joined": 1});
         for (id, last) in [("shown", 3), ("gone", 4)] {
             let endpoint = serde_json::from_value(endpoint(last)).expect("an endpoint");
-            driver.book().add_endpoint(id, endpoint).expect("writes");
+            driver.state().add_endpoint(id, endpoint).expect("writes");
         }
         tokio::time::sleep(Duration::from_secs(45)).await;
-        assert_eq!(driver.book().endpoints().len(), 2, "it may be just starting");
+        assert_eq!(driver.state().endpoints().len(), 2, "it may be just starting");
         tokio::time::sleep(Duration::from_secs(90)).await;
-        assert_eq!(driver.book().endpoints().keys().collect::<Vec<_>>(), ["shown"]);
+        assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown"]);
 
-        driver.book().add_endpoint("of an engine that died", serde_json::from_value(endpoint(5)).expect("an endpoint")).expect("writes");
+        driver.state().add_endpoint("of an engine that died", serde_json::from_value(endpoint(5)).expect("an endpoint")).expect("writes");
         driver.call("/Plugin.Activate", b"").await.expect("an answer");
-        driver.book().add_endpoint("starting", serde_json::from_value(endpoint(6)).expect("an endpoint")).expect("writes");
+        driver.state().add_endpoint("starting", serde_json::from_value(endpoint(6)).expect("an endpoint")).expect("writes");
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(driver.book().endpoints().keys().collect::<Vec<_>>(), ["shown", "starting"]);
+        assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown", "starting"]);
         assert_eq!(engine.0.lock().expect("no panic").networks.len(), 1, "nobody has said what is needed");
-        assert_eq!(*left_seen.borrow(), Left::Something);
-        let told = Arc::new(told);
-        let teller = Arc::clone(&told);
-        *engine.1.lock().expect("no panic") = Some(Box::new(move || drop(teller.send_replace(Told::Unknown))));
-        told.send_replace(Told::Outside);
+        assert_eq!(*cleanup_rx.borrow(), CleanupState::Pending);
+        let config = Arc::new(config);
+        let config_tx = Arc::clone(&config);
+        *engine.1.lock().expect("no panic") = Some(Box::new(move || drop(config_tx.send_replace(NetworkConfig::Unknown))));
+        config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(engine.0.lock().expect("no panic").networks.len(), 1, "it was needed again before it went");
-        told.send_replace(Told::Outside);
+        config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(4)).await;
-        assert_eq!(*left_seen.borrow(), Left::Nothing);
+        assert_eq!(*cleanup_rx.borrow(), CleanupState::Complete);
         assert!(engine.0.lock().expect("no panic").networks.is_empty());
         assert_eq!(std::fs::read_dir(dir.path()).expect("a folder").count(), 0, "the book goes with the membership");
 
         // An agent that began anew in a cluster, and needs no network when it leaves.
-        let member = Member {
+        let member = MemberConfig {
             node: NodeId::from_random([2; 16]),
             generation: Generation::of(1),
             view: NetworkView::default(),
             name_servers: BTreeMap::new(),
         };
-        for step in [Told::Unknown, Told::Member(member)] {
-            told.send_replace(step);
+        for step in [NetworkConfig::Unknown, NetworkConfig::Member(member)] {
+            config.send_replace(step);
             tokio::time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(*left_seen.borrow(), Left::Something);
+            assert_eq!(*cleanup_rx.borrow(), CleanupState::Pending);
         }
-        told.send_replace(Told::Outside);
+        config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(*left_seen.borrow(), Left::Nothing, "who leaves does not wait for the next look");
+        assert_eq!(*cleanup_rx.borrow(), CleanupState::Complete, "who leaves does not wait for the next look");
     }
 }

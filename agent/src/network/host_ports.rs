@@ -12,18 +12,18 @@ use swarm_protocol::{NetworkEndpoint, NetworkTable};
 use swarm_types::{NodeId, PortConfig, TaskId};
 
 /// Where numbers begin that nobody chose: above those that Linux takes for outgoing connections.
-const FIRST: u32 = 61_000;
+const FIRST_PORT: u32 = 61_000;
 /// Numbers for one task.
-const OF_ONE: u32 = 16;
+const PORTS_PER_BLOCK: u32 = 16;
 /// Tasks of one host that can have numbers of their own.
-const TASKS: u32 = 283;
+const BLOCKS: u32 = 283;
 
 /// The ports of a task that is about to start on `node`, with numbers where none were named. They go with the container and the
 /// task's status, by which the managers tell them to whoever opens them.
 ///
 /// The first choice is made from the task's address in the mesh, since of two tasks that start at the same time neither
 /// has told its numbers yet.
-pub(crate) fn numbered(
+pub(crate) fn assign_host_ports(
     task: TaskId,
     address: Ipv4Addr,
     node: NodeId,
@@ -32,25 +32,25 @@ pub(crate) fn numbered(
 ) -> Vec<PortConfig> {
     let neighbours = || mesh.endpoints.values().filter(move |endpoint| endpoint.node == node && endpoint.task != task);
     let known = neighbours().flat_map(|endpoint| &endpoint.host_ports).chain(mesh.services.values().flat_map(|service| &service.ports));
-    let mut taken: BTreeSet<u32> = known.filter_map(|port| Some(port.published_port.checked_sub(FIRST)? / OF_ONE)).collect();
+    let mut taken: BTreeSet<u32> = known.filter_map(|port| Some(port.published_port.checked_sub(FIRST_PORT)? / PORTS_PER_BLOCK)).collect();
     // Addresses are given in turn: who has a lower one has chosen before.
     let starting = neighbours().filter(|endpoint| endpoint.host_ports.iter().any(|port| port.published_port == 0));
     let before: BTreeSet<Ipv4Addr> = starting.filter_map(ipv4_of).filter(|other| *other < address).collect();
     for other in before {
-        taken.insert(free_part(other, &taken));
+        taken.insert(free_block(other, &taken));
     }
-    let first = FIRST + free_part(address, &taken) * OF_ONE;
+    let first = FIRST_PORT + free_block(address, &taken) * PORTS_PER_BLOCK;
     let number = |(index, port): (u32, PortConfig)| {
-        let published_port = if port.published_port == 0 { first + index % OF_ONE } else { port.published_port };
+        let published_port = if port.published_port == 0 { first + index % PORTS_PER_BLOCK } else { port.published_port };
         PortConfig { published_port, ..port }
     };
     (0..).zip(ports).map(number).collect()
 }
 
 /// The part of the numbers that is an address's own, or the next one that nobody has.
-fn free_part(address: Ipv4Addr, taken: &BTreeSet<u32>) -> u32 {
-    let own = u32::from(address) % TASKS;
-    (own..TASKS).chain(0..own).find(|part| !taken.contains(part)).unwrap_or(own)
+fn free_block(address: Ipv4Addr, taken: &BTreeSet<u32>) -> u32 {
+    let own = u32::from(address) % BLOCKS;
+    (own..BLOCKS).chain(0..own).find(|block| !taken.contains(block)).unwrap_or(own)
 }
 
 fn ipv4_of(endpoint: &Arc<NetworkEndpoint>) -> Option<Ipv4Addr> {

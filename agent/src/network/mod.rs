@@ -19,26 +19,31 @@ mod dns;
 mod driver;
 mod engine_network_gc;
 mod host_ports;
+mod options;
 mod plan;
+mod reservations;
 mod resolver;
 mod routes;
 mod tunnel_key;
 
-pub use attachments::{Managers, Unheard, Wish};
-pub use config::{Member, Told};
-pub use container_setup::{Ground, PlaceError, Resolving, option_of};
-pub use dataplane_loop::Applied;
-pub use engine_network_gc::{EngineNetworks, Observed, ShadowNetwork};
-pub(crate) use host_ports::numbered;
+pub use attachments::{AttachmentApi, ManagersUnavailable};
+pub use config::{MemberConfig, NetworkConfig};
+pub use container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
+pub use dataplane_loop::NetworkStatus;
+pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
+pub(crate) use host_ports::assign_host_ports;
+pub use options::AttachRequest;
+pub(crate) use options::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK};
+pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
 
 use attachments::{Attachments, ManagerLink, NameServers};
-use container_setup::Reserved;
-use dataplane_loop::{PlaneLoop, Request, TunnelEnds};
-use dns::Names;
-use driver::{Driver, state::Book};
-use engine_network_gc::{Left, ShadowLoop};
+use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
+use dns::DnsService;
+use driver::{Driver, state::DriverState};
+use engine_network_gc::{CleanupState, EngineNetworkGc};
+use reservations::Reservations;
 use std::{
     collections::BTreeMap,
     os::unix::net::UnixListener,
@@ -46,7 +51,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_dataplane::{Dataplane, Netns, Prefix, Sealer};
+use swarm_dataplane::{Dataplane, Netns, Prefix, UserspaceTunnel};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEnd;
 use tokio::sync::{mpsc, watch};
@@ -56,20 +61,8 @@ use tunnel_key::KeyFile;
 const REQUESTS_WAITING_MAX: usize = 64;
 /// A host that leaves does not wait longer for its networks to be cleared away.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
-/// Where the host says which servers of names it uses.
-pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The only word on the command line of the process that seals.
-pub const SEALER: &str = "tunnel";
-/// Option of the engine's networks: the id of the cluster network behind one.
-pub(crate) const OPTION_NETWORK: &str = "swarm.network";
-/// Option of a container's attachment: its IPv4 address with the length of the prefix.
-pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
-/// The same for its IPv6 address, on networks that have such.
-pub(crate) const OPTION_ADDRESS_IPV6: &str = "swarm.address.ipv6";
-
-/// The same of a container that is no task: what it asks for, as JSON.
-pub(crate) const OPTION_CONTAINER: &str = "swarm.container";
-
+pub const TUNNEL_SUBCOMMAND: &str = "tunnel";
 /// This host's networks cannot be kept.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
@@ -81,34 +74,34 @@ pub enum NetworkError {
 /// This host's networks. Cloning is cheap.
 #[derive(Clone)]
 pub struct Networks {
-    told: Arc<watch::Sender<Told>>,
-    applied: watch::Receiver<Applied>,
-    in_place: watch::Receiver<Generation>,
+    config: Arc<watch::Sender<NetworkConfig>>,
+    status: watch::Receiver<NetworkStatus>,
+    applied_generation: watch::Receiver<Generation>,
     /// What the engine has while the host is in no cluster.
-    left: watch::Receiver<Left>,
-    tunnel: TunnelEnds,
+    cleanup: watch::Receiver<CleanupState>,
+    tunnel: TunnelSettings,
     link: Arc<watch::Sender<ManagerLink>>,
-    reserved: Reserved,
+    reservations: Reservations,
     engine: Arc<dyn EngineNetworks>,
     requests: mpsc::Sender<Request>,
-    names: Arc<Names>,
+    dns: Arc<DnsService>,
 }
 
 impl std::fmt::Debug for Networks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Networks").field("applied", &*self.applied.borrow()).finish_non_exhaustive()
+        f.debug_struct("Networks").field("applied", &*self.status.borrow()).finish_non_exhaustive()
     }
 }
 
 /// What runs for them.
 pub struct NetworkLoops {
-    plane: PlaneLoop,
+    dataplane_loop: DataplaneLoop,
     driver: Driver,
     attachments: Arc<Attachments>,
     socket: PathBuf,
-    names: Arc<Names>,
-    told: watch::Receiver<Told>,
-    shadows: ShadowLoop,
+    dns: Arc<DnsService>,
+    config: watch::Receiver<NetworkConfig>,
+    gc: EngineNetworkGc,
 }
 
 impl NetworkLoops {
@@ -121,9 +114,9 @@ impl NetworkLoops {
     /// Runs until dropped. Everything in the kernel stays: containers go on. `socket` is the driver's, if it is there already, and
     /// stays then.
     pub async fn run(self, socket: Option<UnixListener>) {
-        let _socket = socket.is_none().then(|| SocketGuard { path: self.socket.clone(), told: self.told.clone() });
-        let (plane, driver, shadows) = (self.plane.run(), self.driver.serve(self.socket, socket), self.shadows.run());
-        tokio::join!(plane, driver, shadows, dns::follow(self.names, self.told), self.attachments.run());
+        let _socket = socket.is_none().then(|| SocketGuard { path: self.socket.clone(), config: self.config.clone() });
+        let (dataplane_loop, driver, gc) = (self.dataplane_loop.run(), self.driver.serve(self.socket, socket), self.gc.run());
+        tokio::join!(dataplane_loop, driver, gc, dns::publish_changes(self.dns, self.config), self.attachments.run());
     }
 }
 
@@ -131,12 +124,12 @@ impl NetworkLoops {
 /// go on, and the next agent makes it anew.
 struct SocketGuard {
     path: PathBuf,
-    told: watch::Receiver<Told>,
+    config: watch::Receiver<NetworkConfig>,
 }
 
 impl Drop for SocketGuard {
     fn drop(&mut self) {
-        if !matches!(*self.told.borrow(), Told::Outside) {
+        if !matches!(*self.config.borrow(), NetworkConfig::NoCluster) {
             return;
         }
         match std::fs::remove_file(&self.path) {
@@ -155,12 +148,12 @@ pub fn driver_name(state_dir: &Path) -> String {
 }
 
 /// How the process is started that seals where the kernel cannot: it is this program with another task.
-fn sealer(state_dir: &Path) -> Sealer {
+fn userspace_tunnel(state_dir: &Path) -> UserspaceTunnel {
     // The file is another one after an upgrade, or gone; what runs is there under this name.
     let own = std::env::current_exe().ok().filter(|path| path.exists());
-    Sealer {
+    UserspaceTunnel {
         program: own.unwrap_or_else(|| "/proc/self/exe".into()),
-        args: vec![SEALER.into()],
+        args: vec![TUNNEL_SUBCOMMAND.into()],
         socket: state_dir.join("tunnel.sock"),
         log: state_dir.join("tunnel.log"),
     }
@@ -179,53 +172,54 @@ impl Networks {
         engine: Arc<dyn EngineNetworks>,
     ) -> Result<(Self, NetworkLoops), NetworkError> {
         let prefix = Prefix::of(&state_dir.to_string_lossy());
-        let (told, told_seen) = watch::channel(Told::Unknown);
-        let (applied, applied_seen) = watch::channel(Applied::default());
-        let (in_place, in_place_seen) = watch::channel(Generation::default());
-        let (requests, received) = mpsc::channel(REQUESTS_WAITING_MAX);
+        let (config, config_rx) = watch::channel(NetworkConfig::Unknown);
+        let (status, status_rx) = watch::channel(NetworkStatus::default());
+        let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());
+        let (requests, requests_rx) = mpsc::channel(REQUESTS_WAITING_MAX);
         let servers = NameServers::default();
-        let names = Arc::new(Names::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
-        let tunnel = TunnelEnds { key: KeyFile::new(state_dir), port: tunnel_port };
-        if let Err(error) = tunnel.key.remove_half_written() {
+        let dns = Arc::new(DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
+        let tunnel = TunnelSettings { key: KeyFile::new(state_dir), port: tunnel_port };
+        if let Err(error) = tunnel.key.remove_temp_file() {
             tracing::warn!(%error, "half a key for encrypted networks stays behind");
         }
-        let dataplane = Dataplane::new(prefix, Netns::current()?, sealer(state_dir));
-        let plane = PlaneLoop::new(dataplane, told_seen.clone(), received, applied, in_place, Arc::clone(&names), tunnel.clone());
-        let book = Arc::new(Mutex::new(Book::open(&state_dir.join("network-driver.json"))));
-        let (link, linked) = watch::channel(ManagerLink::default());
-        let attachments = Attachments::new(Arc::clone(&book), linked, told_seen.clone(), servers);
-        let driver = Driver::new(book, requests.clone(), Arc::clone(&attachments));
+        let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir));
+        let dataplane_loop =
+            DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone());
+        let state = Arc::new(Mutex::new(DriverState::open(&state_dir.join("network-driver.json"))));
+        let (link, link_rx) = watch::channel(ManagerLink::default());
+        let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
+        let driver = Driver::new(state, requests.clone(), Arc::clone(&attachments));
         let socket = plugin_dir.join(format!("{}.sock", driver_name(state_dir)));
-        let (left, left_seen) = watch::channel(Left::default());
-        let reserved = Reserved::default();
-        let shadows = ShadowLoop {
+        let (cleanup, cleanup_rx) = watch::channel(CleanupState::default());
+        let reservations = Reservations::default();
+        let gc = EngineNetworkGc {
             engine: Arc::clone(&engine),
             driver: driver.clone(),
-            told: told_seen.clone(),
-            reserved: reserved.clone(),
+            config: config_rx.clone(),
+            reservations: reservations.clone(),
             missing: BTreeMap::new(),
-            left,
+            cleanup,
         };
-        let loops = NetworkLoops { plane, driver, attachments, socket, shadows, names, told: told_seen };
+        let loops = NetworkLoops { dataplane_loop, driver, attachments, socket, gc, dns, config: config_rx };
         let networks = Self {
-            told: Arc::new(told),
-            applied: applied_seen,
-            in_place: in_place_seen,
-            left: left_seen,
+            config: Arc::new(config),
+            status: status_rx,
+            applied_generation: applied_generation_rx,
+            cleanup: cleanup_rx,
             tunnel,
             link: Arc::new(link),
-            reserved,
+            reservations,
             engine,
             requests,
-            names: Arc::clone(&loops.names),
+            dns: Arc::clone(&loops.dns),
         };
         Ok((networks, loops))
     }
 
     /// Where the worker says what it was told.
     #[must_use]
-    pub fn told(&self) -> Arc<watch::Sender<Told>> {
-        Arc::clone(&self.told)
+    pub fn config_tx(&self) -> Arc<watch::Sender<NetworkConfig>> {
+        Arc::clone(&self.config)
     }
 
     /// This node's end of the sealed way, for the managers to hand out; its key is made now if there is none. `None` if that
@@ -244,29 +238,33 @@ impl Networks {
     /// Up to which generation names and load balancing are as they were told; rises only while there are no faults, of which what
     /// somebody else of this host has is none.
     #[must_use]
-    pub fn in_place(&self) -> watch::Receiver<Generation> {
-        self.in_place.clone()
+    pub fn applied_generation(&self) -> watch::Receiver<Generation> {
+        self.applied_generation.clone()
     }
 
     /// What was done last.
     #[must_use]
-    pub fn applied(&self) -> watch::Receiver<Applied> {
-        self.applied.clone()
+    pub fn status(&self) -> watch::Receiver<NetworkStatus> {
+        self.status.clone()
     }
 
     /// The host is in no cluster.
-    pub fn outside(&self) {
+    pub fn leave_cluster(&self) {
         self.link.send_modify(|link| link.managers = None);
-        self.told.send_replace(Told::Outside);
+        self.config.send_replace(NetworkConfig::NoCluster);
     }
 
     /// Waits until nothing of a host that is in no cluster is left in the kernel, nor in the engine if that answers. What takes
     /// too long is tried again, and once more when an agent with this state folder starts.
-    pub async fn cleared(&self) {
-        let (mut applied, mut left) = (self.applied.clone(), self.left.clone());
+    pub async fn wait_until_cleared(&self) {
+        let (mut status, mut cleanup) = (self.status.clone(), self.cleanup.clone());
         let cleared = async {
-            let kernel = applied.wait_for(|applied| applied.is_clear).await.is_ok();
-            kernel && left.wait_for(|left| *left != Left::Something).await.is_ok_and(|left| *left == Left::Nothing)
+            let kernel = status.wait_for(|status| status.is_clear).await.is_ok();
+            kernel
+                && cleanup
+                    .wait_for(|cleanup| *cleanup != CleanupState::Pending)
+                    .await
+                    .is_ok_and(|cleanup| *cleanup == CleanupState::Complete)
         };
         if !tokio::time::timeout(CLEAR_TIMEOUT, cleared).await.unwrap_or_default() {
             tracing::warn!("networks of the cluster are not cleared away yet");

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
-use swarm_dataplane::{Desired, Mesh, Network, Peer, PrivateKey, Protocol, Published, Subnet, TunnelPeer, TunnelPlan};
+use swarm_dataplane::{DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TunnelConfig, TunnelPeer};
 use swarm_protocol::{DataPathNode, NetworkTable, NetworkView, NodeNetwork};
 use swarm_types::{NodeId, OPTION_KEEP_CLIENT, PortConfig, PortProtocol, ServiceId};
 
@@ -22,32 +22,32 @@ const MTU_MIN: u32 = 68;
 const MTU_MIN_IPV6: u32 = 1280;
 
 // The number that the data plane keeps for itself is no network's.
-const _: () = assert!(swarm_dataplane::ENTRY_VNI > swarm_types::VXLAN_ID_MAX);
+const _: () = assert!(swarm_dataplane::MESH_VNI > swarm_types::VXLAN_ID_MAX);
 
 /// Nothing can be planned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum PlanError {
     /// The managers have not given this node a number yet.
     #[error("the managers have not told this node's place in the data path yet")]
-    NoPlace,
+    NotInDataPath,
 }
 
 /// A plan, and what is left out of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plan {
     /// What the kernel shall hold.
-    pub(super) desired: Desired,
+    pub(super) desired: DesiredState,
     /// What cannot be done, by network id, for operators and for tasks that ask for it.
     pub(super) refused: BTreeMap<String, String>,
     /// Why there is no sealed way though networks need one.
-    pub(super) no_key: Option<String>,
+    pub(super) key_error: Option<String>,
     /// Which nodes cannot be reached, and why.
-    pub(super) apart: Option<String>,
+    pub(super) unreachable_warning: Option<String>,
 }
 
 /// This node's own end of the sealed way.
 #[derive(Debug, Clone)]
-pub(super) struct OwnEnd {
+pub(super) struct LocalTunnel {
     pub(super) key: PrivateKey,
     /// UDP port that sealed packets come to.
     pub(super) port: u16,
@@ -57,9 +57,9 @@ pub(super) struct OwnEnd {
 ///
 /// # Errors
 /// [`PlanError`] when that is not known.
-pub(super) fn place(node: NodeId, view: &NetworkView) -> Result<(u16, IpAddr), PlanError> {
-    let own = view.nodes.get(&node).ok_or(PlanError::NoPlace)?;
-    index(own).map(|index| (index, own.vtep)).ok_or(PlanError::NoPlace)
+pub(super) fn data_path_identity(node: NodeId, view: &NetworkView) -> Result<(u16, IpAddr), PlanError> {
+    let own = view.nodes.get(&node).ok_or(PlanError::NotInDataPath)?;
+    index(own).map(|index| (index, own.vtep)).ok_or(PlanError::NotInDataPath)
 }
 
 /// Whether something of what the node was told needs the sealed way.
@@ -72,46 +72,46 @@ pub(super) fn needs_tunnel(view: &NetworkView) -> bool {
 ///
 /// # Errors
 /// As [`place`].
-pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: Result<OwnEnd, String>) -> Result<Plan, PlanError> {
-    let (own, vtep) = place(node, view)?;
+pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: Result<LocalTunnel, String>) -> Result<Plan, PlanError> {
+    let (own, vtep) = data_path_identity(node, view)?;
     let peers = view.nodes.values().filter(|peer| peer.node != node);
     // Packets for another agent of this host come to this one.
-    let is_reached = |peer: &&DataPathNode| peer.vtep.is_ipv4() == vtep.is_ipv4() && peer.vtep != vtep;
-    let (reached, unreached): (Vec<&DataPathNode>, Vec<&DataPathNode>) = peers.partition(is_reached);
-    let unreached_nodes: BTreeSet<_> = unreached.iter().map(|peer| peer.node).collect();
-    let nodes: BTreeMap<u16, Peer> = reached.iter().filter_map(|peer| Some((index(peer)?, Peer { vtep: peer.vtep }))).collect();
+    let is_reachable = |peer: &&DataPathNode| peer.vtep.is_ipv4() == vtep.is_ipv4() && peer.vtep != vtep;
+    let (reachable, unreachable): (Vec<&DataPathNode>, Vec<&DataPathNode>) = peers.partition(is_reachable);
+    let unreachable_nodes: BTreeSet<_> = unreachable.iter().map(|peer| peer.node).collect();
+    let nodes: BTreeMap<u16, Peer> = reachable.iter().filter_map(|peer| Some((index(peer)?, Peer { vtep: peer.vtep }))).collect();
     let mut networks = BTreeMap::new();
     let mut refused = BTreeMap::new();
     let mut mesh = None;
     for (id, table) in &view.tables {
-        let backends = backends(table, &unreached_nodes);
+        let backends = backends(table, &unreachable_nodes);
         match network(node, view, (table, &backends), vxlan_mtu(&table.network, underlay_mtu, vtep)) {
             Ok(network) => {
                 if table.network.ingress {
                     let keeps_clients = table.network.options.get(OPTION_KEEP_CLIENT).is_none_or(|value| value != "false");
-                    let seen_as = (!keeps_clients).then_some(vtep);
-                    mesh = Some(Mesh { network: id.to_string(), ports: ports(node, table, &backends), seen_as });
+                    let snat_address = (!keeps_clients).then_some(vtep);
+                    mesh = Some(Mesh { network: id.to_string(), ports: ports(node, table, &backends), snat_address });
                 }
                 networks.insert(id.to_string(), network);
             }
-            Err(why) => {
-                refused.insert(id.to_string(), why);
+            Err(reason) => {
+                refused.insert(id.to_string(), reason);
             }
         }
     }
     let data_port = u16::try_from(view.data_path_port).ok().filter(|port| *port != 0).unwrap_or(DATA_PATH_PORT);
-    let (tunnel, no_key) = match tunnel {
+    let (tunnel, key_error) = match tunnel {
         _ if !needs_tunnel(view) => (None, None),
-        Ok(end) => (Some(tunnel_plan(node, view, underlay_mtu, end)), None),
-        Err(why) => (None, Some(why)),
+        Ok(end) => (Some(tunnel_config(node, view, underlay_mtu, end)), None),
+        Err(reason) => (None, Some(reason)),
     };
-    let desired = Desired { node: own, vtep, data_port, nodes, networks, mesh, tunnel };
-    let apart = (!unreached.is_empty()).then(|| apart(vtep, &unreached));
-    Ok(Plan { desired, refused, no_key, apart })
+    let desired = DesiredState { node: own, vtep, data_port, nodes, networks, mesh, tunnel };
+    let unreachable_warning = (!unreachable.is_empty()).then(|| describe_unreachable(vtep, &unreachable));
+    Ok(Plan { desired, refused, key_error, unreachable_warning })
 }
 
 /// Says which nodes this one does not reach, since one has a data path over IPv4 and the other over IPv6, or both are on one host.
-fn apart(own: IpAddr, others: &[&DataPathNode]) -> String {
+fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     let (one, count) = (others[0].vtep, others.len());
     if one == own {
         return format!("cluster networks do not lead to other agents on this host, at {own} ({count} nodes)");
@@ -131,18 +131,18 @@ fn vxlan_mtu(spec: &NodeNetwork, underlay_mtu: u32, vtep: IpAddr) -> u32 {
 }
 
 /// The sealed way: to the nodes with which this one shares an encrypted network, and to no others.
-fn tunnel_plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, end: OwnEnd) -> TunnelPlan {
-    let sealed = || view.tables.values().filter(|table| table.network.encrypted);
+fn tunnel_config(node: NodeId, view: &NetworkView, underlay_mtu: u32, end: LocalTunnel) -> TunnelConfig {
+    let encrypted = || view.tables.values().filter(|table| table.network.encrypted);
     // What comes in at a node goes to tasks anywhere, so all nodes send on that network.
-    let with_everybody = sealed().any(|table| table.network.ingress);
-    let sharing: BTreeSet<NodeId> = sealed().flat_map(|table| table.endpoints.values().map(|endpoint| endpoint.node)).collect();
-    let others = view.nodes.values().filter(|peer| peer.node != node && (with_everybody || sharing.contains(&peer.node)));
+    let needs_all_nodes = encrypted().any(|table| table.network.ingress);
+    let sharing: BTreeSet<NodeId> = encrypted().flat_map(|table| table.endpoints.values().map(|endpoint| endpoint.node)).collect();
+    let others = view.nodes.values().filter(|peer| peer.node != node && (needs_all_nodes || sharing.contains(&peer.node)));
     let peers = others.filter_map(|peer| {
         let end = peer.tunnel?;
         Some((index(peer)?, TunnelPeer { public_key: end.public_key, endpoint: SocketAddr::new(peer.vtep, end.port) }))
     });
     let mtu = underlay_mtu.saturating_sub(TUNNEL_BYTES).max(MTU_MIN + VXLAN_BYTES);
-    TunnelPlan { key: end.key, port: end.port, mtu, peers: peers.collect() }
+    TunnelConfig { key: end.key, port: end.port, mtu, peers: peers.collect() }
 }
 
 fn index(node: &DataPathNode) -> Option<u16> {
@@ -171,7 +171,7 @@ fn network(node: NodeId, view: &NetworkView, (table, backends): (&NetworkTable, 
         }
     }
     let vips = table.services.values().flat_map(|service| service.vips.iter().map(|vip| (*vip, service.service)));
-    let same_kind = |vip: IpAddr, service| {
+    let same_family = |vip: IpAddr, service| {
         let tasks = backends.get(&service).into_iter().flatten();
         tasks.filter(|task| task.is_ipv4() == vip.is_ipv4()).copied().collect()
     };
@@ -182,16 +182,16 @@ fn network(node: NodeId, view: &NetworkView, (table, backends): (&NetworkTable, 
         encrypted: spec.encrypted,
         local,
         remote,
-        services: vips.map(|(vip, service)| (vip, same_kind(vip, service))).collect(),
+        services: vips.map(|(vip, service)| (vip, same_family(vip, service))).collect(),
     })
 }
 
 /// Addresses of the tasks of each service that virtual addresses and published ports may lead to.
 type Backends = BTreeMap<ServiceId, BTreeSet<IpAddr>>;
 
-fn backends(table: &NetworkTable, unreached: &BTreeSet<NodeId>) -> Backends {
+fn backends(table: &NetworkTable, unreachable: &BTreeSet<NodeId>) -> Backends {
     let mut backends = Backends::new();
-    for endpoint in table.endpoints.values().filter(|endpoint| endpoint.in_service && !unreached.contains(&endpoint.node)) {
+    for endpoint in table.endpoints.values().filter(|endpoint| endpoint.in_service && !unreachable.contains(&endpoint.node)) {
         if let Some(service) = endpoint.service {
             backends.entry(service).or_default().extend(&endpoint.addresses);
         }
@@ -200,26 +200,26 @@ fn backends(table: &NetworkTable, unreached: &BTreeSet<NodeId>) -> Backends {
 }
 
 /// What `node` opens: the ports of the mesh, and those of its own tasks that no other node has.
-fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(Protocol, u16), Published> {
+fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(Protocol, u16), PublishedPort> {
     let mut published = BTreeMap::new();
     for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node && endpoint.in_service) {
         for port in endpoint.host_ports.iter().filter(|port| port.published_port != 0) {
             // Of two tasks with a port one is about to end; the other's turn comes then.
-            if let Some((place, target)) = place_of(port) {
-                published.entry(place).or_insert_with(|| Published { target, backends: endpoint.addresses.iter().copied().collect() });
+            if let Some((key, target)) = port_mapping(port) {
+                published.entry(key).or_insert_with(|| PublishedPort { target, backends: endpoint.addresses.iter().copied().collect() });
             }
         }
     }
     for service in table.services.values() {
         let tasks = || backends.get(&service.service).cloned().unwrap_or_default();
-        let open = |(place, target)| (place, Published { target, backends: tasks() });
-        published.extend(service.ports.iter().filter_map(|port| place_of(port).map(open)));
+        let open = |(key, target)| (key, PublishedPort { target, backends: tasks() });
+        published.extend(service.ports.iter().filter_map(|port| port_mapping(port).map(open)));
     }
     published
 }
 
 /// Where a port is open, and the port of the tasks behind it.
-fn place_of(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
+fn port_mapping(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
     let protocol = match port.protocol {
         PortProtocol::Tcp => Protocol::Tcp,
         PortProtocol::Udp => Protocol::Udp,

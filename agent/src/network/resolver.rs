@@ -9,6 +9,8 @@
 use std::{fmt::Write as _, net::IpAddr};
 use swarm_types::ContainerSpec;
 
+pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
+
 /// What a container's resolver is told.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
@@ -27,7 +29,7 @@ pub struct Resolver {
 #[must_use]
 pub fn resolver(spec: &ContainerSpec, gateway: IpAddr, host_file: &str) -> Resolver {
     let dns = spec.dns_config.clone().unwrap_or_default();
-    let host = Host::read(host_file);
+    let host = HostResolvConf::read(host_file);
     let options = if dns.options.is_empty() { host.options } else { dns.options.clone() };
     let servers = vec![gateway.to_string()];
     if spec.hostname.is_empty() && !options.iter().any(|option| is_ndots(option)) {
@@ -64,12 +66,12 @@ fn file(gateway: IpAddr, search: &[String], options: &[String]) -> String {
 
 /// What the host's `resolv.conf` says besides its servers; of several lines the last counts.
 #[derive(Debug, Default)]
-struct Host {
+struct HostResolvConf {
     search: Vec<String>,
     options: Vec<String>,
 }
 
-impl Host {
+impl HostResolvConf {
     fn read(text: &str) -> Self {
         let mut host = Self::default();
         for line in text.lines() {

@@ -9,25 +9,25 @@ use swarm_dataplane::{Network, TaskAddresses};
 
 /// A way inside of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Way {
+pub(super) struct Route {
     /// Where it leads.
-    pub(super) to: IpNet,
+    pub(super) destination: IpNet,
     /// By whom; `None` is straight out of the link.
-    pub(super) hop: Option<IpAddr>,
+    pub(super) next_hop: Option<IpAddr>,
 }
 
 /// A container's surroundings on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ways {
+pub(super) struct ContainerRoutes {
     /// The router in its IPv4 subnet.
     pub(super) gateway: Ipv4Addr,
     /// The router in its IPv6 subnet, if it has an address of one.
     pub(super) gateway_ipv6: Option<Ipv6Addr>,
     /// In the order in which they are to be made.
-    pub(super) ways: Vec<Way>,
+    pub(super) routes: Vec<Route>,
 }
 
-impl Ways {
+impl ContainerRoutes {
     /// What the kernel side is told of the container.
     pub(super) fn addresses(&self, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> TaskAddresses {
         TaskAddresses { ipv4, ipv6: ipv6.zip(self.gateway_ipv6) }
@@ -38,24 +38,24 @@ impl Ways {
 ///
 /// # Errors
 /// The address that is none of the network.
-pub(super) fn ways(network: &Network, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> Result<Ways, IpAddr> {
+pub(super) fn container_routes(network: &Network, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> Result<ContainerRoutes, IpAddr> {
     let (own, gateway) = match network.subnet_of(ipv4.into()).map(|subnet| (subnet.range, subnet.gateway)) {
         Some((own, IpAddr::V4(gateway))) => (own, gateway),
         _ => return Err(ipv4.into()),
     };
     let others = |own: IpNet| network.subnets.iter().map(|subnet| subnet.range).filter(move |range| is_other(own, range));
-    let mut ways: Vec<Way> = others(own).map(|to| Way { to, hop: Some(gateway.into()) }).collect();
-    let Some(ipv6) = ipv6 else { return Ok(Ways { gateway, gateway_ipv6: None, ways }) };
+    let mut routes: Vec<Route> = others(own).map(|destination| Route { destination, next_hop: Some(gateway.into()) }).collect();
+    let Some(ipv6) = ipv6 else { return Ok(ContainerRoutes { gateway, gateway_ipv6: None, routes }) };
     let (own, gateway_ipv6) = match network.subnet_of(ipv6.into()).map(|subnet| (subnet.range, subnet.gateway)) {
         Some((own, IpAddr::V6(gateway))) => (own, gateway),
         _ => return Err(ipv6.into()),
     };
     let router = IpNet::from(IpAddr::from(gateway_ipv6));
-    ways.push(Way { to: router, hop: None });
+    routes.push(Route { destination: router, next_hop: None });
     // Each half is more precise than the way to the whole, which comes with the address and would ask for everybody.
     let halves = own.subnets(own.prefix_len() + 1).into_iter().flatten().filter(|half| *half != router);
-    ways.extend(halves.chain(others(own)).map(|to| Way { to, hop: Some(gateway_ipv6.into()) }));
-    Ok(Ways { gateway, gateway_ipv6: Some(gateway_ipv6), ways })
+    routes.extend(halves.chain(others(own)).map(|destination| Route { destination, next_hop: Some(gateway_ipv6.into()) }));
+    Ok(ContainerRoutes { gateway, gateway_ipv6: Some(gateway_ipv6), routes })
 }
 
 fn is_other(own: IpNet, range: &IpNet) -> bool {
@@ -84,15 +84,17 @@ mod tests {
         }
     }
 
-    fn text(ways: &Ways) -> Vec<String> {
-        let text = |way: &Way| way.hop.map_or_else(|| way.to.to_string(), |hop| format!("{} via {hop}", way.to));
-        ways.ways.iter().map(text).collect()
+    fn text(routes: &ContainerRoutes) -> Vec<String> {
+        let text = |route: &Route| {
+            route.next_hop.map_or_else(|| route.destination.to_string(), |next_hop| format!("{} via {next_hop}", route.destination))
+        };
+        routes.routes.iter().map(text).collect()
     }
 
     #[test]
     fn one_subnet_of_ipv4_needs_no_more() {
-        let found = ways(&network(&[("10.0.1.0/24", "10.0.1.1")]), Ipv4Addr::new(10, 0, 1, 5), None).expect("ways");
-        assert_eq!(found, Ways { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6: None, ways: vec![] });
+        let found = container_routes(&network(&[("10.0.1.0/24", "10.0.1.1")]), Ipv4Addr::new(10, 0, 1, 5), None).expect("ways");
+        assert_eq!(found, ContainerRoutes { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6: None, routes: vec![] });
     }
 
     #[test]
@@ -100,7 +102,7 @@ mod tests {
         let subnets =
             [("10.0.1.0/24", "10.0.1.1"), ("10.0.9.0/24", "10.0.9.9"), ("fd00:1::/64", "fd00:1::1"), ("fd00:2::/64", "fd00:2::1")];
         let network = network(&subnets);
-        let found = ways(&network, Ipv4Addr::new(10, 0, 9, 5), Some("fd00:1::5".parse().expect("an address"))).expect("ways");
+        let found = container_routes(&network, Ipv4Addr::new(10, 0, 9, 5), Some("fd00:1::5".parse().expect("an address"))).expect("ways");
         let expected = [
             "10.0.1.0/24 via 10.0.9.9",
             "fd00:1::1/128",
@@ -110,6 +112,6 @@ mod tests {
         ];
         assert_eq!(text(&found), expected);
         let foreign = Ipv4Addr::new(10, 0, 2, 5);
-        assert_eq!(ways(&network, foreign, None), Err(foreign.into()));
+        assert_eq!(container_routes(&network, foreign, None), Err(foreign.into()));
     }
 }

@@ -27,14 +27,14 @@ impl KeyFile {
     }
 
     /// Removes what a crash left of a key that was being written. Nobody may be writing one.
-    pub(crate) fn remove_half_written(&self) -> io::Result<()> {
-        match fs::remove_file(self.half_written()) {
+    pub(crate) fn remove_temp_file(&self) -> io::Result<()> {
+        match fs::remove_file(self.temp_path()) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
-    fn half_written(&self) -> PathBuf {
+    fn temp_path(&self) -> PathBuf {
         self.dir.join(format!(".{FILE}.new"))
     }
 
@@ -68,8 +68,8 @@ impl KeyFile {
         let key = PrivateKey::random();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         // It may have been made with other rights.
-        self.remove_half_written()?;
-        let new = self.half_written();
+        self.remove_temp_file()?;
+        let new = self.temp_path();
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
         file.write_all(&*zeroize::Zeroizing::new(key.to_bytes()))?;
         file.sync_all()?;
@@ -86,28 +86,28 @@ mod tests {
 
     #[test]
     fn a_key_is_made_once_and_only_its_owner_reads_it() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = KeyFile::new(folder.path());
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = KeyFile::new(dir.path());
         assert_eq!(file.load().expect("no error"), None);
         let key = file.ensure().expect("a key");
         assert_eq!(file.ensure().expect("a key"), key);
-        assert_eq!(KeyFile::new(folder.path()).load().expect("no error"), Some(key));
-        let mode = fs::metadata(folder.path().join(FILE)).expect("the file").permissions().mode();
+        assert_eq!(KeyFile::new(dir.path()).load().expect("no error"), Some(key));
+        let mode = fs::metadata(dir.path().join(FILE)).expect("the file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 
     #[test]
     fn what_is_no_key_is_replaced_and_never_used() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = KeyFile::new(folder.path());
-        fs::write(folder.path().join(FILE), b"half a key").expect("a file");
-        fs::write(folder.path().join(".tunnel.key.new"), b"left behind").expect("a file");
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = KeyFile::new(dir.path());
+        fs::write(dir.path().join(FILE), b"half a key").expect("a file");
+        fs::write(dir.path().join(".tunnel.key.new"), b"left behind").expect("a file");
         assert!(file.load().is_err());
-        file.remove_half_written().expect("a file that can go");
-        assert!(!folder.path().join(".tunnel.key.new").exists());
-        fs::write(folder.path().join(".tunnel.key.new"), b"left behind").expect("a file");
+        file.remove_temp_file().expect("a file that can go");
+        assert!(!dir.path().join(".tunnel.key.new").exists());
+        fs::write(dir.path().join(".tunnel.key.new"), b"left behind").expect("a file");
         let key = file.ensure().expect("a key");
         assert_eq!(file.load().expect("no error"), Some(key));
-        assert_eq!(fs::metadata(folder.path().join(FILE)).expect("the file").permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::metadata(dir.path().join(FILE)).expect("the file").permissions().mode() & 0o777, 0o600);
     }
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     executor::{ContainerConfig, Executor, ExecutorError, FilesError, NodeContext, Phase, TaskFile, task_files},
-    network::Told,
+    network::NetworkConfig,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
@@ -49,7 +49,7 @@ pub(super) struct ActorContext {
     pub(super) prefer_offline_images: bool,
     pub(super) node: watch::Receiver<NodeContext>,
     /// What the managers said of networks.
-    pub(super) networks: watch::Receiver<Told>,
+    pub(super) networks: watch::Receiver<NetworkConfig>,
     /// Raised with each new connection to the engine.
     pub(super) engine: watch::Receiver<u64>,
     /// Secrets and configs of this node's tasks, as far as they have arrived.

@@ -22,7 +22,7 @@ pub use crate::executor::NodeContext;
 pub use record_store::RecordStoreError;
 
 use crate::executor::{ContainerId, Executor, ExecutorError};
-use crate::network::Told;
+use crate::network::NetworkConfig;
 use reconciler::{Reconciler, Request};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use swarm_protocol::{Assignment, AssignmentError, Generation, StatusReport};
@@ -45,7 +45,7 @@ pub struct WorkerConfig {
     /// Whether an image that is on the host is used without asking a registry.
     pub prefer_offline_images: bool,
     /// Where to say what the managers said of networks.
-    pub networks: Arc<watch::Sender<Told>>,
+    pub networks: Arc<watch::Sender<NetworkConfig>>,
 }
 
 /// The worker cannot do what it was asked.

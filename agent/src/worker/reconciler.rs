@@ -10,7 +10,7 @@ use super::{
 };
 use crate::error_chain::chain;
 use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext};
-use crate::network::{Member, Told};
+use crate::network::{MemberConfig, NetworkConfig};
 use crate::watch_ext::send_if_changed;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -98,7 +98,7 @@ pub(super) struct Reconciler {
     held_ports: watch::Sender<BTreeSet<HostPort>>,
     generation: watch::Sender<Generation>,
     changed: watch::Sender<u64>,
-    networks: Arc<watch::Sender<Told>>,
+    networks: Arc<watch::Sender<NetworkConfig>>,
 }
 
 impl Reconciler {
@@ -504,8 +504,8 @@ impl Reconciler {
             return;
         }
         self.networks.send_modify(|config| match config {
-            Told::Member(member) if !tasks_changed => member.follow(&self.view),
-            config => *config = Told::Member(Member::of(self.context.node_id, &self.view)),
+            NetworkConfig::Member(member) if !tasks_changed => member.update_networks(&self.view),
+            config => *config = NetworkConfig::Member(MemberConfig::from_view(self.context.node_id, &self.view)),
         });
     }
 

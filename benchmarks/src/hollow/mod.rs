@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use std::{sync::Arc, time::Duration};
 use swarm_agent::{
     executor::fake::FakeEngine,
-    network::Told,
+    network::NetworkConfig,
     session::{Session, SessionState, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
@@ -40,7 +40,7 @@ pub struct HollowNodes {
 
 struct Node {
     state: watch::Receiver<SessionState>,
-    told: watch::Receiver<Told>,
+    told: watch::Receiver<NetworkConfig>,
     _stop: tokio_util::sync::DropGuard,
     /// The session stops when these senders are dropped.
     _inputs: (watch::Sender<RootBundle>, watch::Sender<Vec<swarm_types::RemoteManager>>, watch::Sender<Vec<String>>),
@@ -89,7 +89,7 @@ impl HollowNodes {
 
     /// Returns a receiver of each node's network configuration.
     #[must_use]
-    pub fn told(&self) -> Vec<watch::Receiver<Told>> {
+    pub fn told(&self) -> Vec<watch::Receiver<NetworkConfig>> {
         self.nodes.iter().map(|n| n.told.clone()).collect()
     }
 
@@ -105,7 +105,7 @@ impl Node {
         ensure!(!issued.managers.is_empty(), "the cluster named no manager");
         let node_id = issued.node_id;
         let hostname = format!("hollow-{number}");
-        let networks: Arc<watch::Sender<Told>> = Arc::default();
+        let networks: Arc<watch::Sender<NetworkConfig>> = Arc::default();
         let told = networks.subscribe();
         let config = WorkerConfig { dir: None, node_id, hostname: hostname.clone(), prefer_offline_images: true, networks };
         let tasks = WorkerHandle::open(config, Arc::new(FakeEngine::<()>::default())).await?;

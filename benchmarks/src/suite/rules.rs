@@ -8,7 +8,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     time::{Duration, Instant},
 };
-use swarm_dataplane::{Dataplane, Desired, Netns, Network, Peer, Prefix, Sealer, Subnet};
+use swarm_dataplane::{Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, UserspaceTunnel};
 
 pub(super) const BENCHMARK: Benchmark = Benchmark { name: "rules", title: "A change among 500 services on one network, on a node", run };
 
@@ -30,8 +30,8 @@ impl IsolatedDataplane {
         let (host, _) = Netns::ensure(&name)?;
         // No network is encrypted here.
         let none = std::path::PathBuf::new;
-        let sealer = Sealer { program: none(), args: vec![], socket: none(), log: none() };
-        Ok(Self { plane: Dataplane::new(Prefix::of(&name), host, sealer), name })
+        let userspace_tunnel = UserspaceTunnel { program: none(), args: vec![], socket: none(), log: none() };
+        Ok(Self { plane: Dataplane::new(Prefix::of(&name), host, userspace_tunnel), name })
     }
 }
 
@@ -49,7 +49,7 @@ impl Drop for IsolatedDataplane {
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let mut host = IsolatedDataplane::new()?;
     let first = host.plane.ensure(&desired(false)?);
-    ensure!(first.faults.is_empty(), "{:?}", first.faults);
+    ensure!(first.errors.is_empty(), "{:?}", first.errors);
     let states = [desired(true)?, desired(false)?];
     let mut took = Vec::new();
     let before = ResourceUsage::of(std::process::id())?;
@@ -57,7 +57,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         let started_at = Instant::now();
         let report = host.plane.update(wanted);
         took.push(started_at.elapsed());
-        ensure!(report.faults.is_empty() && report.added == 1, "not one change: {report:?}");
+        ensure!(report.errors.is_empty() && report.added == 1, "not one change: {report:?}");
     }
     let cpu_time = (ResourceUsage::of(std::process::id())?.cpu - before.cpu).div_f64(took.len() as f64);
     let format_value = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
@@ -77,7 +77,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 }
 
 /// Describes all services with all their tasks. `without` omits one task.
-fn desired(without: bool) -> Result<Desired> {
+fn desired(without: bool) -> Result<DesiredState> {
     let address = |number: u32| IpAddr::V4(Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 64, 0, 0)) + number));
     let tasks = |service: u32| (0..TASKS).map(move |task| address(10_000 + service * TASKS + task));
     let behind = |service: u32| tasks(service).skip(usize::from(without && service == SERVICES / 2)).collect::<BTreeSet<_>>();
@@ -90,7 +90,7 @@ fn desired(without: bool) -> Result<Desired> {
         remote: (0..SERVICES).flat_map(tasks).map(|task| (task, 2)).collect(),
         services: (0..SERVICES).map(|service| (address(1000 + service), behind(service))).collect(),
     };
-    Ok(Desired {
+    Ok(DesiredState {
         node: 1,
         vtep: Ipv4Addr::new(192, 0, 2, 1).into(),
         data_port: 4789,

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_agent::network::Told;
+use swarm_agent::network::NetworkConfig;
 use swarm_protocol::NetworkEndpoint;
 use swarm_types::TaskId;
 use tokio::{sync::watch, task::JoinSet};
@@ -50,7 +50,8 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
     until_running(&leader, "many", count).await?;
     // On an overloaded machine some nodes may miss heartbeats and lose their tasks. Such nodes receive no tables.
     let with_tasks = nodes_with_tasks(&mut api).await?;
-    let has_tasks = |told: &watch::Receiver<Told>| told.borrow().member().is_some_and(|member| with_tasks.contains(member.node.as_str()));
+    let has_tasks =
+        |told: &watch::Receiver<NetworkConfig>| told.borrow().member().is_some_and(|member| with_tasks.contains(member.node.as_str()));
     let nodes: Vec<_> = hollow.told().into_iter().filter(has_tasks).collect();
     for told in &nodes {
         wait(told.clone(), Endpoints::new(), "many", count).await?;
@@ -104,14 +105,14 @@ fn service(name: &str, replicas: usize) -> Value {
 /// One node's view of the tasks on the network.
 type Endpoints = OrdMap<TaskId, Arc<NetworkEndpoint>>;
 
-fn endpoints(told: &Told) -> Endpoints {
+fn endpoints(told: &NetworkConfig) -> Endpoints {
     let table = told.member().and_then(|member| member.view.tables.values().find(|table| table.network.name == NETWORK));
     table.map(|table| table.endpoints.clone()).unwrap_or_default()
 }
 
 /// Waits until `count` tasks of a service that are not in `before` are in service. It checks only the differences, because a full scan
 /// would cost more than the measured work.
-async fn wait(mut told: watch::Receiver<Told>, mut before: Endpoints, service: &str, count: usize) -> Result<()> {
+async fn wait(mut told: watch::Receiver<NetworkConfig>, mut before: Endpoints, service: &str, count: usize) -> Result<()> {
     let serves = |endpoint: &Arc<NetworkEndpoint>| endpoint.in_service && endpoint.service_name == service;
     let mut found = BTreeSet::new();
     let found = told.wait_for(|told| {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::dataplane::{Dataplane, MESH};
-use crate::desired::{Desired, Family, Network};
+use crate::desired::{DesiredState, Family, Network};
 use crate::error::{Error, chain};
 use crate::kernel::{Kernel, Link, Vxlan};
 use crate::names::VXLAN;
 use crate::netns::Netns;
 use crate::routes::{Devices, Entries, Key, MAIN, Value, observe_entries};
 use crate::rules::TABLE;
-use crate::table_loader::Loaded;
+use crate::table_loader::LoadedTable;
 use crate::vxlan::Device;
 use crate::{desired_entries, nf_tables, nft};
 
@@ -26,7 +26,7 @@ const KINDS: [&str; 7] = [ADDRESSES, DEVICES, "forwarding", "neighbours", RULES,
 
 /// The entries of one kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Compared {
+pub struct EntryDiff {
     /// How many there should be.
     pub desired: usize,
     /// How many there are.
@@ -38,22 +38,22 @@ pub struct Compared {
 }
 
 /// A network's entries, by kind; or why they cannot be told.
-pub type Comparison = Result<BTreeMap<&'static str, Compared>, String>;
+pub type Comparison = Result<BTreeMap<&'static str, EntryDiff>, String>;
 
 impl Dataplane {
     /// Compares the kernel with what is desired, network by network, and leaves it as it is. What is found wrong here is put
     /// right by the next [`Self::ensure`].
     #[must_use]
-    pub fn compare(&self, desired: &Desired) -> BTreeMap<String, Comparison> {
+    pub fn compare(&self, desired: &DesiredState) -> BTreeMap<String, Comparison> {
         let compare = |(id, network): (&String, &Network)| {
-            let compared = self.compare_network(desired, id, network);
-            (id.clone(), compared.map_err(|error| chain("cannot look at the kernel", &error)))
+            let diff = self.compare_network(desired, id, network);
+            (id.clone(), diff.map_err(|error| chain("cannot look at the kernel", &error)))
         };
         desired.networks.iter().map(compare).collect()
     }
 
-    fn compare_network(&self, desired: &Desired, id: &str, network: &Network) -> Result<BTreeMap<&'static str, Compared>, Error> {
-        let mut kinds: BTreeMap<_, _> = KINDS.iter().map(|kind| (*kind, Compared::default())).collect();
+    fn compare_network(&self, desired: &DesiredState, id: &str, network: &Network) -> Result<BTreeMap<&'static str, EntryDiff>, Error> {
+        let mut kinds: BTreeMap<_, _> = KINDS.iter().map(|kind| (*kind, EntryDiff::default())).collect();
         let Some(namespace) = Netns::of_network(self.prefix, id)? else {
             let devices = kinds.entry(DEVICES).or_default();
             devices.desired += 1;
@@ -65,7 +65,7 @@ impl Dataplane {
         let families: Vec<_> = network.families().collect();
         let generation = || nf_tables::generation().map_err(|source| Error::Run { program: "nftables over netlink", source });
         let (links, actual, tables, own) = namespace.enter(|| {
-            let (links, actual) = Kernel::within(async |kernel| {
+            let (links, actual) = Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
                 let actual = observe_entries(kernel, Devices::of_network(&links), &families).await?;
                 Ok((links, actual))
@@ -74,29 +74,34 @@ impl Dataplane {
             Ok((links, actual, tables?, generation()?))
         })?;
         let vxlan = Device::of_network(desired, network);
-        entries(&mut kinds, (&links, VXLAN), &desired_entries::in_network(desired, network, &links, &uplinks), &actual);
-        device(kinds.entry(DEVICES).or_default(), &vxlan, links.get(VXLAN));
+        diff_entries(&mut kinds, (&links, VXLAN), &desired_entries::in_network(desired, network, &links, &uplinks), &actual);
+        diff_device(kinds.entry(DEVICES).or_default(), &vxlan, links.get(VXLAN));
         if !uplinks.is_empty() {
-            self.compare_entry(&mut kinds, desired, network)?;
+            self.compare_mesh_device(&mut kinds, desired, network)?;
         }
         let rules = kinds.entry(RULES).or_default();
         for (family, table) in &tables {
-            self.rules(rules, (id, *family), TABLE, (own, table.as_ref()));
+            self.diff_table(rules, (id, *family), TABLE, (own, table.as_ref()));
         }
         for family in self.uplinks.iter().filter(|_| is_ingress) {
             let name = self.prefix.to_string();
             let (generation, table) = self.host.enter(|| Ok((generation()?, nft::list(*family, &name)?)))?;
-            self.rules(rules, (MESH, *family), &name, (generation, table.as_ref()));
+            self.diff_table(rules, (MESH, *family), &name, (generation, table.as_ref()));
         }
         Ok(kinds)
     }
 
     /// The host's entry to the ingress network, and the ways by it.
-    fn compare_entry(&self, kinds: &mut BTreeMap<&'static str, Compared>, desired: &Desired, ingress: &Network) -> Result<(), Error> {
-        let own = Device::entry(self.prefix, desired, ingress);
+    fn compare_mesh_device(
+        &self,
+        kinds: &mut BTreeMap<&'static str, EntryDiff>,
+        desired: &DesiredState,
+        ingress: &Network,
+    ) -> Result<(), Error> {
+        let own = Device::mesh_device(self.prefix, desired, ingress);
         let families: Vec<_> = self.uplinks.iter().copied().collect();
         let (links, actual) = self.host.enter(|| {
-            Kernel::within(async |kernel| {
+            Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
                 let actual = match links.get(&own.name) {
                     Some(link) => observe_entries(kernel, Devices::only(link.index), &families).await?,
@@ -106,64 +111,64 @@ impl Dataplane {
             })
         })?;
         let link = links.get(&own.name);
-        device(kinds.entry(DEVICES).or_default(), &own, link);
+        diff_device(kinds.entry(DEVICES).or_default(), &own, link);
         if let Some(link) = link {
-            entries(kinds, (&links, &own.name), &desired_entries::in_host(desired, ingress, &self.uplinks, link.index), &actual);
+            diff_entries(kinds, (&links, &own.name), &desired_entries::in_host(desired, ingress, &self.uplinks, link.index), &actual);
         }
         Ok(())
     }
 
     /// The chains of a table count as one each. Only whether somebody changed it since it was loaded can be told, so a table is right
     /// or wrong as a whole.
-    fn rules(&self, compared: &mut Compared, (id, family): (&str, Family), name: &str, (generation, shown): (u32, Option<&String>)) {
+    fn diff_table(&self, diff: &mut EntryDiff, (id, family): (&str, Family), name: &str, (generation, listing): (u32, Option<&String>)) {
         let loaded = self.tables.get(&(id.to_owned(), family));
-        let desired = loaded.map_or(1, |Loaded { table, .. }| table.chains());
-        compared.desired += desired;
-        let is_intact = |loaded: &Loaded| loaded.is_intact(generation, || Ok(shown.cloned())).unwrap_or_default();
-        if shown.is_some() && loaded.is_some_and(is_intact) {
-            compared.actual += desired;
+        let desired = loaded.map_or(1, |LoadedTable { table, .. }| table.chains());
+        diff.desired += desired;
+        let is_intact = |loaded: &LoadedTable| loaded.is_intact(generation, || Ok(listing.cloned())).unwrap_or_default();
+        if listing.is_some() && loaded.is_some_and(is_intact) {
+            diff.actual += desired;
             return;
         }
-        compared.missing.push(format!("table {family} {name}"));
-        if shown.is_some() {
-            compared.unexpected.push(format!("table {family} {name} as others changed it"));
+        diff.missing.push(format!("table {family} {name}"));
+        if listing.is_some() {
+            diff.unexpected.push(format!("table {family} {name} as others changed it"));
         }
     }
 }
 
 /// The devices of a namespace, and the name of the VXLAN device that entries are about.
-type Of<'a> = (&'a BTreeMap<String, Link>, &'a str);
+type DeviceContext<'a> = (&'a BTreeMap<String, Link>, &'a str);
 
-fn entries(kinds: &mut BTreeMap<&'static str, Compared>, of: Of<'_>, wanted: &Entries, actual: &Entries) {
-    for (key, value) in wanted {
-        let compared = kinds.entry(kind(*key)).or_default();
-        compared.desired += 1;
+fn diff_entries(kinds: &mut BTreeMap<&'static str, EntryDiff>, context: DeviceContext<'_>, desired: &Entries, actual: &Entries) {
+    for (key, value) in desired {
+        let diff = kinds.entry(kind(*key)).or_default();
+        diff.desired += 1;
         if actual.get(key) != Some(value) {
-            compared.missing.push(text(of, *key, *value));
+            diff.missing.push(format_entry(context, *key, *value));
         }
     }
     for (key, value) in actual {
-        let compared = kinds.entry(kind(*key)).or_default();
-        compared.actual += 1;
-        if wanted.get(key) != Some(value) {
-            compared.unexpected.push(text(of, *key, *value));
+        let diff = kinds.entry(kind(*key)).or_default();
+        diff.actual += 1;
+        if desired.get(key) != Some(value) {
+            diff.unexpected.push(format_entry(context, *key, *value));
         }
     }
 }
 
-fn device(compared: &mut Compared, right: &Device, link: Option<&Link>) {
-    let name = &right.name;
-    let shown = |vxlan: Vxlan, mtu: u32, mac: &[u8]| {
+fn diff_device(diff: &mut EntryDiff, spec: &Device, link: Option<&Link>) {
+    let name = &spec.name;
+    let describe = |vxlan: Vxlan, mtu: u32, mac: &[u8]| {
         let local = vxlan.local.map(|local| format!(" local {local}")).unwrap_or_default();
         format!("{name} vxlan id {}{local} port {} mtu {mtu} address {}", vxlan.vni, vxlan.port, Mac(mac))
     };
-    let wanted = shown(right.vxlan, right.mtu, &right.mac);
-    let found = link.map(|link| link.vxlan.map_or_else(|| name.clone(), |vxlan| shown(vxlan, link.mtu, &link.mac)));
-    compared.desired += 1;
-    compared.actual += usize::from(found.is_some());
-    if found.as_ref() != Some(&wanted) {
-        compared.missing.push(wanted);
-        compared.unexpected.extend(found);
+    let desired = describe(spec.vxlan, spec.mtu, &spec.mac);
+    let found = link.map(|link| link.vxlan.map_or_else(|| name.clone(), |vxlan| describe(vxlan, link.mtu, &link.mac)));
+    diff.desired += 1;
+    diff.actual += usize::from(found.is_some());
+    if found.as_ref() != Some(&desired) {
+        diff.missing.push(desired);
+        diff.unexpected.extend(found);
     }
 }
 
@@ -178,7 +183,7 @@ fn kind(key: Key) -> &'static str {
 }
 
 /// An entry as `ip` and `bridge` write it.
-fn text((links, vxlan): Of<'_>, key: Key, value: Value) -> String {
+fn format_entry((links, vxlan): DeviceContext<'_>, key: Key, value: Value) -> String {
     let device =
         |index: u32| links.iter().find(|(_, link)| link.index == index).map_or_else(|| format!("if{index}"), |(name, _)| name.clone());
     let subject = match key {
@@ -190,7 +195,7 @@ fn text((links, vxlan): Of<'_>, key: Key, value: Value) -> String {
         Key::Route(_, destination, 0) if destination.is_unspecified() => "default".to_owned(),
         Key::Route(_, destination, bits) => format!("{destination}/{bits}"),
     };
-    let says = match value {
+    let suffix = match value {
         Value::Present => String::new(),
         Value::Mac(mac) => format!(" lladdr {}", Mac(&mac)),
         Value::Vtep(vtep, None) => format!(" dst {vtep}"),
@@ -203,7 +208,7 @@ fn text((links, vxlan): Of<'_>, key: Key, value: Value) -> String {
         Key::Route(table, ..) if table != MAIN => format!(" table {table}"),
         _ => String::new(),
     };
-    format!("{subject}{says}{table}")
+    format!("{subject}{suffix}{table}")
 }
 
 struct Mac<'a>(&'a [u8]);

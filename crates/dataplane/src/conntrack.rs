@@ -11,6 +11,7 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
 use crate::desired::{Family, Protocol};
 use crate::error::Error;
+use crate::netlink::messages;
 
 /// `NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET` and the same for `IPCTNL_MSG_CT_DELETE`
 /// (linux/netfilter/nfnetlink.h, nfnetlink_conntrack.h).
@@ -40,33 +41,35 @@ struct Flow {
     /// The attribute that names it, as the kernel wrote it.
     tuple: Vec<u8>,
     /// Where the client sent its packets.
-    asked: IpAddr,
+    destination: IpAddr,
     /// The port there, with UDP.
     udp_port: Option<u16>,
     /// Who answers.
-    answers: IpAddr,
+    reply_source: IpAddr,
 }
 
 /// Forgets the translated flows of the calling thread's namespace, with these addresses, whose answering end is `gone`.
 /// Returns how many.
-pub(crate) fn purge(family: Family, gone: impl Fn(IpAddr) -> bool) -> Result<usize, Error> {
-    forget(family, |flow| flow.asked != flow.answers && gone(flow.answers))
+pub(crate) fn purge(family: Family, is_gone: impl Fn(IpAddr) -> bool) -> Result<usize, Error> {
+    delete_matching(family, |flow| flow.destination != flow.reply_source && is_gone(flow.reply_source))
 }
 
 /// The same for flows of UDP without translation to an address and port that are `led` to a task by now. Rules are asked about
 /// the first packet of a flow alone, and each further one makes it last. Connections of TCP end by themselves when nobody takes
 /// them, and one that somebody took is to go on.
-pub(crate) fn purge_untranslated(family: Family, led: impl Fn(IpAddr, u16) -> bool) -> Result<usize, Error> {
-    forget(family, |flow| flow.asked == flow.answers && flow.udp_port.is_some_and(|port| led(flow.asked, port)))
+pub(crate) fn purge_untranslated(family: Family, has_backend: impl Fn(IpAddr, u16) -> bool) -> Result<usize, Error> {
+    delete_matching(family, |flow| {
+        flow.destination == flow.reply_source && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
+    })
 }
 
-fn forget(family: Family, is_over: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
+fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
     let failed = |action| move |source| Error::Conntrack { action, source };
     let mut socket = Socket::new(NETLINK_NETFILTER).map_err(failed("open"))?;
     socket.bind_auto().map_err(failed("open"))?;
     let flows = dump(&socket, family).map_err(failed("list"))?;
     let mut purged = 0;
-    for flow in flows.iter().filter(|flow| is_over(flow)) {
+    for flow in flows.iter().filter(|flow| is_stale(flow)) {
         purged += usize::from(delete(&socket, family, &flow.tuple).map_err(failed("delete"))?);
     }
     Ok(purged)
@@ -127,17 +130,6 @@ fn check(body: &[u8]) -> io::Result<()> {
     }
 }
 
-/// The kinds and bodies of a packet's messages.
-fn messages(mut packet: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    std::iter::from_fn(move || {
-        let length = usize::try_from(u32::from_ne_bytes(*packet.first_chunk()?)).ok()?;
-        let kind = u16::from_ne_bytes(packet.get(4..6)?.try_into().ok()?);
-        let body = packet.get(16..length)?;
-        packet = packet.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, body))
-    })
-}
-
 /// The attributes of a message: kind, whole attribute with its header, value.
 fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     std::iter::from_fn(move || {
@@ -151,11 +143,11 @@ fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
 }
 
 fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
-    let (source, destination) = if family == Family::V4 { CTA_IP_V4 } else { CTA_IP_V6 };
-    let find = |bytes, wanted| attributes(bytes).find(move |(kind, ..)| *kind == wanted);
-    let address = |tuple, wanted| {
+    let (source_kind, destination_kind) = if family == Family::V4 { CTA_IP_V4 } else { CTA_IP_V6 };
+    let find = |bytes, expected| attributes(bytes).find(move |(kind, ..)| *kind == expected);
+    let address = |tuple, expected| {
         let (_, _, ip) = find(tuple, CTA_TUPLE_IP)?;
-        let (_, _, value) = find(ip, wanted)?;
+        let (_, _, value) = find(ip, expected)?;
         match family {
             Family::V4 => Some(IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(value).ok()?))),
             Family::V6 => Some(IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?))),
@@ -163,11 +155,11 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
     };
     let (_, whole, original) = find(bytes, CTA_TUPLE_ORIG)?;
     let (_, _, reply) = find(bytes, CTA_TUPLE_REPLY)?;
-    let (asked, answers) = (address(original, destination)?, address(reply, source)?);
+    let (destination, reply_source) = (address(original, destination_kind)?, address(reply, source_kind)?);
     let udp_port = find(original, CTA_TUPLE_PROTO).and_then(|(_, _, protocol)| {
         let (_, _, number) = find(protocol, CTA_PROTO_NUM)?;
         let (_, _, port) = find(protocol, CTA_PROTO_DST_PORT)?;
         (number == [Protocol::Udp.number()]).then_some(u16::from_be_bytes(port.try_into().ok()?))
     });
-    Some(Flow { tuple: whole.to_vec(), asked, udp_port, answers })
+    Some(Flow { tuple: whole.to_vec(), destination, udp_port, reply_source })
 }

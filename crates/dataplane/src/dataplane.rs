@@ -3,57 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::desired::{Desired, Family, Mesh, Network};
+use crate::desired::{DesiredState, Family, Mesh, Network};
 use crate::error::{Error, chain};
 use crate::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
-use crate::mesh::{self, Opened, Ports};
+use crate::mesh;
 use crate::names::{Prefix, TUNNEL, VXLAN, task_mac};
 use crate::netns::Netns;
+use crate::port_reservation::{OpenPorts, PortReservations};
+use crate::report::Report;
 use crate::routes::{Devices, ensure_entries};
 use crate::rules::{mesh_table, network_table};
-use crate::table_loader::{Loaded, load};
-use crate::tunnel::{Sealer, Tunnel};
+use crate::table_loader::{LoadedTable, load};
+use crate::tunnel::{Tunnel, UserspaceTunnel};
 use crate::veth::TaskAddresses;
 use crate::vxlan::Device;
-use crate::watch::Watch;
+use crate::watch::KernelWatch;
 use crate::{conntrack, desired_entries, nft, veth};
-
-/// What a pass found and did.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
-    /// Entries that were missing or wrong and were made.
-    pub added: usize,
-    /// Entries that were there and should not be.
-    pub removed: usize,
-    /// Those among the above that nobody had asked to change since the last pass: somebody else did.
-    pub repaired: usize,
-    /// Tracked connections forgotten because who answered them is gone.
-    pub purged: usize,
-    /// Why encrypted networks reach no other node, if some are desired and do not; also among the limits.
-    pub no_tunnel: Option<String>,
-    /// What could not be done, as text for an operator. Everything else was done. Packets may still go to a task that was to
-    /// get none.
-    pub faults: Vec<String>,
-    /// What this host cannot have as long as somebody else has it. That sends nothing to tasks that were to get nothing.
-    pub limits: Vec<String>,
-}
-
-impl Report {
-    fn changes(&self) -> usize {
-        self.added + self.removed
-    }
-
-    fn complaints(&self) -> usize {
-        self.faults.len() + self.limits.len()
-    }
-}
 
 /// What a pass looks at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
-    Everything,
+enum PassScope {
+    Full,
     /// What is desired otherwise than before, and what could not be done then.
-    News,
+    Incremental,
 }
 
 /// Stands for the host's own table among those of the networks; no network has this id.
@@ -61,57 +33,57 @@ pub(crate) const MESH: &str = "";
 
 /// The host's entry to the ingress network, by which it reaches tasks on other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Entry {
-    Open,
+enum MeshDeviceState {
+    Up,
     /// It carries nothing yet.
-    Closed,
+    Down,
     Missing,
 }
 
 /// The published ports that could be had, for each kind of the host's addresses.
-type OpenPorts = BTreeMap<Family, Opened>;
+type OpenPortsByFamily = BTreeMap<Family, OpenPorts>;
 
 /// The networks of one agent. All methods block; none may be called from an async task.
 #[derive(Debug)]
 pub struct Dataplane {
     pub(crate) prefix: Prefix,
     pub(crate) host: Netns,
-    last: Option<Desired>,
+    last: Option<DesiredState>,
     /// Networks of which the last pass could not do everything: what is done later was nobody's fault.
     unfinished: BTreeSet<String>,
-    pub(crate) tables: BTreeMap<(String, Family), Loaded>,
-    ports: Ports,
+    pub(crate) tables: BTreeMap<(String, Family), LoadedTable>,
+    ports: PortReservations,
     /// The kinds of addresses for which the ingress network is linked with the host.
     pub(crate) uplinks: BTreeSet<Family>,
     /// Nothing of the mesh is left on the host.
     mesh_is_clear: bool,
     tunnel: Option<Tunnel>,
-    sealer: Sealer,
+    userspace_tunnel: UserspaceTunnel,
 }
 
 impl Dataplane {
     /// The networks whose names begin with `prefix`, on the host whose namespace is `host`; `sealer` seals where the kernel
     /// cannot. Nothing is touched yet: what an earlier agent left is taken over by the first [`Self::ensure`].
     #[must_use]
-    pub fn new(prefix: Prefix, host: Netns, sealer: Sealer) -> Self {
+    pub fn new(prefix: Prefix, host: Netns, userspace_tunnel: UserspaceTunnel) -> Self {
         Self {
             prefix,
             host,
             last: None,
             unfinished: BTreeSet::new(),
             tables: BTreeMap::new(),
-            ports: Ports::default(),
+            ports: PortReservations::default(),
             uplinks: BTreeSet::new(),
             mesh_is_clear: false,
             tunnel: None,
-            sealer,
+            userspace_tunnel,
         }
     }
 
     /// Hears when others change what this holds.
     #[must_use]
-    pub fn watch(&self) -> Watch {
-        Watch::new(self.prefix, self.host.clone())
+    pub fn watch(&self) -> KernelWatch {
+        KernelWatch::new(self.prefix, self.host.clone())
     }
 
     /// The namespace of a network of this node.
@@ -127,59 +99,59 @@ impl Dataplane {
     /// # Errors
     /// When the kernel does not tell.
     pub fn underlay_mtu(&self, address: IpAddr) -> Result<Option<u32>, Error> {
-        self.host.enter(|| Kernel::within(async |kernel| kernel.mtu_of(address).await))
+        self.host.enter(|| Kernel::with_connection(async |kernel| kernel.mtu_of(address).await))
     }
 
     /// Makes the kernel what is desired: adds what is missing, replaces what is wrong, removes what is
     /// too much, and says so. What fails is a fault in the report, and the next pass tries it again.
-    pub fn ensure(&mut self, desired: &Desired) -> Report {
-        self.pass(desired, Reach::Everything)
+    pub fn ensure(&mut self, desired: &DesiredState) -> Report {
+        self.pass(desired, PassScope::Full)
     }
 
     /// As [`Self::ensure`], but leaves alone what is desired as it was and was in place then: what others did to it is found by
     /// the next [`Self::ensure`].
-    pub fn update(&mut self, desired: &Desired) -> Report {
-        self.pass(desired, Reach::News)
+    pub fn update(&mut self, desired: &DesiredState) -> Report {
+        self.pass(desired, PassScope::Incremental)
     }
 
-    fn pass(&mut self, desired: &Desired, reach: Reach) -> Report {
+    fn pass(&mut self, desired: &DesiredState, scope: PassScope) -> Report {
         let mut report = Report::default();
-        let mut untouched = 0;
+        let mut repaired = 0;
         let mut unfinished = BTreeSet::new();
-        let mesh_was = self.mesh_was(desired);
+        let is_mesh_unchanged = self.is_mesh_unchanged(desired);
         self.ensure_tunnel(desired, &mut report);
         for (id, network) in &desired.networks {
-            let was = self.was(desired, id);
+            let is_unchanged = self.is_unchanged(desired, id);
             // A tunnel that had to be made anew took the devices of encrypted networks with it.
-            if reach == Reach::News && was && !network.encrypted {
+            if scope == PassScope::Incremental && is_unchanged && !network.encrypted {
                 continue;
             }
-            let before = (report.changes(), report.complaints());
-            match self.ensure_network(desired, id, network, reach, &mut report) {
+            let before = (report.changes(), report.problems());
+            match self.ensure_network(desired, id, network, scope, &mut report) {
                 Ok(()) => {}
                 // No task comes to be on it.
-                Err(error @ Error::NoIpv6) => report.limits.push(chain(&format!("network {id}"), &error)),
-                Err(error) => report.faults.push(chain(&format!("network {id}"), &error)),
+                Err(error @ Error::NoIpv6) => report.warnings.push(chain(&format!("network {id}"), &error)),
+                Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
-            if was {
-                untouched += report.changes() - before.0;
+            if is_unchanged {
+                repaired += report.changes() - before.0;
             }
-            if report.complaints() > before.1 || network.encrypted && self.tunnel.is_none() {
+            if report.problems() > before.1 || network.encrypted && self.tunnel.is_none() {
                 unfinished.insert(id.clone());
             }
         }
-        let before = (report.changes(), report.complaints());
-        if reach == Reach::Everything || !mesh_was {
+        let before = (report.changes(), report.problems());
+        if scope == PassScope::Full || !is_mesh_unchanged {
             self.ensure_mesh(desired, &mut report);
         }
-        if mesh_was {
-            untouched += report.changes() - before.0;
+        if is_mesh_unchanged {
+            repaired += report.changes() - before.0;
         }
-        if report.complaints() > before.1 {
+        if report.problems() > before.1 {
             unfinished.insert(MESH.to_owned());
         }
         self.remove_leftovers(desired, &mut report);
-        report.repaired = untouched;
+        report.repaired = repaired;
         self.last = Some(desired.clone());
         self.unfinished = unfinished;
         report
@@ -190,7 +162,7 @@ impl Dataplane {
     ///
     /// # Errors
     /// When the node does not carry the network, or the kernel refuses.
-    pub fn plug(
+    pub fn create_link(
         &self,
         network: &str,
         task: impl Into<TaskAddresses>,
@@ -203,7 +175,7 @@ impl Dataplane {
             return Err(Error::NoIpv6);
         }
         let mac = mac.unwrap_or_else(|| task_mac(task.ipv4));
-        self.namespace(network)?.enter(|| veth::plug(&self.host, task, mac, &name, mtu))?;
+        self.namespace(network)?.enter(|| veth::create_link(&self.host, task, mac, &name, mtu))?;
         Ok(name)
     }
 
@@ -211,9 +183,9 @@ impl Dataplane {
     ///
     /// # Errors
     /// When the kernel refuses.
-    pub fn unplug(&self, network: &str, address: Ipv4Addr) -> Result<(), Error> {
+    pub fn remove_link(&self, network: &str, address: Ipv4Addr) -> Result<(), Error> {
         match Netns::find(&self.prefix.namespace(network))? {
-            Some(namespace) => namespace.enter(|| veth::unplug(address)),
+            Some(namespace) => namespace.enter(|| veth::remove_link(address)),
             None => Ok(()),
         }
     }
@@ -225,7 +197,7 @@ impl Dataplane {
     pub fn clear(&mut self) -> Result<(), Vec<String>> {
         self.last = None;
         let mut errors = self.remove_mesh();
-        errors.extend(self.end_tunnel().err().map(|error| chain("encrypted networks", &error)));
+        errors.extend(self.stop_tunnel().err().map(|error| chain("encrypted networks", &error)));
         self.tables.clear();
         match Netns::names(&format!("{}-", self.prefix)) {
             Ok(names) => {
@@ -253,64 +225,69 @@ impl Dataplane {
     }
 
     /// Whether the last pass was asked for the same, as far as this network is concerned, and did it.
-    fn was(&self, desired: &Desired, id: &str) -> bool {
-        let of_all = |of: &Desired| (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()));
+    fn is_unchanged(&self, desired: &DesiredState, id: &str) -> bool {
+        let shared_settings = |of: &DesiredState| (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()));
         self.last.as_ref().is_some_and(|last| {
-            let is_same =
-                last.networks.get(id) == desired.networks.get(id) && last.nodes == desired.nodes && of_all(last) == of_all(desired);
+            let is_same = last.networks.get(id) == desired.networks.get(id)
+                && last.nodes == desired.nodes
+                && shared_settings(last) == shared_settings(desired);
             is_same && last.tunnel == desired.tunnel && !self.unfinished.contains(id)
         })
     }
 
     /// The same for the host's side of the mesh.
-    fn mesh_was(&self, desired: &Desired) -> bool {
+    fn is_mesh_unchanged(&self, desired: &DesiredState) -> bool {
         let is_same = self.last.as_ref().is_some_and(|last| last.mesh == desired.mesh);
-        let is_same_network = desired.mesh.as_ref().is_none_or(|mesh| self.was(desired, &mesh.network));
+        let is_same_network = desired.mesh.as_ref().is_none_or(|mesh| self.is_unchanged(desired, &mesh.network));
         // A tunnel that had to be made anew took the host's entry with it.
-        let is_sealed = desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network)).is_some_and(|ingress| ingress.encrypted);
-        is_same && is_same_network && !is_sealed && !self.unfinished.contains(MESH)
+        let is_encrypted =
+            desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network)).is_some_and(|ingress| ingress.encrypted);
+        is_same && is_same_network && !is_encrypted && !self.unfinished.contains(MESH)
     }
 
     /// Whether the last pass linked the ingress network with the host, and nothing about it that matters for this is new.
-    fn is_linked(&self, desired: &Desired, id: &str) -> bool {
-        let network = |of: &Desired| of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu));
-        let was =
+    fn is_uplink_current(&self, desired: &DesiredState, id: &str) -> bool {
+        let network = |of: &DesiredState| of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu));
+        let is_unchanged =
             self.last.as_ref().is_some_and(|last| last.mesh.as_ref().is_some_and(|m| m.network == id) && network(last) == network(desired));
-        was && !self.uplinks.is_empty() && !self.unfinished.contains(id) && !self.unfinished.contains(MESH)
+        is_unchanged && !self.uplinks.is_empty() && !self.unfinished.contains(id) && !self.unfinished.contains(MESH)
     }
 
     /// Whether connections may lead to a task that is gone. To look at all connections takes long on a busy host, so that is
     /// left out when something else changed.
-    fn has_lost(&self, desired: &Desired, id: &str) -> bool {
+    fn needs_conntrack_purge(&self, desired: &DesiredState, id: &str) -> bool {
         let networks = |id| Some((self.last.as_ref()?.networks.get(id)?, desired.networks.get(id)?));
         let Some((before, now)) = networks(id) else { return true };
-        let is_a_look = self.last.as_ref() == Some(desired);
-        let mut had = before.local.iter().chain(before.remote.keys());
-        is_a_look || self.unfinished.contains(id) || self.unfinished.contains(MESH) || had.any(|address| now.lost(*address))
+        let is_periodic_pass = self.last.as_ref() == Some(desired);
+        let mut previous = before.local.iter().chain(before.remote.keys());
+        is_periodic_pass
+            || self.unfinished.contains(id)
+            || self.unfinished.contains(MESH)
+            || previous.any(|address| now.is_unassigned(*address))
     }
 
     /// Makes the way of encrypted networks, or says why there is none: what they send to other nodes is lost until there is.
-    fn ensure_tunnel(&mut self, desired: &Desired, report: &mut Report) {
+    fn ensure_tunnel(&mut self, desired: &DesiredState, report: &mut Report) {
         let Some(plan) = &desired.tunnel else {
-            if let Err(error) = self.end_tunnel() {
-                report.faults.push(chain("encrypted networks", &error));
+            if let Err(error) = self.stop_tunnel() {
+                report.errors.push(chain("encrypted networks", &error));
             }
             return;
         };
-        match Tunnel::ensure((self.prefix, &self.sealer), &self.host, self.tunnel.take(), (desired, plan), report) {
+        match Tunnel::ensure((self.prefix, &self.userspace_tunnel), &self.host, self.tunnel.take(), (desired, plan), report) {
             Ok(tunnel) => self.tunnel = Some(tunnel),
             Err(error) => {
-                let why = chain("encrypted networks cannot be carried", &error);
-                report.limits.push(why.clone());
-                report.no_tunnel = Some(why);
+                let reason = chain("encrypted networks cannot be carried", &error);
+                report.warnings.push(reason.clone());
+                report.tunnel_error = Some(reason);
             }
         }
     }
 
     /// Ends the process that seals, if there is one. A device of the kernel's goes with its namespace.
-    fn end_tunnel(&mut self) -> Result<(), Error> {
+    fn stop_tunnel(&mut self) -> Result<(), Error> {
         self.tunnel = None;
-        if self.sealer.may_run() { self.sealer.end() } else { Ok(()) }
+        if self.userspace_tunnel.may_run() { self.userspace_tunnel.stop() } else { Ok(()) }
     }
 
     /// Makes a VXLAN device for a network, with its socket where that one's packets may leave.
@@ -325,49 +302,56 @@ impl Dataplane {
         Ok(1)
     }
 
-    fn ensure_network(&mut self, desired: &Desired, id: &str, network: &Network, reach: Reach, report: &mut Report) -> Result<(), Error> {
-        let (namespace, made) = Netns::ensure(&self.prefix.namespace(id))?;
-        report.added += usize::from(made);
-        if made {
+    fn ensure_network(
+        &mut self,
+        desired: &DesiredState,
+        id: &str,
+        network: &Network,
+        scope: PassScope,
+        report: &mut Report,
+    ) -> Result<(), Error> {
+        let (namespace, created) = Netns::ensure(&self.prefix.namespace(id))?;
+        report.added += usize::from(created);
+        if created {
             // What was loaded went with the namespace that somebody removed.
             self.tables.retain(|(of, _), _| of != id);
         }
         let device = Device::of_network(desired, network);
-        let fresh = namespace.enter(|| {
-            report.added += if network.has_ipv6() { ensure_settings_of_both()? } else { ensure_settings(SETTINGS)? };
-            Kernel::within(async |kernel| prepare(kernel, &device, report).await)
+        let needs_device = namespace.enter(|| {
+            report.added += if network.has_ipv6() { ensure_dual_stack_settings()? } else { ensure_settings(SETTINGS)? };
+            Kernel::with_connection(async |kernel| prepare(kernel, &device, report).await)
         })?;
-        if fresh {
+        if needs_device {
             match self.add_vxlan(&device, network, &namespace) {
-                Ok(made) => report.added += made,
+                Ok(created) => report.added += created,
                 // What needs no other node works all the same.
-                Err(error) if error.is_taken() => report.limits.push(chain(&format!("network {id}"), &error)),
-                Err(error) => report.faults.push(chain(&format!("network {id}"), &error)),
+                Err(error) if error.is_conflict() => report.warnings.push(chain(&format!("network {id}"), &error)),
+                Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
         }
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         // A namespace or device that was made anew is linked anew.
-        if is_ingress && (reach == Reach::Everything || made || fresh || !self.is_linked(desired, id)) {
+        if is_ingress && (scope == PassScope::Full || created || needs_device || !self.is_uplink_current(desired, id)) {
             self.ensure_uplink(network, &namespace, report);
         }
         let uplinks = if is_ingress { self.uplinks() } else { Vec::new() };
-        let has_lost = self.has_lost(desired, id);
+        let needs_conntrack_purge = self.needs_conntrack_purge(desired, id);
         let families: Vec<_> = network.families().collect();
         let tables: Vec<_> = families.iter().map(|family| network_table(network, desired, is_ingress, *family)).collect();
         let before: Vec<_> = families.iter().map(|family| self.tables.remove(&(id.to_owned(), *family))).collect();
         let loaded = namespace.enter(|| {
-            Kernel::within(async |kernel| {
+            Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
                 for index in links.get(VXLAN).iter().filter(|link| !link.up).map(|link| link.index) {
                     kernel.set_up(index).await?;
                 }
-                let wanted = desired_entries::in_network(desired, network, &links, &uplinks);
-                ensure_entries(kernel, Devices::of_network(&links), &families, &wanted, report).await
+                let entries = desired_entries::in_network(desired, network, &links, &uplinks);
+                ensure_entries(kernel, Devices::of_network(&links), &families, &entries, report).await
             })?;
             // Nobody else has rules here.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
-            for family in families.iter().filter(|_| has_lost) {
-                report.purged += conntrack::purge(*family, |answers| network.lost(answers))?;
+            for family in families.iter().filter(|_| needs_conntrack_purge) {
+                report.purged += conntrack::purge(*family, |backend| network.is_unassigned(backend))?;
             }
             Ok(loaded)
         })?;
@@ -382,38 +366,38 @@ impl Dataplane {
         self.uplinks.clear();
         match self.host.enter(|| mesh::ensure_uplink(prefix, ingress, namespace, report)) {
             Ok(()) => drop(self.uplinks.insert(Family::V4)),
-            Err(error) if error.is_taken() => return report.limits.push(chain("routing mesh", &error)),
-            Err(error) => return report.faults.push(chain("routing mesh", &error)),
+            Err(error) if error.is_conflict() => return report.warnings.push(chain("routing mesh", &error)),
+            Err(error) => return report.errors.push(chain("routing mesh", &error)),
         }
         if ingress.has_ipv6() {
             match self.host.enter(|| mesh::ensure_uplink_ipv6(prefix, ingress, namespace, report)) {
                 Ok(()) => drop(self.uplinks.insert(Family::V6)),
                 // A host may well be without: it is reached by IPv4 then, and sends nothing to tasks that were to get nothing.
-                Err(error) => report.limits.push(chain("routing mesh over IPv6", &error)),
+                Err(error) => report.warnings.push(chain("routing mesh over IPv6", &error)),
             }
         }
     }
 
     /// Makes the host's entry if need be, and does not open it.
-    fn prepare_entry(&self, desired: &Desired, ingress: &Network, report: &mut Report) -> Result<Entry, Error> {
-        let device = Device::entry(self.prefix, desired, ingress);
-        let (fresh, up) = self.host.enter(|| {
-            Kernel::within(async |kernel| {
+    fn prepare_mesh_device(&self, desired: &DesiredState, ingress: &Network, report: &mut Report) -> Result<MeshDeviceState, Error> {
+        let device = Device::mesh_device(self.prefix, desired, ingress);
+        let (needs_device, up) = self.host.enter(|| {
+            Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
                 let link = links.get(&device.name);
                 Ok((device.prepare(kernel, link, report).await?, link.is_some_and(|link| link.up)))
             })
         })?;
-        if fresh {
-            let made = self.add_vxlan(&device, ingress, &self.host)?;
-            report.added += made;
-            return Ok(if made > 0 { Entry::Closed } else { Entry::Missing });
+        if needs_device {
+            let created = self.add_vxlan(&device, ingress, &self.host)?;
+            report.added += created;
+            return Ok(if created > 0 { MeshDeviceState::Down } else { MeshDeviceState::Missing });
         }
         if ingress.encrypted && self.tunnel.is_none() {
             // What is left of it leads nowhere.
-            return Ok(Entry::Missing);
+            return Ok(MeshDeviceState::Missing);
         }
-        Ok(if up { Entry::Open } else { Entry::Closed })
+        Ok(if up { MeshDeviceState::Up } else { MeshDeviceState::Down })
     }
 
     /// The host's ends of the links with the ingress network.
@@ -421,41 +405,41 @@ impl Dataplane {
         self.uplinks.iter().map(|family| self.prefix.uplink_addresses(*family).0).collect()
     }
 
-    fn ensure_mesh(&mut self, desired: &Desired, report: &mut Report) {
+    fn ensure_mesh(&mut self, desired: &DesiredState, report: &mut Report) {
         let mesh = desired.mesh.as_ref();
         let mesh = mesh.and_then(|mesh| Some((mesh, desired.networks.get(&mesh.network)?)));
         let Some((mesh, ingress)) = mesh.filter(|_| !self.uplinks.is_empty()) else {
             if !self.mesh_is_clear {
-                report.faults.extend(self.remove_mesh());
+                report.errors.extend(self.remove_mesh());
             }
             return;
         };
-        let entry = self.prepare_entry(desired, ingress, report).unwrap_or_else(|error| {
-            let to = if error.is_taken() { &mut report.limits } else { &mut report.faults };
+        let mesh_device = self.prepare_mesh_device(desired, ingress, report).unwrap_or_else(|error| {
+            let to = if error.is_conflict() { &mut report.warnings } else { &mut report.errors };
             to.push(chain("routing mesh to other nodes", &error));
-            Entry::Missing
+            MeshDeviceState::Missing
         });
         let ports = self.ensure_ports(mesh, report);
         let mut guarded = self.uplinks.clone();
-        if entry != Entry::Open {
+        if mesh_device != MeshDeviceState::Up {
             // The tasks of this node get all for so long. The rules that guard the entry are there before it opens.
-            guarded = self.load_mesh(desired, (&mesh.only(&ingress.local), &ports), ingress, report);
+            guarded = self.load_mesh(desired, (&mesh.with_backends_in(&ingress.local), &ports), ingress, report);
         }
-        if entry == Entry::Missing || !guarded.contains(&Family::V4) {
+        if mesh_device == MeshDeviceState::Missing || !guarded.contains(&Family::V4) {
             return;
         }
         // A task that is new is led to before anybody is sent there.
-        let opened = self.host.enter(|| mesh::ensure_entry(self.prefix, desired, ingress, &guarded, report));
-        let is_open = entry == Entry::Open || opened.is_ok();
-        report.faults.extend(opened.err().map(|error| chain("routing mesh to other nodes", &error)));
-        if is_open {
+        let brought_up = self.host.enter(|| mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report));
+        let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
+        report.errors.extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
+        if is_up {
             self.load_mesh(desired, (mesh, &ports), ingress, report);
         }
     }
 
     /// Opens the published ports, and closes those on addresses that the ingress network has no more.
-    fn ensure_ports(&mut self, mesh: &Mesh, report: &mut Report) -> OpenPorts {
-        let mut open = OpenPorts::new();
+    fn ensure_ports(&mut self, mesh: &Mesh, report: &mut Report) -> OpenPortsByFamily {
+        let mut open = OpenPortsByFamily::new();
         for family in [Family::V4, Family::V6] {
             let (name, uplink, ports) = (self.prefix.to_string(), self.prefix.uplink_addresses(family).0, &mut self.ports);
             let done = self.host.enter(|| {
@@ -466,7 +450,7 @@ impl Dataplane {
                 ports.close(family);
                 if self.tables.remove(&(MESH.to_owned(), family)).is_some() { nft::delete(family, &name) } else { Ok(()) }
             });
-            report.faults.extend(done.err().map(|error| chain("routing mesh", &error)));
+            report.errors.extend(done.err().map(|error| chain("routing mesh", &error)));
         }
         open
     }
@@ -474,20 +458,20 @@ impl Dataplane {
     /// Loads the host's rules for published ports. Returns for which kinds of addresses they are there.
     fn load_mesh(
         &mut self,
-        desired: &Desired,
-        (mesh, ports): (&Mesh, &OpenPorts),
+        desired: &DesiredState,
+        (mesh, ports): (&Mesh, &OpenPortsByFamily),
         ingress: &Network,
         report: &mut Report,
     ) -> BTreeSet<Family> {
         let mut guarded = BTreeSet::new();
-        let has_lost = self.has_lost(desired, &mesh.network);
+        let needs_conntrack_purge = self.needs_conntrack_purge(desired, &mesh.network);
         for (&family, open) in ports {
             let table = mesh_table(self.prefix, desired.data_port, mesh, ingress, open, family);
             let before = self.tables.remove(&(MESH.to_owned(), family));
             let loaded = self.host.enter(|| {
                 let loaded = load(vec![(table, before)], true, report)?;
-                if has_lost {
-                    report.purged += conntrack::purge(family, |answers| ingress.lost(answers))?;
+                if needs_conntrack_purge {
+                    report.purged += conntrack::purge(family, |backend| ingress.is_unassigned(backend))?;
                 }
                 Ok(loaded)
             });
@@ -496,25 +480,25 @@ impl Dataplane {
                     self.tables.extend(loaded.into_iter().map(|loaded| ((MESH.to_owned(), family), loaded)));
                     guarded.insert(family);
                 }
-                Err(error) => report.faults.push(chain("routing mesh", &error)),
+                Err(error) => report.errors.push(chain("routing mesh", &error)),
             }
         }
         guarded
     }
 
     /// Removes the namespaces of networks this node no longer carries.
-    fn remove_leftovers(&mut self, desired: &Desired, report: &mut Report) {
+    fn remove_leftovers(&mut self, desired: &DesiredState, report: &mut Report) {
         self.tables.retain(|(id, _), _| id == MESH || desired.networks.contains_key(id));
         let mut kept: BTreeSet<_> = desired.networks.keys().map(|id| self.prefix.namespace(id)).collect();
         kept.extend(desired.tunnel.is_some().then(|| self.prefix.tunnel()));
         let names = match Netns::names(&format!("{}-", self.prefix)) {
             Ok(names) => names,
-            Err(error) => return report.faults.push(chain("leftovers", &error)),
+            Err(error) => return report.errors.push(chain("leftovers", &error)),
         };
         for name in names.iter().filter(|name| !kept.contains(*name)) {
             match remove_namespace(name) {
                 Ok(()) => report.removed += 1,
-                Err(error) => report.faults.push(chain("leftovers", &error)),
+                Err(error) => report.errors.push(chain("leftovers", &error)),
             }
         }
     }
@@ -525,7 +509,7 @@ impl Dataplane {
 fn remove_namespace(name: &str) -> Result<(), Error> {
     if let Some(namespace) = Netns::find(name)? {
         namespace.enter(|| {
-            Kernel::within(async |kernel| {
+            Kernel::with_connection(async |kernel| {
                 kernel.delete_link_named(VXLAN).await?;
                 kernel.delete_link_named(TUNNEL).await
             })
@@ -554,7 +538,7 @@ const SETTINGS_IPV6: &[(&str, &str)] = &[
 ];
 
 /// Writes the settings of a namespace that routes both kinds of packets. Returns how many were different.
-fn ensure_settings_of_both() -> Result<usize, Error> {
+fn ensure_dual_stack_settings() -> Result<usize, Error> {
     if !has_ipv6() {
         return Err(Error::NoIpv6);
     }

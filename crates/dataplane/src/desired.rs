@@ -10,7 +10,7 @@ use crate::tunnel::PrivateKey;
 
 /// Everything that this node's kernel shall hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Desired {
+pub struct DesiredState {
     /// This node's index in the cluster: 1 to 32767, unlike any other node's.
     pub node: u16,
     /// The address other nodes send this node's VXLAN packets to.
@@ -24,12 +24,12 @@ pub struct Desired {
     /// The routing mesh, on nodes that carry an ingress network.
     pub mesh: Option<Mesh>,
     /// The sealed way to the other nodes, on nodes that carry an encrypted network.
-    pub tunnel: Option<TunnelPlan>,
+    pub tunnel: Option<TunnelConfig>,
 }
 
 /// The sealed way to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TunnelPlan {
+pub struct TunnelConfig {
     /// This node's key.
     pub key: PrivateKey,
     /// UDP port that sealed packets come to, at [`Desired::vtep`].
@@ -98,7 +98,7 @@ impl Network {
     }
 
     /// Whether an address is one that a task had and has no more.
-    pub(crate) fn lost(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_unassigned(&self, address: IpAddr) -> bool {
         let is_held = self.local.contains(&address) || self.remote.contains_key(&address);
         !is_held && self.subnet_of(address).is_some_and(|subnet| subnet.gateway != address)
     }
@@ -110,14 +110,14 @@ pub struct Mesh {
     /// Id of the ingress network, one of [`Desired::networks`].
     pub network: String,
     /// The published ports.
-    pub ports: BTreeMap<(Protocol, u16), Published>,
+    pub ports: BTreeMap<(Protocol, u16), PublishedPort>,
     /// What tasks are to see clients as, an address of this host; `None` is as they are.
-    pub seen_as: Option<IpAddr>,
+    pub snat_address: Option<IpAddr>,
 }
 
 impl Mesh {
     /// The same ports with no other tasks than these behind them.
-    pub(crate) fn only(&self, tasks: &BTreeSet<IpAddr>) -> Self {
+    pub(crate) fn with_backends_in(&self, tasks: &BTreeSet<IpAddr>) -> Self {
         let mut mesh = self.clone();
         for published in mesh.ports.values_mut() {
             published.backends.retain(|task| tasks.contains(task));
@@ -128,7 +128,7 @@ impl Mesh {
 
 /// What stands behind a published port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Published {
+pub struct PublishedPort {
     /// Port of the tasks.
     pub target: u16,
     /// Ingress addresses of the tasks, on whichever node.

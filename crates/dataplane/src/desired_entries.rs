@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::desired::{Desired, Family, Network};
+use crate::desired::{DesiredState, Family, Network};
 use crate::fwmark_rules::{NODE_MARKS, rules_of};
 use crate::kernel::Link;
-use crate::names::{UPLINK, VXLAN, entry_hop, entry_mac, node_address, node_hop, node_mac, tunnel_address};
-use crate::routes::{Entries, Key, MAIN, Value, anywhere, plugged};
-use crate::vxlan::ENTRY_VNI;
+use crate::names::{UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, tunnel_address};
+use crate::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
+use crate::vxlan::MESH_VNI;
 
 /// All entries the namespace of a network shall have. `uplinks` are the host's ends, on the ingress network.
-pub(crate) fn in_network(desired: &Desired, network: &Network, links: &BTreeMap<String, Link>, uplinks: &[IpAddr]) -> Entries {
+pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>, uplinks: &[IpAddr]) -> Entries {
     let mut entries = Entries::new();
     for subnet in &network.subnets {
         entries.insert(Key::Address(subnet.gateway), Value::Present);
         entries.insert(Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()), Value::Unreachable);
     }
     entries.extend(network.services.keys().map(|vip| (Key::Address(*vip), Value::Present)));
-    for (task, link) in plugged(links) {
+    for (task, link) in task_links(links) {
         entries.insert(Key::Route(MAIN, task.into(), 32), Value::Link(link.index));
         if let Some(ipv6) = link.ipv6.map(IpAddr::from)
             && let Some(subnet) = network.subnet_of(ipv6)
@@ -29,7 +29,7 @@ pub(crate) fn in_network(desired: &Desired, network: &Network, links: &BTreeMap<
     }
     for host in uplinks {
         if let Some(device) = links.get(UPLINK) {
-            entries.insert(Key::Route(MAIN, anywhere(Family::of(*host)), 0), Value::Via(*host, device.index));
+            entries.insert(Key::Route(MAIN, unspecified(Family::of(*host)), 0), Value::Via(*host, device.index));
         }
     }
     // Without the device no other node can be reached, and nothing may lead to it.
@@ -39,11 +39,11 @@ pub(crate) fn in_network(desired: &Desired, network: &Network, links: &BTreeMap<
     entries.extend(to_tasks(desired, network, &families, vxlan));
     for family in uplinks.iter().map(|host| Family::of(*host)) {
         for (node, peer) in &desired.nodes {
-            let hop = entry_hop(*node, family);
-            entries.insert(Key::Neighbour(hop), Value::Mac(entry_mac(*node)));
-            entries.insert(Key::Forwarding(entry_mac(*node)), Value::Vtep(vtep(network, *node, peer.vtep), Some(ENTRY_VNI)));
+            let hop = mesh_hop(*node, family);
+            entries.insert(Key::Neighbour(hop), Value::Mac(mesh_mac(*node)));
+            entries.insert(Key::Forwarding(mesh_mac(*node)), Value::Vtep(vtep(network, *node, peer.vtep), Some(MESH_VNI)));
             entries.extend(rules_of(*node, family).map(|rule| (Key::Rule(rule), Value::Present)));
-            entries.insert(Key::Route(NODE_MARKS + u32::from(*node), anywhere(family), 0), Value::Via(hop, vxlan));
+            entries.insert(Key::Route(NODE_MARKS + u32::from(*node), unspecified(family), 0), Value::Via(hop, vxlan));
             // Who was sent on to a virtual address by that node's namespace is known by its address.
             let address = node_address(*node, family);
             entries.insert(Key::Route(MAIN, address, family.bits()), Value::Via(node_hop(*node, family), vxlan));
@@ -53,14 +53,14 @@ pub(crate) fn in_network(desired: &Desired, network: &Network, links: &BTreeMap<
 }
 
 /// All entries about the host's entry, the device of index `entry`: the tasks of the ingress network on other nodes.
-pub(crate) fn in_host(desired: &Desired, ingress: &Network, families: &BTreeSet<Family>, entry: u32) -> Entries {
+pub(crate) fn in_host(desired: &DesiredState, ingress: &Network, families: &BTreeSet<Family>, mesh_device: u32) -> Entries {
     let mut entries = to_nodes(desired, ingress, families, Some(ingress.vni));
-    entries.extend(to_tasks(desired, ingress, families, entry));
+    entries.extend(to_tasks(desired, ingress, families, mesh_device));
     entries
 }
 
 /// The devices of a network on other nodes, which have the number `vni` if that is not the asking device's own.
-fn to_nodes(desired: &Desired, network: &Network, families: &BTreeSet<Family>, vni: Option<u32>) -> Entries {
+fn to_nodes(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, vni: Option<u32>) -> Entries {
     let mut entries = Entries::new();
     for (node, peer) in &desired.nodes {
         entries.extend(families.iter().map(|family| (Key::Neighbour(node_hop(*node, *family)), Value::Mac(node_mac(*node)))));
@@ -70,16 +70,16 @@ fn to_nodes(desired: &Desired, network: &Network, families: &BTreeSet<Family>, v
 }
 
 /// The tasks of a network on other nodes, by this device.
-fn to_tasks(desired: &Desired, network: &Network, families: &BTreeSet<Family>, device: u32) -> Entries {
+fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, device: u32) -> Entries {
     let known = network.remote.iter().filter(|(task, node)| families.contains(&Family::of(**task)) && desired.nodes.contains_key(node));
-    let way = |(task, node): (&IpAddr, &u16)| {
+    let route = |(task, node): (&IpAddr, &u16)| {
         let family = Family::of(*task);
         (Key::Route(MAIN, *task, family.bits()), Value::Via(node_hop(*node, family), device))
     };
-    known.map(way).collect()
+    known.map(route).collect()
 }
 
 /// Where a node takes the packets of a network.
-fn vtep(network: &Network, node: u16, clear: IpAddr) -> IpAddr {
-    if network.encrypted { tunnel_address(node).into() } else { clear }
+fn vtep(network: &Network, node: u16, underlay: IpAddr) -> IpAddr {
+    if network.encrypted { tunnel_address(node).into() } else { underlay }
 }

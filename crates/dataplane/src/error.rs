@@ -92,7 +92,7 @@ pub enum Error {
     },
     /// The process that seals for encrypted networks could not do what it was asked for, and says why.
     #[error("{0}")]
-    Sealer(String),
+    UserspaceTunnel(String),
     /// A network that this node does not carry was named.
     #[error("network {0} is not on this node")]
     NoNetwork(String),
@@ -100,12 +100,16 @@ pub enum Error {
 
 impl Error {
     /// Whether somebody else of this host has what was asked for.
-    pub(crate) fn is_taken(&self) -> bool {
+    pub(crate) fn is_conflict(&self) -> bool {
         match self {
             Self::MeshTaken(_) => true,
             Self::Netlink { source: rtnetlink::Error::NetlinkError(error), .. } => error.raw_code().abs() == nix::libc::EEXIST,
             _ => false,
         }
+    }
+
+    pub(crate) fn tunnel(what: &str) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Tunnel { what: what.to_owned(), source }
     }
 
     /// Names the request that `source` refused.

@@ -18,9 +18,9 @@ pub(crate) const NODE_MARKS: u32 = 0x1_0000;
 const IN_GROUP: u32 = 0x1f;
 
 /// Priorities, of which the kernel tries the smallest first. They are all before those that it begins with (32766).
-const UNMARKED: u32 = 100;
-const GROUPS: u32 = 200;
-const NODES: u32 = 1000;
+const PRIORITY_UNMARKED: u32 = 100;
+const PRIORITY_GROUPS: u32 = 200;
+const PRIORITY_NODES: u32 = 1000;
 
 /// A rule that looks at the mark of packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,12 +30,12 @@ pub(crate) struct MarkRule {
     mark: u32,
     /// The bits of the mark that count.
     mask: u32,
-    to: To,
+    target: Target,
 }
 
 /// Where a rule leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum To {
+enum Target {
     Table(u32),
     /// The first rule of this priority, and on from there.
     Priority(u32),
@@ -44,12 +44,12 @@ enum To {
 /// The rules that a way back to this node needs, together with those that it shares with other nodes.
 pub(crate) fn rules_of(node: u16, family: Family) -> [MarkRule; 3] {
     let mark = NODE_MARKS + u32::from(node);
-    let group = NODES + u32::from(node) / (IN_GROUP + 1);
-    let rule = |priority, mark, mask, to| MarkRule { family, priority, mark, mask, to };
+    let group = PRIORITY_NODES + u32::from(node) / (IN_GROUP + 1);
+    let rule = |priority, mark, mask, target| MarkRule { family, priority, mark, mask, target };
     [
-        rule(UNMARKED, 0, u32::MAX, To::Table(MAIN)),
-        rule(GROUPS, mark & !IN_GROUP, !IN_GROUP, To::Priority(group)),
-        rule(group, mark, u32::MAX, To::Table(mark)),
+        rule(PRIORITY_UNMARKED, 0, u32::MAX, Target::Table(MAIN)),
+        rule(PRIORITY_GROUPS, mark & !IN_GROUP, !IN_GROUP, Target::Priority(group)),
+        rule(group, mark, u32::MAX, Target::Table(mark)),
     ]
 }
 
@@ -67,7 +67,7 @@ impl MarkRule {
                 _ => {}
             }
         }
-        Some(Self { family, priority, mark, mask: mask?, to: target.map_or(To::Table(table), To::Priority) })
+        Some(Self { family, priority, mark, mask: mask?, target: target.map_or(Target::Table(table), Target::Priority) })
     }
 
     /// The rule as the kernel is told of it.
@@ -77,9 +77,9 @@ impl MarkRule {
             Family::V4 => AddressFamily::Inet,
             Family::V6 => AddressFamily::Inet6,
         };
-        let (action, to) = match self.to {
-            To::Table(table) => (RuleAction::ToTable, RuleAttribute::Table(table)),
-            To::Priority(priority) => (RuleAction::Goto, RuleAttribute::Goto(priority)),
+        let (action, to) = match self.target {
+            Target::Table(table) => (RuleAction::ToTable, RuleAttribute::Table(table)),
+            Target::Priority(priority) => (RuleAction::Goto, RuleAttribute::Goto(priority)),
         };
         message.header.action = action;
         let Self { priority, mark, mask, .. } = self;
@@ -96,10 +96,10 @@ impl fmt::Display for MarkRule {
         if *mask != u32::MAX || *mark == 0 {
             write!(f, "/{mask:#x}")?;
         }
-        match self.to {
-            To::Table(MAIN) => write!(f, " lookup main"),
-            To::Table(table) => write!(f, " lookup {table}"),
-            To::Priority(priority) => write!(f, " goto {priority}"),
+        match self.target {
+            Target::Table(MAIN) => write!(f, " lookup main"),
+            Target::Table(table) => write!(f, " lookup {table}"),
+            Target::Priority(priority) => write!(f, " goto {priority}"),
         }
     }
 }
@@ -118,9 +118,9 @@ mod tests {
             }
             tried += 1;
             if (rule.mark ^ mark) & rule.mask == 0 {
-                match rule.to {
-                    To::Table(table) => return (Some(table), tried),
-                    To::Priority(target) => from = target,
+                match rule.target {
+                    Target::Table(table) => return (Some(table), tried),
+                    Target::Priority(target) => from = target,
                 }
             }
         }

@@ -43,14 +43,14 @@ pub(crate) struct Vxlan {
 
 /// One end of a pair of devices.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct End<'a> {
+pub(crate) struct VethEnd<'a> {
     pub(crate) name: &'a str,
     pub(crate) mac: Option<[u8; 6]>,
 }
 
 impl Kernel {
     /// Runs `work` with a connection of the calling thread's namespace. Blocks.
-    pub(crate) fn within<T>(work: impl AsyncFnOnce(&Self) -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn with_connection<T>(work: impl AsyncFnOnce(&Self) -> Result<T, Error>) -> Result<T, Error> {
         let failed = |source| Error::Run { program: "netlink", source };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         runtime.block_on(async {
@@ -113,7 +113,7 @@ impl Kernel {
     }
 
     /// Makes a pair of devices: `here`, up, and `there` in the namespace of descriptor `namespace`.
-    pub(crate) async fn add_pair(&self, here: End<'_>, there: End<'_>, namespace: i32, mtu: u32) -> Result<(), Error> {
+    pub(crate) async fn add_veth_pair(&self, here: VethEnd<'_>, there: VethEnd<'_>, namespace: i32, mtu: u32) -> Result<(), Error> {
         let with_mac = |mac: Option<[u8; 6]>| mac.map(|mac| LinkAttribute::Address(mac.to_vec()));
         let mut peer = LinkMessageBuilder::<LinkUnspec>::new().name(there.name).mtu(mtu).setns_by_fd(namespace).build();
         peer.attributes.extend(with_mac(there.mac));

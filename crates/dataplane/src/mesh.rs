@@ -1,84 +1,21 @@
 //! The host's side of the routing mesh: the uplink to the ingress network on this node, the entry to it on others, reserved ports.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv6Addr};
-use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use netlink_packet_route::route::RouteType;
 
-use crate::dataplane::Report;
-use crate::desired::{Desired, Family, Mesh, Network, Protocol};
+use crate::desired::{DesiredState, Family, Network};
 use crate::desired_entries;
 use crate::error::Error;
-use crate::kernel::{End, Kernel, ensure_setting, has_ipv6};
+use crate::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6};
 use crate::names::{HOST_UPLINK_GROUP, Prefix, UPLINK, UPLINK_GROUP, uplink_bits};
 use crate::netns::Netns;
 use crate::nft;
-use crate::port_reservation::{Holder, hold, holder, unspecified};
+use crate::report::Report;
 use crate::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
-
-/// The published ports of this host that are held, each by a socket that keeps others from taking it. SCTP ports are not
-/// guarded: few kernels have it, and hosts hardly use it.
-#[derive(Debug, Default)]
-pub(crate) struct Ports(BTreeMap<(Family, Protocol, u16), Option<OwnedFd>>);
-
-/// The published ports that could be had on the host's addresses of one kind.
-#[derive(Debug, Default)]
-pub(crate) struct Opened {
-    pub(crate) ports: BTreeSet<(Protocol, u16)>,
-    /// Those of them that somebody else has on loopback addresses.
-    pub(crate) not_on_loopback: BTreeSet<(Protocol, u16)>,
-}
-
-impl Ports {
-    /// Holds exactly the ports that are published, on the host's addresses of one kind, and returns those that could be had.
-    /// Runs in the host's namespace, one of whose addresses is `uplink`. A port somebody else has is named in the report; the
-    /// others work.
-    pub(crate) fn ensure(&mut self, family: Family, uplink: IpAddr, mesh: &Mesh, report: &mut Report) -> Opened {
-        let mut opened = Opened::default();
-        self.0.retain(|(of, protocol, port), _| *of != family || mesh.ports.contains_key(&(*protocol, *port)));
-        for &(protocol, port) in mesh.ports.keys() {
-            let other = match self.0.entry((family, protocol, port)) {
-                Entry::Occupied(_) => None,
-                Entry::Vacant(free) => match hold(protocol, unspecified(family), port) {
-                    Ok(held) => {
-                        free.insert(held);
-                        None
-                    }
-                    Err(error) => Some((holder(protocol, uplink, port), error)),
-                },
-            };
-            let how = if family == Family::V6 { " over IPv6" } else { "" };
-            match other {
-                // What connections have is held as soon as that can be.
-                None | Some((Holder::Connections, _)) => {}
-                Some((Holder::Loopback, error)) => {
-                    report.limits.push(format!("published port {port}/{protocol} is not open on loopback addresses{how}: {error}"));
-                    opened.not_on_loopback.insert((protocol, port));
-                }
-                // Without rules for it nothing comes in there.
-                Some((Holder::Listener, error)) => {
-                    report.limits.push(format!("published port {port}/{protocol} cannot be opened{how}: {error}"));
-                    continue;
-                }
-            }
-            opened.ports.insert((protocol, port));
-        }
-        opened
-    }
-
-    /// Gives the ports on addresses of one kind back.
-    pub(crate) fn close(&mut self, family: Family) {
-        self.0.retain(|(of, ..), _| *of != family);
-    }
-
-    /// Gives all ports back.
-    pub(crate) fn clear(&mut self) {
-        self.0.clear();
-    }
-}
 
 /// The kernel's table of its own addresses.
 const LOCAL: u32 = 255;
@@ -86,8 +23,8 @@ const LOCAL: u32 = 255;
 /// Links the ingress network's namespace with the host. Runs in the host's namespace.
 pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
     let name = prefix.uplink();
-    let (here, there) = prefix.uplink_addresses(Family::V4);
-    Kernel::within(async |kernel| {
+    let (host_end, network_end) = prefix.uplink_addresses(Family::V4);
+    Kernel::with_connection(async |kernel| {
         let mut links = kernel.links().await?;
         // Two agents would lead the same addresses two ways. Of two that come at once, one stays.
         let other =
@@ -96,8 +33,8 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
             return Err(Error::MeshTaken(other.clone()));
         }
         if !links.contains_key(&name) {
-            let (near, far) = (End { name: &name, mac: None }, End { name: UPLINK, mac: None });
-            kernel.add_pair(near, far, namespace.fd(), ingress.mtu).await?;
+            let (near, far) = (VethEnd { name: &name, mac: None }, VethEnd { name: UPLINK, mac: None });
+            kernel.add_veth_pair(near, far, namespace.fd(), ingress.mtu).await?;
             report.added += 1;
             links = kernel.links().await?;
         }
@@ -105,39 +42,39 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
         if group != HOST_UPLINK_GROUP {
             kernel.set_group(index, HOST_UPLINK_GROUP).await?;
         }
-        kernel.add_address(index, here, uplink_bits(Family::V4)).await?;
-        namespace.enter(|| ensure_far_end(there))?;
+        kernel.add_address(index, host_end, uplink_bits(Family::V4)).await?;
+        namespace.enter(|| ensure_far_end(network_end))?;
         kernel.set_up(index).await?;
-        route_ingress(kernel, ingress, there, index).await
+        route_ingress(kernel, ingress, network_end, index).await
     })?;
     // So that connections to 127.0.0.1 may leave by the uplink.
     ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1")?;
     ensure_setting("ipv4/ip_forward", "1")?;
-    report.added += nft::ensure_forwarded(Family::V4, &accepted(&[name, prefix.entry()]))?;
+    report.added += nft::ensure_forwarded(Family::V4, &accept_rules(&[name, prefix.mesh_device()]))?;
     Ok(())
 }
 
 /// Leads IPv6 over the uplink, which is there. Runs in the host's namespace.
 pub(crate) fn ensure_uplink_ipv6(prefix: Prefix, ingress: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
     let name = prefix.uplink();
-    let (here, there) = prefix.uplink_addresses(Family::V6);
+    let (host_end, network_end) = prefix.uplink_addresses(Family::V6);
     if !has_ipv6() {
         return Err(Error::NoIpv6);
     }
-    Kernel::within(async |kernel| {
+    Kernel::with_connection(async |kernel| {
         let index = kernel.links().await?.get(&name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(name.clone()))?;
-        kernel.add_address(index, here, uplink_bits(Family::V6)).await?;
-        namespace.enter(|| ensure_far_end(there))?;
-        route_ingress(kernel, ingress, there, index).await?;
-        take_loopback(kernel, index).await
+        kernel.add_address(index, host_end, uplink_bits(Family::V6)).await?;
+        namespace.enter(|| ensure_far_end(network_end))?;
+        route_ingress(kernel, ingress, network_end, index).await?;
+        add_loopback_route(kernel, index).await
     })?;
     ensure_ipv6_forwarding()?;
-    report.added += nft::ensure_forwarded(Family::V6, &accepted(&[name, prefix.entry()]))?;
+    report.added += nft::ensure_forwarded(Family::V6, &accept_rules(&[name, prefix.mesh_device()]))?;
     Ok(())
 }
 
 /// Lets answers to connections from ::1, which left by this device, in again.
-async fn take_loopback(kernel: &Kernel, device: u32) -> Result<(), Error> {
+async fn add_loopback_route(kernel: &Kernel, device: u32) -> Result<(), Error> {
     let own = rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new()
         .destination_prefix(Ipv6Addr::LOCALHOST, 128)
         .output_interface(device)
@@ -151,15 +88,15 @@ async fn take_loopback(kernel: &Kernel, device: u32) -> Result<(), Error> {
 
 /// Leads to tasks on other nodes by the host's entry, if there is one. The rules that guard it are to be there already. Runs in the
 /// host's namespace.
-pub(crate) fn ensure_entry(
+pub(crate) fn ensure_mesh_device(
     prefix: Prefix,
-    desired: &Desired,
+    desired: &DesiredState,
     ingress: &Network,
     families: &BTreeSet<Family>,
     report: &mut Report,
 ) -> Result<(), Error> {
-    let name = prefix.entry();
-    Kernel::within(async |kernel| {
+    let name = prefix.mesh_device();
+    Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
         let Some(link) = links.get(&name) else { return Ok(()) };
         ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1")?;
@@ -178,17 +115,17 @@ pub(crate) fn ensure_entry(
             // Whom the host stands for is known by the same address as on the uplink.
             kernel.add_address(link.index, prefix.uplink_addresses(*family).0, family.bits()).await?;
             if *family == Family::V6 {
-                take_loopback(kernel, link.index).await?;
+                add_loopback_route(kernel, link.index).await?;
             }
         }
-        let wanted = desired_entries::in_host(desired, ingress, families, link.index);
+        let entries = desired_entries::in_host(desired, ingress, families, link.index);
         let families: Vec<_> = families.iter().copied().collect();
-        ensure_entries(kernel, Devices::only(link.index), &families, &wanted, report).await
+        ensure_entries(kernel, Devices::only(link.index), &families, &entries, report).await
     })
 }
 
 /// The rules of iptables that let these devices' packets pass.
-fn accepted(devices: &[String]) -> Vec<[&str; 4]> {
+fn accept_rules(devices: &[String]) -> Vec<[&str; 4]> {
     devices.iter().flat_map(|device| ["-i", "-o"].map(|direction| [direction, device.as_str(), "-j", "ACCEPT"])).collect()
 }
 
@@ -221,7 +158,7 @@ async fn route_ingress(kernel: &Kernel, ingress: &Network, hop: IpAddr, device: 
 }
 
 fn ensure_far_end(address: IpAddr) -> Result<(), Error> {
-    Kernel::within(async |kernel| {
+    Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
         let (index, group) = links.get(UPLINK).map(|link| (link.index, link.group)).ok_or_else(|| Error::NoNetwork(UPLINK.into()))?;
         if group != UPLINK_GROUP {
@@ -238,14 +175,14 @@ fn ensure_far_end(address: IpAddr) -> Result<(), Error> {
 /// # Errors
 /// What could not be done.
 pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
-    let names = [prefix.uplink(), prefix.entry()];
+    let names = [prefix.uplink(), prefix.mesh_device()];
     // The devices first: they are not to be open without the rules that guard them.
-    let delete = |name| Kernel::within(async |kernel| kernel.delete_link_named(name).await);
+    let delete = |name| Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await);
     let mut results: Vec<_> = names.iter().map(|name| delete(name)).collect();
     let families = [Some(Family::V4), has_ipv6().then_some(Family::V6)];
     for family in families.into_iter().flatten() {
         results.push(nft::delete(family, &prefix.to_string()));
-        results.extend(accepted(&names).iter().map(|rule| nft::remove_forwarded(family, rule)));
+        results.extend(accept_rules(&names).iter().map(|rule| nft::remove_forwarded(family, rule)));
     }
     let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     if errors.is_empty() { Ok(()) } else { Err(errors) }

@@ -14,7 +14,7 @@ pub(crate) const VXLAN_GROUP: u32 = 1;
 pub(crate) const UPLINK_GROUP: u32 = 2;
 /// The groups of the host's end of the uplink and of its entry, side by side. Others have groups on the host, too.
 pub(crate) const HOST_UPLINK_GROUP: u32 = 0x7377_6d01;
-pub(crate) const ENTRY_GROUP: u32 = HOST_UPLINK_GROUP + 1;
+pub(crate) const MESH_GROUP: u32 = HOST_UPLINK_GROUP + 1;
 /// The tunnel's device, in its namespace. Kernels before 6.15 refuse a name that the host itself has, and `wg0` many have.
 pub(crate) const TUNNEL: &str = "sealed0";
 /// MAC of every task's router, the same on all nodes so that a neighbour entry never goes stale.
@@ -47,7 +47,7 @@ impl Prefix {
     }
 
     /// Name of the host's entry, by which it reaches the tasks of the ingress network on other nodes.
-    pub(crate) fn entry(self) -> String {
+    pub(crate) fn mesh_device(self) -> String {
         format!("{self}in")
     }
 
@@ -131,14 +131,14 @@ pub(crate) fn node_hop(node: u16, family: Family) -> IpAddr {
 }
 
 /// MAC of a node's entry.
-pub(crate) fn entry_mac(node: u16) -> [u8; 6] {
+pub(crate) fn mesh_mac(node: u16) -> [u8; 6] {
     let [high, low] = node.to_be_bytes();
     [0x02, 0xff, 0, 0, high, low]
 }
 
 /// The next hop that stands for a node's entry. No packet has such an address: with IPv4 it is of a range that is kept for
 /// benchmarks (RFC 2544), with IPv6 it is made as [`node_hop`].
-pub(crate) fn entry_hop(node: u16, family: Family) -> IpAddr {
+pub(crate) fn mesh_hop(node: u16, family: Family) -> IpAddr {
     match family {
         Family::V4 => Ipv4Addr::from(0xc612_0000 | u32::from(node & 0x7fff)).into(),
         Family::V6 => Ipv6Addr::new(0xfe80, 0, 0, 0, 0x00ff, 0x00ff, 0xfe00, node).into(),

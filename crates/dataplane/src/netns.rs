@@ -15,7 +15,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use crate::error::Error;
 
 /// Where `ip netns` looks for them, so that an operator can, too.
-const FOLDER: &str = "/run/netns";
+const NETNS_DIR: &str = "/run/netns";
 
 /// An open network namespace. It lives at least as long as this value.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ impl Netns {
     /// # Errors
     /// [`Error::Namespace`] when it cannot be opened.
     pub fn find(name: &str) -> Result<Option<Self>, Error> {
-        let path = Path::new(FOLDER).join(name);
+        let path = Path::new(NETNS_DIR).join(name);
         // A file that is no namespace is left where pinning it was cut short.
         match is_pinned(&path) {
             true => Self::open(&path).map(Some),
@@ -62,10 +62,10 @@ impl Netns {
         if let Some(found) = Self::find(name)? {
             return Ok((found, false));
         }
-        let path = Path::new(FOLDER).join(name);
+        let path = Path::new(NETNS_DIR).join(name);
         let failed = |source| Error::Namespace { action: "make", path: path.clone(), source };
         // Until it is pinned: `ip netns` looks at the same lock, and copies of the folder lack what is mounted meanwhile.
-        let _folder = lock_folder().map_err(failed)?;
+        let _lock = lock_dir().map_err(failed)?;
         File::create(&path).map_err(failed)?;
         // A thread of its own, since it stays in the namespace that it makes.
         on_a_thread(|| {
@@ -83,7 +83,7 @@ impl Netns {
     /// # Errors
     /// [`Error::Namespace`] when it is there and cannot be removed.
     pub fn remove(name: &str) -> Result<(), Error> {
-        let path = Path::new(FOLDER).join(name);
+        let path = Path::new(NETNS_DIR).join(name);
         let failed = |source| Error::Namespace { action: "remove", path: path.clone(), source };
         if is_pinned(&path) {
             umount2(&path, MntFlags::MNT_DETACH).map_err(|error| failed(error.into()))?;
@@ -99,8 +99,8 @@ impl Netns {
     /// # Errors
     /// [`Error::Namespace`] when the folder cannot be read.
     pub fn names(prefix: &str) -> Result<Vec<String>, Error> {
-        let failed = |source| Error::Namespace { action: "list", path: FOLDER.into(), source };
-        let entries = match fs::read_dir(FOLDER) {
+        let failed = |source| Error::Namespace { action: "list", path: NETNS_DIR.into(), source };
+        let entries = match fs::read_dir(NETNS_DIR) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(failed(error)),
@@ -144,19 +144,19 @@ impl Netns {
 
 /// Locks the folder and makes it a mount of its own that shares what is mounted in it, as `ip netns` does. Made so later, by
 /// somebody else, it would cover the pinned names: they stay mounted underneath, and can never be removed.
-fn lock_folder() -> io::Result<Flock<File>> {
-    fs::create_dir_all(FOLDER)?;
-    let folder = Flock::lock(File::open(FOLDER)?, FlockArg::LockExclusive).map_err(|(_, error)| io::Error::from(error))?;
-    let share = || mount(None::<&str>, FOLDER, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>);
+fn lock_dir() -> io::Result<Flock<File>> {
+    fs::create_dir_all(NETNS_DIR)?;
+    let dir = Flock::lock(File::open(NETNS_DIR)?, FlockArg::LockExclusive).map_err(|(_, error)| io::Error::from(error))?;
+    let share = || mount(None::<&str>, NETNS_DIR, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>);
     match share() {
         // It is no mount yet.
         Err(nix::Error::EINVAL) => {
-            mount(Some(FOLDER), FOLDER, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+            mount(Some(NETNS_DIR), NETNS_DIR, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
             share()?;
         }
         other => other?,
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Whether a namespace is mounted there, and not a mere file.

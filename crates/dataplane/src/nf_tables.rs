@@ -12,8 +12,8 @@ use std::net::IpAddr;
 
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
-use crate::desired::Family;
-use crate::rules::Spread;
+use crate::desired::{Family, Protocol};
+use crate::netlink::octets;
 
 /// `NFNL_SUBSYS_NFTABLES` (linux/netfilter/nfnetlink.h), the upper byte of the kinds of messages.
 const SUBSYSTEM: u16 = 10;
@@ -41,7 +41,7 @@ const HEADERS: usize = 20;
 const NESTED: u16 = 0x8000;
 
 /// `NFT_SET_ANONYMOUS | NFT_SET_CONSTANT | NFT_SET_MAP`.
-const MAP_OF_A_RULE: u32 = 0x0b;
+const ANONYMOUS_MAP: u32 = 0x0b;
 /// What `nft` calls the types `integer`, `ipv4_addr` and `ipv6_addr`.
 const INTEGER: u32 = 4;
 const ADDRESS_V4: u32 = 7;
@@ -55,10 +55,10 @@ const JUMP: u32 = 0xffff_fffd;
 /// `NFT_META_L4PROTO`.
 const L4_PROTOCOL: u32 = 16;
 /// `NFT_REG_1` and `NFT_REG_2`.
-const FIRST: u32 = 1;
-const SECOND: u32 = 2;
+const REGISTER_1: u32 = 1;
+const REGISTER_2: u32 = 2;
 /// `NFT_NAT_DNAT`.
-const TO_DESTINATION: u32 = 1;
+const DNAT: u32 = 1;
 /// `NF_NAT_RANGE_PROTO_SPECIFIED`.
 const WITH_PORT: u32 = 2;
 
@@ -72,11 +72,19 @@ pub(crate) fn generation() -> io::Result<u32> {
     let socket = open()?;
     let mut message = Message::new(GET_GENERATION, REQUEST, 0, [0; 4]);
     socket.send_to(&message.finish(), &SocketAddr::new(0, 0), 0)?;
-    let (answer, _) = socket.recv_from_full()?;
-    check(&answer)?;
+    let (response, _) = socket.recv_from_full()?;
+    check(&response)?;
     // The first attribute is the number.
-    let number = answer.get(HEADERS + 4..HEADERS + 8).and_then(|bytes| bytes.try_into().ok());
+    let number = response.get(HEADERS + 4..HEADERS + 8).and_then(|bytes| bytes.try_into().ok());
     number.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("the kernel did not tell the generation of its rules"))
+}
+
+/// Sends each new connection to the next backend.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LoadBalancer {
+    pub(crate) backends: Vec<IpAddr>,
+    /// Only connections of this protocol, which get this port.
+    pub(crate) target: Option<(Protocol, u16)>,
 }
 
 /// Changes of one table that are made together, or not at all.
@@ -110,28 +118,30 @@ impl Transaction {
     }
 
     /// Adds a rule that spreads connections.
-    pub(crate) fn add_spread(&mut self, chain: &str, spread: &Spread) {
+    pub(crate) fn add_balancer(&mut self, chain: &str, balancer: &LoadBalancer) {
         self.maps += 1;
         let (family, map) = (u32::from(number_of(self.family)), self.maps);
-        self.add_choice(map, &spread.backends);
+        self.add_backend_map(map, &balancer.backends);
         let rule = self.message(NEW_RULE, APPEND);
         rule.text(2, chain);
         rule.nest(4, |rule| {
-            if let Some((protocol, _)) = spread.to {
-                rule.expression("meta", |meta| meta.number(2, L4_PROTOCOL).number(1, FIRST));
+            if let Some((protocol, _)) = balancer.target {
+                rule.expression("meta", |meta| meta.number(2, L4_PROTOCOL).number(1, REGISTER_1));
                 // Equal is zero.
-                rule.expression("cmp", |cmp| cmp.number(1, FIRST).number(2, 0).nest(3, |data| data.attribute(1, &[protocol.number()])));
+                rule.expression("cmp", |cmp| {
+                    cmp.number(1, REGISTER_1).number(2, 0).nest(3, |data| data.attribute(1, &[protocol.number()]))
+                });
             }
-            let count = u32::try_from(spread.backends.len()).unwrap_or(u32::MAX);
-            rule.expression("numgen", |number| number.number(1, FIRST).number(2, count).number(3, 0).number(4, 0));
-            rule.expression("lookup", |lookup| lookup.number(2, FIRST).number(3, FIRST).text(1, UNNAMED).number(4, map));
-            if let Some((_, port)) = spread.to {
-                rule.expression("immediate", |value| value.number(1, SECOND).nest(2, |data| data.attribute(1, &port.to_be_bytes())));
+            let count = u32::try_from(balancer.backends.len()).unwrap_or(u32::MAX);
+            rule.expression("numgen", |number| number.number(1, REGISTER_1).number(2, count).number(3, 0).number(4, 0));
+            rule.expression("lookup", |lookup| lookup.number(2, REGISTER_1).number(3, REGISTER_1).text(1, UNNAMED).number(4, map));
+            if let Some((_, port)) = balancer.target {
+                rule.expression("immediate", |value| value.number(1, REGISTER_2).nest(2, |data| data.attribute(1, &port.to_be_bytes())));
             }
             rule.expression("nat", |nat| {
-                nat.number(1, TO_DESTINATION).number(2, family).number(3, FIRST);
-                if spread.to.is_some() {
-                    nat.number(5, SECOND).number(7, WITH_PORT);
+                nat.number(1, DNAT).number(2, family).number(3, REGISTER_1);
+                if balancer.target.is_some() {
+                    nat.number(5, REGISTER_2).number(7, WITH_PORT);
                 }
                 nat
             })
@@ -167,42 +177,39 @@ impl Transaction {
         let end = Message::new(BATCH_END, REQUEST, 0, [0, 0, 0, SUBSYSTEM.to_be_bytes()[1]]);
         let count = self.messages.len();
         let all = std::iter::once(begin).chain(self.messages).chain([end]);
-        let bytes: Vec<u8> = (0..).zip(all).flat_map(|(number, mut message)| message.numbered(number).finish()).collect();
+        let bytes: Vec<u8> = (0..).zip(all).flat_map(|(number, mut message)| message.set_sequence(number).finish()).collect();
         if bytes.len() > BYTES_MAX {
             return Err(io::Error::other("too much for one message"));
         }
         let socket = open()?;
         socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
         loop {
-            let (answers, _) = socket.recv_from_full()?;
+            let (responses, _) = socket.recv_from_full()?;
             // Whatever fails is told before the last change is acknowledged.
-            if check(&answers)?.is_some_and(|number| number as usize == count) {
+            if check(&responses)?.is_some_and(|number| number as usize == count) {
                 return Ok(());
             }
         }
     }
 
     /// The map that a rule chooses a backend by.
-    fn add_choice(&mut self, map: u32, backends: &[IpAddr]) {
+    fn add_backend_map(&mut self, map: u32, backends: &[IpAddr]) {
         let (kind, length) = match self.family {
             Family::V4 => (ADDRESS_V4, 4),
             Family::V6 => (ADDRESS_V6, 16),
         };
         let set = self.message(NEW_SET, CREATE);
-        set.text(2, UNNAMED).number(3, MAP_OF_A_RULE).number(4, INTEGER).number(5, 4).number(6, kind).number(7, length).number(10, map);
+        set.text(2, UNNAMED).number(3, ANONYMOUS_MAP).number(4, INTEGER).number(5, 4).number(6, kind).number(7, length).number(10, map);
         set.nest(9, |description| description.number(1, u32::try_from(backends.len()).unwrap_or(u32::MAX)));
         set.attribute(13, &BYTE_ORDERS);
-        let numbered: Vec<(u32, &IpAddr)> = (0..).zip(backends).collect();
-        for part in numbered.chunks(ELEMENTS_MAX) {
+        let indexed: Vec<(u32, &IpAddr)> = (0..).zip(backends).collect();
+        for part in indexed.chunks(ELEMENTS_MAX) {
             let elements = self.message(NEW_ELEMENTS, CREATE);
             elements.text(2, UNNAMED).number(4, map).nest(3, |list| {
                 for (number, backend) in part {
                     list.nest(1, |element| {
                         element.nest(1, |data| data.attribute(1, &number.to_ne_bytes()));
-                        element.nest(2, |data| match backend {
-                            IpAddr::V4(address) => data.attribute(1, &address.octets()),
-                            IpAddr::V6(address) => data.attribute(1, &address.octets()),
-                        })
+                        element.nest(2, |data| data.attribute(1, &octets(**backend)))
                     });
                 }
                 list
@@ -247,7 +254,7 @@ impl Message {
         self.0[6..8].copy_from_slice(&(present | flags).to_ne_bytes());
     }
 
-    fn numbered(&mut self, number: u32) -> &mut Self {
+    fn set_sequence(&mut self, number: u32) -> &mut Self {
         self.0[8..12].copy_from_slice(&number.to_ne_bytes());
         self
     }
@@ -298,11 +305,11 @@ fn open() -> io::Result<Socket> {
 }
 
 /// The number of the last message that these answers acknowledge, or the first error among them.
-fn check(mut answers: &[u8]) -> io::Result<Option<u32>> {
+fn check(mut responses: &[u8]) -> io::Result<Option<u32>> {
     let mut last = None;
-    while let Some(header) = answers.get(..16) {
+    while let Some(header) = responses.get(..16) {
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
-        let Some(message) = answers.get(..length).filter(|_| length >= 16) else { break };
+        let Some(message) = responses.get(..length).filter(|_| length >= 16) else { break };
         if u16::from_ne_bytes([header[4], header[5]]) == ERROR {
             let code = message.get(16..20).map_or(0, |code| i32::from_ne_bytes([code[0], code[1], code[2], code[3]]));
             if code != 0 {
@@ -310,7 +317,7 @@ fn check(mut answers: &[u8]) -> io::Result<Option<u32>> {
             }
             last = Some(u32::from_ne_bytes([header[8], header[9], header[10], header[11]]));
         }
-        answers = answers.get(length.next_multiple_of(4)..).unwrap_or_default();
+        responses = responses.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     Ok(last)
 }

@@ -46,7 +46,7 @@ pub(crate) fn delete(family: Family, table: &str) -> Result<(), Error> {
 }
 
 /// Docker's chain for operators, to which FORWARD leads first.
-const OPERATORS: &str = "DOCKER-USER";
+const DOCKER_USER: &str = "DOCKER-USER";
 
 /// Lets packets pass that Docker's policy for FORWARD would drop, where there is its chain for operators: puts rules right behind
 /// that one and returns how many were not there. An operator's rules decide first, and what they send back with RETURN passes as
@@ -61,23 +61,23 @@ pub(crate) fn ensure_forwarded(family: Family, rules: &[[&str; 4]]) -> Result<us
         Err(source) => return Err(Error::Run { program: program(family), source }),
     };
     let forward: Vec<_> = listed.lines().filter_map(|line| line.strip_prefix("-A FORWARD ")).collect();
-    let Some(mut operators) = forward.iter().position(|rule| rule.strip_prefix("-j ") == Some(OPERATORS)) else { return Ok(0) };
+    let Some(mut docker_user) = forward.iter().position(|rule| rule.strip_prefix("-j ") == Some(DOCKER_USER)) else { return Ok(0) };
     let mut added = 0;
     for rule in rules {
         let text = rule.join(" ");
-        let place = forward.iter().position(|known| *known == text);
+        let position = forward.iter().position(|known| *known == text);
         // Docker puts its chain first whenever it starts, so where ours are behind it they stay so.
-        if place.is_some_and(|place| place > operators) {
+        if position.is_some_and(|position| position > docker_user) {
             continue;
         }
-        if place.is_some() && iptables(family, &["-D", "FORWARD"], rule)? {
-            operators -= 1;
+        if position.is_some() && iptables(family, &["-D", "FORWARD"], rule)? {
+            docker_user -= 1;
         }
         // The first rule has number 1.
-        let behind = (operators + 2).to_string();
+        let behind = (docker_user + 2).to_string();
         added += usize::from(iptables(family, &["-I", "FORWARD", &behind], rule)?);
         // An earlier agent may have put it at the head of the operators' own chain.
-        remove(family, OPERATORS, rule)?;
+        remove(family, DOCKER_USER, rule)?;
     }
     Ok(added)
 }
@@ -85,15 +85,15 @@ pub(crate) fn ensure_forwarded(family: Family, rules: &[[&str; 4]]) -> Result<us
 /// Takes a rule away that [`ensure_forwarded`] put somewhere, if it is there.
 pub(crate) fn remove_forwarded(family: Family, rule: &[&str]) -> Result<(), Error> {
     remove(family, "FORWARD", rule)?;
-    remove(family, OPERATORS, rule)
+    remove(family, DOCKER_USER, rule)
 }
 
 fn remove(family: Family, chain: &str, rule: &[&str]) -> Result<(), Error> {
-    let is_there = || iptables(family, &["-C", chain], rule);
-    if !is_there()? || iptables(family, &["-D", chain], rule)? {
+    let exists = || iptables(family, &["-C", chain], rule);
+    if !exists()? || iptables(family, &["-D", chain], rule)? {
         return Ok(());
     }
-    match is_there()? {
+    match exists()? {
         true => Err(Error::Refused { program: program(family), message: format!("cannot remove {} from {chain}", rule.join(" ")) }),
         false => Ok(()),
     }

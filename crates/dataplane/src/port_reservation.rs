@@ -1,17 +1,81 @@
 //! Holding a port of the host, and who has one that cannot be held.
 
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt};
 
-use crate::desired::{Family, Protocol};
+use crate::desired::{Family, Mesh, Protocol};
+use crate::report::Report;
+use crate::routes::unspecified;
+
+/// The published ports of this host that are held, each by a socket that keeps others from taking it. SCTP ports are not
+/// guarded: few kernels have it, and hosts hardly use it.
+#[derive(Debug, Default)]
+pub(crate) struct PortReservations(BTreeMap<(Family, Protocol, u16), Option<OwnedFd>>);
+
+/// The published ports that could be had on the host's addresses of one kind.
+#[derive(Debug, Default)]
+pub(crate) struct OpenPorts {
+    pub(crate) ports: BTreeSet<(Protocol, u16)>,
+    /// Those of them that somebody else has on loopback addresses.
+    pub(crate) not_on_loopback: BTreeSet<(Protocol, u16)>,
+}
+
+impl PortReservations {
+    /// Holds exactly the ports that are published, on the host's addresses of one kind, and returns those that could be had.
+    /// Runs in the host's namespace, one of whose addresses is `uplink`. A port somebody else has is named in the report; the
+    /// others work.
+    pub(crate) fn ensure(&mut self, family: Family, uplink: IpAddr, mesh: &Mesh, report: &mut Report) -> OpenPorts {
+        let mut opened = OpenPorts::default();
+        self.0.retain(|(of, protocol, port), _| *of != family || mesh.ports.contains_key(&(*protocol, *port)));
+        for &(protocol, port) in mesh.ports.keys() {
+            let other = match self.0.entry((family, protocol, port)) {
+                Entry::Occupied(_) => None,
+                Entry::Vacant(free) => match reserve(protocol, unspecified(family), port) {
+                    Ok(reserved) => {
+                        free.insert(reserved);
+                        None
+                    }
+                    Err(error) => Some((find_owner(protocol, uplink, port), error)),
+                },
+            };
+            let how = if family == Family::V6 { " over IPv6" } else { "" };
+            match other {
+                // What connections have is held as soon as that can be.
+                None | Some((PortOwner::Connections, _)) => {}
+                Some((PortOwner::Loopback, error)) => {
+                    report.warnings.push(format!("published port {port}/{protocol} is not open on loopback addresses{how}: {error}"));
+                    opened.not_on_loopback.insert((protocol, port));
+                }
+                // Without rules for it nothing comes in there.
+                Some((PortOwner::Listener, error)) => {
+                    report.warnings.push(format!("published port {port}/{protocol} cannot be opened{how}: {error}"));
+                    continue;
+                }
+            }
+            opened.ports.insert((protocol, port));
+        }
+        opened
+    }
+
+    /// Gives the ports on addresses of one kind back.
+    pub(crate) fn close(&mut self, family: Family) {
+        self.0.retain(|(of, ..), _| *of != family);
+    }
+
+    /// Gives all ports back.
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
 
 /// Who else has a port of the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Holder {
+enum PortOwner {
     /// Only connections that have it as their own end. They are tracked, and go on whatever is published.
     Connections,
     /// Somebody listens, for this host alone.
@@ -21,7 +85,7 @@ pub(crate) enum Holder {
 }
 
 /// Binds a port and does not listen: as long as no task is behind it, clients are refused and do not hang. SCTP is not bound.
-pub(crate) fn hold(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<OwnedFd>> {
+fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<OwnedFd>> {
     let kind = match protocol {
         Protocol::Tcp => SockType::Stream,
         Protocol::Udp => SockType::Datagram,
@@ -29,41 +93,33 @@ pub(crate) fn hold(protocol: Protocol, address: IpAddr, port: u16) -> io::Result
     };
     match address {
         IpAddr::V4(address) => {
-            let held = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, None)?;
+            let reserved = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, None)?;
             let [a, b, c, d] = address.octets();
-            bind(held.as_raw_fd(), &SockaddrIn::new(a, b, c, d, port))?;
-            Ok(Some(held))
+            bind(reserved.as_raw_fd(), &SockaddrIn::new(a, b, c, d, port))?;
+            Ok(Some(reserved))
         }
         IpAddr::V6(address) => {
-            let held = socket(AddressFamily::Inet6, kind, SockFlag::SOCK_CLOEXEC, None)?;
+            let reserved = socket(AddressFamily::Inet6, kind, SockFlag::SOCK_CLOEXEC, None)?;
             // The port of IPv4 is held by itself.
-            setsockopt(&held, sockopt::Ipv6V6Only, &true)?;
-            bind(held.as_raw_fd(), &SockaddrIn6::from(SocketAddrV6::new(address, port, 0, 0)))?;
-            Ok(Some(held))
+            setsockopt(&reserved, sockopt::Ipv6V6Only, &true)?;
+            bind(reserved.as_raw_fd(), &SockaddrIn6::from(SocketAddrV6::new(address, port, 0, 0)))?;
+            Ok(Some(reserved))
         }
-    }
-}
-
-/// All addresses of one kind.
-pub(crate) fn unspecified(family: Family) -> IpAddr {
-    match family {
-        Family::V4 => Ipv4Addr::UNSPECIFIED.into(),
-        Family::V6 => Ipv6Addr::UNSPECIFIED.into(),
     }
 }
 
 /// Who has a port that cannot be held on all addresses of the kind of `own`: an address of this host that only those listen on
 /// who listen on all.
-pub(crate) fn holder(protocol: Protocol, own: IpAddr, port: u16) -> Holder {
-    if hold(protocol, own, port).is_err() {
-        return Holder::Listener;
+fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
+    if reserve(protocol, own, port).is_err() {
+        return PortOwner::Listener;
     }
-    let Ok(mut addresses) = listeners(protocol, port) else { return Holder::Listener };
+    let Ok(mut addresses) = listeners(protocol, port) else { return PortOwner::Listener };
     addresses.retain(|address| Family::of(*address) == Family::of(own));
     match addresses.iter().all(IpAddr::is_loopback) {
-        _ if addresses.is_empty() => Holder::Connections,
-        true => Holder::Loopback,
-        false => Holder::Listener,
+        _ if addresses.is_empty() => PortOwner::Connections,
+        true => PortOwner::Loopback,
+        false => PortOwner::Listener,
     }
 }
 

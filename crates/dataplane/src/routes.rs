@@ -12,12 +12,12 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, Ro
 use nix::libc;
 use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 
-use crate::dataplane::Report;
 use crate::desired::Family;
 use crate::error::Error;
 use crate::fwmark_rules::MarkRule;
 use crate::kernel::{Kernel, Link, ignore};
 use crate::names::{UPLINK, VXLAN, task_of};
+use crate::report::Report;
 
 /// The kernel's main routing table.
 pub(crate) const MAIN: u32 = 254;
@@ -64,16 +64,16 @@ pub(crate) async fn ensure_entries(
     kernel: &Kernel,
     devices: Devices,
     families: &[Family],
-    wanted: &Entries,
+    desired: &Entries,
     report: &mut Report,
 ) -> Result<(), Error> {
     let actual = observe_entries(kernel, devices, families).await?;
     // Routes go before what they use, and a moved task's route is replaced below, not taken away.
-    for (key, value) in actual.iter().rev().filter(|(key, _)| !wanted.contains_key(key)) {
+    for (key, value) in actual.iter().rev().filter(|(key, _)| !desired.contains_key(key)) {
         remove(kernel, devices, *key, *value).await?;
         report.removed += 1;
     }
-    for (key, value) in wanted {
+    for (key, value) in desired {
         let before = actual.get(key);
         if before != Some(value) {
             // Of ways of different kinds to one place IPv6 keeps both.
@@ -108,14 +108,14 @@ impl Devices {
     }
 
     /// Whether a route is one that is kept.
-    fn have(&self, (key, value): &(Key, Value)) -> bool {
+    fn manages_route(&self, (key, value): &(Key, Value)) -> bool {
         self.own.is_some()
             || matches!((key, value), (Key::Route(MAIN, ..), Value::Link(device) | Value::Via(_, device)) if *device == self.vxlan)
     }
 }
 
 /// The tasks that are plugged in, with their device.
-pub(crate) fn plugged(links: &BTreeMap<String, Link>) -> impl Iterator<Item = (Ipv4Addr, &Link)> {
+pub(crate) fn task_links(links: &BTreeMap<String, Link>) -> impl Iterator<Item = (Ipv4Addr, &Link)> {
     links.iter().filter_map(|(name, link)| Some((task_of(name)?, link)))
 }
 
@@ -128,13 +128,13 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
             entries.extend(read_address(&message, loopback, uplink).map(|key| (key, Value::Present)));
         }
     }
-    let mut of_neighbours = vec![AddressFamily::Bridge];
+    let mut neighbour_families = vec![AddressFamily::Bridge];
     for family in families {
         let (neighbours, version) = match family {
             Family::V4 => (AddressFamily::Inet, IpVersion::V4),
             Family::V6 => (AddressFamily::Inet6, IpVersion::V6),
         };
-        of_neighbours.push(neighbours);
+        neighbour_families.push(neighbours);
         if devices.own.is_some() {
             let mut rules = kernel.handle.rule().get(version).execute();
             while let Some(message) = rules.try_next().await.map_err(Error::netlink("list rules"))? {
@@ -147,10 +147,10 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
         };
         let mut routes = kernel.handle.route().get(everything).execute();
         while let Some(message) = routes.try_next().await.map_err(Error::netlink("list routes"))? {
-            entries.extend(read_route(*family, &message).filter(|route| devices.have(route)));
+            entries.extend(read_route(*family, &message).filter(|route| devices.manages_route(route)));
         }
     }
-    for family in of_neighbours {
+    for family in neighbour_families {
         let mut found = kernel.handle.neighbours().get().set_address_family(family).execute();
         while let Some(message) = found.try_next().await.map_err(Error::netlink("list neighbours"))? {
             if message.header.ifindex == devices.vxlan {
@@ -212,7 +212,7 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
         _ => None,
     };
     let mut table = u32::from(message.header.table);
-    let (mut destination, mut device, mut gateway) = (anywhere(family), 0, None);
+    let (mut destination, mut device, mut gateway) = (unspecified(family), 0, None);
     for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Table(id) => table = *id,
@@ -231,7 +231,7 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
 }
 
 /// The address of no place, as default routes have it.
-pub(crate) fn anywhere(family: Family) -> IpAddr {
+pub(crate) fn unspecified(family: Family) -> IpAddr {
     match family {
         Family::V4 => Ipv4Addr::UNSPECIFIED.into(),
         Family::V6 => Ipv6Addr::UNSPECIFIED.into(),

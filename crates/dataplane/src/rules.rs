@@ -4,29 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
-use crate::desired::{Desired, Family, Mesh, Network, Protocol, Published};
+use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort};
 use crate::fwmark_rules::NODE_MARKS;
-use crate::mesh::Opened;
-use crate::names::{ENTRY_GROUP, HOST_UPLINK_GROUP, Prefix, VXLAN_GROUP, entry_mac, node_address, uplinks};
-use crate::nf_tables::Transaction;
+use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix, VXLAN_GROUP, mesh_mac, node_address, uplinks};
+use crate::netlink::octets;
+use crate::nf_tables::{LoadBalancer, Transaction};
+use crate::port_reservation::OpenPorts;
 
 /// Name of the one table in a network's namespace, which holds nothing of anybody else.
 pub(crate) const TABLE: &str = "swarm";
 
 /// What leads to a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lead {
+pub(crate) enum Frontend {
     /// A virtual address.
-    Address(IpAddr),
+    Vip(IpAddr),
     /// A published port.
     Port(Protocol, u16),
 }
 
-impl Lead {
+impl Frontend {
     fn chain(self) -> String {
         match self {
-            Self::Address(IpAddr::V4(vip)) => format!("vip_{:08x}", u32::from(vip)),
-            Self::Address(IpAddr::V6(vip)) => format!("vip_{:032x}", u128::from(vip)),
+            Self::Vip(IpAddr::V4(vip)) => format!("vip_{:08x}", u32::from(vip)),
+            Self::Vip(IpAddr::V6(vip)) => format!("vip_{:032x}", u128::from(vip)),
             Self::Port(protocol, port) => format!("{protocol}_{port}"),
         }
     }
@@ -34,37 +35,29 @@ impl Lead {
     /// As a key of the map, the way that the kernel has it: each part on a boundary of four bytes.
     fn key(self) -> Vec<u8> {
         match self {
-            Self::Address(address) => octets(address),
+            Self::Vip(address) => octets(address),
             Self::Port(protocol, port) => [&[protocol.number(), 0, 0, 0], &port.to_be_bytes()[..], &[0, 0]].concat(),
         }
     }
 }
 
-impl fmt::Display for Lead {
+impl fmt::Display for Frontend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Address(address) => address.fmt(f),
+            Self::Vip(address) => address.fmt(f),
             Self::Port(protocol, port) => write!(f, "{protocol} . {port}"),
         }
     }
 }
 
-/// Sends each new connection to the next backend.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Spread {
-    pub(crate) backends: Vec<IpAddr>,
-    /// Only connections of this protocol, which get this port.
-    pub(crate) to: Option<(Protocol, u16)>,
-}
-
-impl fmt::Display for Spread {
+impl fmt::Display for LoadBalancer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let choice: Vec<_> = self.backends.iter().enumerate().map(|(index, backend)| format!("{index} : {backend}")).collect();
-        if let Some((protocol, _)) = self.to {
+        if let Some((protocol, _)) = self.target {
             write!(f, "meta l4proto {protocol} ")?;
         }
         write!(f, "dnat to numgen inc mod {} map {{ {} }}", choice.len(), choice.join(", "))?;
-        self.to.map_or(Ok(()), |(_, port)| write!(f, " : {port}"))
+        self.target.map_or(Ok(()), |(_, port)| write!(f, " : {port}"))
     }
 }
 
@@ -76,9 +69,9 @@ pub(crate) struct Table {
     /// Name and type of the map, such as `vips` and `ipv4_addr`.
     map: (&'static str, &'static str),
     /// For each key of the map the chain it leads to, whose one rule spreads connections.
-    entries: BTreeMap<Lead, Spread>,
+    entries: BTreeMap<Frontend, LoadBalancer>,
     /// The tasks of this node, which may come to be their own backend.
-    hair: BTreeSet<IpAddr>,
+    hairpin: BTreeSet<IpAddr>,
     /// The base chains, which only a full load changes.
     base: String,
 }
@@ -90,51 +83,51 @@ impl Table {
     }
 
     /// The script that makes the table from nothing, whatever was there before.
-    pub(crate) fn full(&self) -> String {
+    pub(crate) fn script(&self) -> String {
         let Self { family, name, map: (map, kind), .. } = self;
         let mut text = format!("table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n");
-        for (lead, spread) in &self.entries {
-            block(&mut text, &format!("chain {}", lead.chain()), &[spread.to_string()]);
+        for (frontend, balancer) in &self.entries {
+            block(&mut text, &format!("chain {}", frontend.chain()), &[balancer.to_string()]);
         }
-        let hair: Vec<_> = self.hair.iter().map(|task| format!("{task} . {task}")).collect();
+        let hairpin: Vec<_> = self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
         let address = type_of(*family);
-        block(&mut text, "set hair", &with_elements(&format!("type {address} . {address}"), &hair));
-        let jumps: Vec<_> = self.entries.keys().map(|lead| format!("{lead} : jump {}", lead.chain())).collect();
+        block(&mut text, "set hair", &with_elements(&format!("type {address} . {address}"), &hairpin));
+        let jumps: Vec<_> = self.entries.keys().map(|frontend| format!("{frontend} : jump {}", frontend.chain())).collect();
         block(&mut text, &format!("map {map}"), &with_elements(&format!("type {kind} : verdict"), &jumps));
         text + &self.base + "}\n"
     }
 
     /// What UDP may come by that leads to tasks here, and led to none in `old`.
-    pub(crate) fn opened_since(&self, old: Option<&Self>) -> BTreeSet<Lead> {
-        let is_new = |lead: &&Lead| !old.is_some_and(|old| old.entries.contains_key(lead));
-        let may_be_udp = |lead: &&Lead| matches!(lead, Lead::Address(_) | Lead::Port(Protocol::Udp, _));
+    pub(crate) fn opened_since(&self, old: Option<&Self>) -> BTreeSet<Frontend> {
+        let is_new = |frontend: &&Frontend| !old.is_some_and(|old| old.entries.contains_key(frontend));
+        let may_be_udp = |frontend: &&Frontend| matches!(frontend, Frontend::Vip(_) | Frontend::Port(Protocol::Udp, _));
         self.entries.keys().filter(is_new).filter(may_be_udp).copied().collect()
     }
 
     /// What makes `self` from `old`: only what differs. `None` when that takes more than chains and elements.
-    pub(crate) fn since(&self, old: &Self) -> Option<Transaction> {
+    pub(crate) fn changes_since(&self, old: &Self) -> Option<Transaction> {
         if (self.family, &self.name, self.map, &self.base) != (old.family, &old.name, old.map, &old.base) {
             return None;
         }
         let map = self.map.0;
         let mut transaction = Transaction::new(self.family, &self.name);
-        let hair = |task: &IpAddr| [octets(*task), octets(*task)].concat();
-        old.hair.difference(&self.hair).for_each(|task| transaction.remove_element("hair", &hair(task)));
-        self.hair.difference(&old.hair).for_each(|task| transaction.add_element("hair", &hair(task), None));
-        for lead in old.entries.keys().filter(|lead| !self.entries.contains_key(lead)) {
-            transaction.remove_element(map, &lead.key());
-            transaction.remove_chain(&lead.chain());
+        let hairpin = |task: &IpAddr| [octets(*task), octets(*task)].concat();
+        old.hairpin.difference(&self.hairpin).for_each(|task| transaction.remove_element("hair", &hairpin(task)));
+        self.hairpin.difference(&old.hairpin).for_each(|task| transaction.add_element("hair", &hairpin(task), None));
+        for frontend in old.entries.keys().filter(|frontend| !self.entries.contains_key(frontend)) {
+            transaction.remove_element(map, &frontend.key());
+            transaction.remove_chain(&frontend.chain());
         }
-        for (lead, spread) in &self.entries {
-            let (before, chain) = (old.entries.get(lead), lead.chain());
+        for (frontend, balancer) in &self.entries {
+            let (before, chain) = (old.entries.get(frontend), frontend.chain());
             match before {
-                Some(before) if before == spread => continue,
+                Some(before) if before == balancer => continue,
                 Some(_) => transaction.flush_chain(&chain),
                 None => transaction.add_chain(&chain),
             }
-            transaction.add_spread(&chain, spread);
+            transaction.add_balancer(&chain, balancer);
             if before.is_none() {
-                transaction.add_element(map, &lead.key(), Some(&chain));
+                transaction.add_element(map, &frontend.key(), Some(&chain));
             }
         }
         Some(transaction)
@@ -142,10 +135,11 @@ impl Table {
 }
 
 /// The table of a network's namespace for one kind of its addresses. `desired` says where the mesh's packets come in.
-pub(crate) fn network_table(network: &Network, desired: &Desired, is_ingress: bool, family: Family) -> Table {
+pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingress: bool, family: Family) -> Table {
     let of_family = |address: &&IpAddr| Family::of(**address) == family;
     let entries = network.services.iter().filter(|(vip, backends)| of_family(vip) && !backends.is_empty());
-    let entries = entries.map(|(vip, backends)| (Lead::Address(*vip), Spread { backends: backends.iter().copied().collect(), to: None }));
+    let entries =
+        entries.map(|(vip, backends)| (Frontend::Vip(*vip), LoadBalancer { backends: backends.iter().copied().collect(), target: None }));
     let mut base = String::new();
     // Only the first packet of a connection comes here.
     let mut pre = vec!["type nat hook prerouting priority dstnat; policy accept;".to_owned()];
@@ -153,17 +147,17 @@ pub(crate) fn network_table(network: &Network, desired: &Desired, is_ingress: bo
     pre.push(format!("meta l4proto {{ tcp, udp, sctp }} {family} daddr vmap @vips"));
     block(&mut base, "chain pre", &pre);
     let post = "type nat hook postrouting priority srcnat; policy accept;".to_owned();
-    let hair = |gateway: IpAddr| format!("ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}");
-    let hair = network.subnets(family).next().map(|subnet| hair(subnet.gateway));
+    let hairpin = |gateway: IpAddr| format!("ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}");
+    let hairpin = network.subnets(family).next().map(|subnet| hairpin(subnet.gateway));
     // Who asks a virtual address by way of this host is one to it, and nobody to other nodes.
     let own = (node_address(desired.node, family), uplinks(family));
     let own = is_ingress.then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
-    block(&mut base, "chain post", &std::iter::once(post).chain(hair).chain(own).collect::<Vec<_>>());
+    block(&mut base, "chain post", &std::iter::once(post).chain(hairpin).chain(own).collect::<Vec<_>>());
     if is_ingress {
-        steering(&mut base, desired, network, family);
+        reply_steering(&mut base, desired, network, family);
     }
-    let hair = network.local.iter().filter(of_family).copied().collect();
-    Table { family, name: TABLE.into(), map: ("vips", type_of(family)), entries: entries.collect(), hair, base }
+    let hairpin = network.local.iter().filter(of_family).copied().collect();
+    Table { family, name: TABLE.into(), map: ("vips", type_of(family)), entries: entries.collect(), hairpin, base }
 }
 
 /// Answers go back to the host that the question came in at, since only that one can undo its
@@ -173,8 +167,8 @@ pub(crate) fn network_table(network: &Network, desired: &Desired, is_ingress: bo
 /// their own, so the kernel sees two connections; answers are tracked in one, so it gives the second one another port. Nobody
 /// else's port is changed: a client's next connection from a port that a task still remembers is only taken if its sequence
 /// numbers go on, and they do so per port.
-fn steering(base: &mut String, desired: &Desired, ingress: &Network, family: Family) {
-    let mac = |node: u16| entry_mac(node).map(|byte| format!("{byte:02x}")).join(":");
+fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, family: Family) {
+    let mac = |node: u16| mesh_mac(node).map(|byte| format!("{byte:02x}")).join(":");
     let marks = desired.nodes.keys().map(|node| format!("{} : {:#x}", mac(*node), NODE_MARKS + u32::from(*node)));
     block(base, "map nodes", &with_elements("type ether_addr : mark", &marks.collect::<Vec<_>>()));
     // Zone 0 is where everything else is tracked. A map with a name would need `typeof`, which nft has since 0.9.4 alone.
@@ -183,12 +177,12 @@ fn steering(base: &mut String, desired: &Desired, ingress: &Network, family: Fam
         (!zones.is_empty()).then(|| format!("iifgroup {VXLAN_GROUP} ct original zone set ether saddr map {{ {} }}", zones.join(", ")));
     // The way out of here leads into the host, and nobody from elsewhere has business there.
     let here = (ranges(ingress, family), node_address(desired.node, family));
-    let mut part = vec![
+    let mut raw = vec![
         "type filter hook prerouting priority raw; policy accept;".into(),
         format!("iifgroup {VXLAN_GROUP} {family} daddr != {} {family} daddr != {} drop", here.0, here.1),
     ];
-    part.extend(zones);
-    block(base, "chain part", &part);
+    raw.extend(zones);
+    block(base, "chain part", &raw);
     block(
         base,
         "chain steer",
@@ -203,14 +197,15 @@ fn steering(base: &mut String, desired: &Desired, ingress: &Network, family: Fam
 
 /// The table of the host's namespace for one kind of addresses: what comes in at a published port goes to a task. VXLAN packets
 /// come to `data_port`.
-pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &Network, open: &Opened, family: Family) -> Table {
-    let backends = |to: &Published| to.backends.iter().filter(|address| Family::of(**address) == family).copied().collect::<Vec<_>>();
+pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &Network, open: &OpenPorts, family: Family) -> Table {
+    let backends = |to: &PublishedPort| to.backends.iter().filter(|address| Family::of(**address) == family).copied().collect::<Vec<_>>();
     let ports = mesh.ports.iter().filter(|(port, _)| open.ports.contains(port)).map(|(port, to)| (port, to.target, backends(to)));
     let ports = ports.filter(|(.., backends)| !backends.is_empty());
-    let entries = ports
-        .map(|((protocol, port), target, backends)| (Lead::Port(*protocol, *port), Spread { backends, to: Some((*protocol, target)) }));
+    let entries = ports.map(|((protocol, port), target, backends)| {
+        (Frontend::Port(*protocol, *port), LoadBalancer { backends, target: Some((*protocol, target)) })
+    });
     // Both ways to tasks: those of this node and those of others.
-    let to_tasks = format!("{HOST_UPLINK_GROUP}-{ENTRY_GROUP}");
+    let to_tasks = format!("{HOST_UPLINK_GROUP}-{MESH_GROUP}");
     let subnet = ranges(ingress, family);
     // Who is known on one link only cannot be answered from another: he is refused, as if nobody published the port.
     let (loopback, lookup) = match family {
@@ -218,7 +213,7 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
         Family::V6 => ("::1", "ip6 saddr != fe80::/10 fib daddr type local meta l4proto . th dport vmap @ports"),
     };
     // Of the other kind this host is known by its end of the uplink.
-    let seen_as = mesh.seen_as.map(|address| match (address, family) {
+    let snat_address = mesh.snat_address.map(|address| match (address, family) {
         (IpAddr::V4(address), Family::V4) => format!("snat to {address}"),
         (IpAddr::V6(address), Family::V6) => format!("snat to {address}"),
         _ => "masquerade".to_owned(),
@@ -236,36 +231,29 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
         format!("oifgroup {to_tasks} {family} saddr {loopback} masquerade"),
         format!("oifgroup {to_tasks} {family} saddr {subnet} ct status dnat masquerade"),
     ];
-    post.extend(seen_as.map(|seen_as| format!("oifgroup {to_tasks} ct status dnat {seen_as}")));
+    post.extend(snat_address.map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")));
     // Who asks a virtual address by way of this host is answered by the namespace that knows it, and only at an address of its own.
     post.push(format!("oifgroup {to_tasks} ct status & dnat == 0 masquerade"));
     post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} masquerade"));
     block(&mut base, "chain post", &post);
     // What is inside of them was tracked where it came from. The host would track it again, as two one-way connections each.
-    let carried = |hook: &str| format!("type filter hook {hook} priority raw; policy accept;");
-    let from_elsewhere = format!("iifgroup {ENTRY_GROUP} {family} saddr != {subnet} drop");
+    let raw_hook = |hook: &str| format!("type filter hook {hook} priority raw; policy accept;");
+    let drop_foreign = format!("iifgroup {MESH_GROUP} {family} saddr != {subnet} drop");
     // Those of others that this host passes on, as of virtual machines, may have to be translated.
-    let carried_in = format!("iifgroup != {ENTRY_GROUP} udp dport {data_port} fib daddr type local notrack");
-    block(&mut base, "chain carried_in", &[carried("prerouting"), from_elsewhere, carried_in]);
-    block(&mut base, "chain carried_out", &[carried("output"), format!("udp dport {data_port} notrack")]);
+    let notrack_vxlan = format!("iifgroup != {MESH_GROUP} udp dport {data_port} fib daddr type local notrack");
+    block(&mut base, "chain carried_in", &[raw_hook("prerouting"), drop_foreign, notrack_vxlan]);
+    block(&mut base, "chain carried_out", &[raw_hook("output"), format!("udp dport {data_port} notrack")]);
     // By the entry come answers of tasks alone. Anything else was made up by somebody who can send packets to this host.
-    let answers = format!("iifgroup {ENTRY_GROUP} ct state != {{ established, related }} drop");
-    block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), answers]);
+    let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");
+    block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only]);
     let map = ("ports", "inet_proto . inet_service");
-    Table { family, name: prefix.to_string(), map, entries: entries.collect(), hair: BTreeSet::new(), base }
+    Table { family, name: prefix.to_string(), map, entries: entries.collect(), hairpin: BTreeSet::new(), base }
 }
 
 /// A network's subnets of one kind, to compare an address with.
 fn ranges(network: &Network, family: Family) -> String {
     let subnets: Vec<_> = network.subnets(family).map(|subnet| subnet.range.to_string()).collect();
     if let [only] = subnets.as_slice() { only.clone() } else { format!("{{ {} }}", subnets.join(", ")) }
-}
-
-fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
-    }
 }
 
 /// What nftables calls an address.

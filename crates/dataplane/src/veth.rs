@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use nix::libc;
 
 use crate::error::Error;
-use crate::kernel::{End, Kernel, ensure_setting, ignore};
+use crate::kernel::{Kernel, VethEnd, ensure_setting, ignore};
 use crate::names::{ROUTER_MAC, task_link};
 use crate::netns::Netns;
 use crate::routes::{Key, MAIN, Value, match_any, route};
@@ -26,16 +26,14 @@ impl From<Ipv4Addr> for TaskAddresses {
 }
 
 /// Makes the two ends, one in the network's namespace, one in the host's. Runs in the network's namespace.
-pub(crate) fn plug(host: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, mtu: u32) -> Result<(), Error> {
+pub(crate) fn create_link(host: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, mtu: u32) -> Result<(), Error> {
     let TaskAddresses { ipv4: address, ipv6 } = task;
     let near = task_link(address);
-    Kernel::within(async |kernel| {
+    Kernel::with_connection(async |kernel| {
         // A link of this address is left of an endpoint that had it before.
-        if let Some(old) = kernel.links().await?.get(&near) {
-            kernel.delete_link(old.index).await?;
-        }
-        let (near, far) = (End { name: &near, mac: Some(ROUTER_MAC) }, End { name, mac: Some(mac) });
-        kernel.add_pair(near, far, host.fd(), mtu).await?;
+        kernel.delete_link_named(&near).await?;
+        let (near, far) = (VethEnd { name: &near, mac: Some(ROUTER_MAC) }, VethEnd { name, mac: Some(mac) });
+        kernel.add_veth_pair(near, far, host.fd(), mtu).await?;
         ensure_link_settings(near.name)?;
         let links = kernel.links().await?;
         let index = links.get(near.name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(near.name.into()))?;
@@ -43,7 +41,7 @@ pub(crate) fn plug(host: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, 
         let what = format!("route {address}");
         kernel.handle.route().add(to_task).replace().execute().await.map_err(Error::netlink(what))?;
         match ipv6 {
-            Some((address, router)) => lead_ipv6(kernel, index, address, router, mac).await,
+            Some((address, router)) => configure_ipv6(kernel, index, address, router, mac).await,
             None => Ok(()),
         }
     })
@@ -51,7 +49,7 @@ pub(crate) fn plug(host: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, 
 
 /// Leads IPv6 to the task behind a link. It finds its router there, and is found without being asked for its MAC, which would
 /// take a second whenever it is asked before its own end of the link is up.
-async fn lead_ipv6(kernel: &Kernel, index: u32, address: Ipv6Addr, router: Ipv6Addr, mac: [u8; 6]) -> Result<(), Error> {
+async fn configure_ipv6(kernel: &Kernel, index: u32, address: Ipv6Addr, router: Ipv6Addr, mac: [u8; 6]) -> Result<(), Error> {
     kernel.set_ipv6(index, address).await?;
     kernel.add_address(index, router.into(), 128).await?;
     let neighbour = kernel.handle.neighbours().add(index, IpAddr::V6(address)).link_layer_address(&mac).replace();
@@ -74,9 +72,6 @@ pub(crate) fn ensure_link_settings(name: &str) -> Result<(), Error> {
 }
 
 /// Takes both ends away, if they are there. Runs in the network's namespace.
-pub(crate) fn unplug(address: Ipv4Addr) -> Result<(), Error> {
-    Kernel::within(async |kernel| match kernel.links().await?.get(&task_link(address)) {
-        Some(link) => kernel.delete_link(link.index).await,
-        None => Ok(()),
-    })
+pub(crate) fn remove_link(address: Ipv4Addr) -> Result<(), Error> {
+    Kernel::with_connection(async |kernel| kernel.delete_link_named(&task_link(address)).await)
 }

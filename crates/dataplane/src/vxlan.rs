@@ -9,15 +9,15 @@ use std::net::IpAddr;
 use netlink_packet_route::link::LinkAttribute;
 use rtnetlink::LinkVxlan;
 
-use crate::dataplane::Report;
-use crate::desired::{Desired, Network};
+use crate::desired::{DesiredState, Network};
 use crate::error::Error;
 use crate::kernel::{Kernel, Link, Vxlan};
-use crate::names::{ENTRY_GROUP, Prefix, VXLAN, VXLAN_GROUP, entry_mac, node_mac, tunnel_address};
+use crate::names::{MESH_GROUP, Prefix, VXLAN, VXLAN_GROUP, mesh_mac, node_mac, tunnel_address};
 use crate::netns::Netns;
+use crate::report::Report;
 
 /// VXLAN network id of the entries. No network has it.
-pub const ENTRY_VNI: u32 = (1 << 24) - 1;
+pub const MESH_VNI: u32 = (1 << 24) - 1;
 
 /// A VXLAN device as it should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,15 +33,15 @@ pub(crate) struct Device {
 
 impl Device {
     /// The device of a network, for its namespace.
-    pub(crate) fn of_network(desired: &Desired, network: &Network) -> Self {
+    pub(crate) fn of_network(desired: &DesiredState, network: &Network) -> Self {
         let vxlan = Vxlan { vni: network.vni, port: desired.data_port, local: Some(local(desired, network)) };
         Self { name: VXLAN.to_owned(), vxlan, mac: node_mac(desired.node), group: VXLAN_GROUP, mtu: network.mtu }
     }
 
     /// The host's entry to the ingress network.
-    pub(crate) fn entry(prefix: Prefix, desired: &Desired, ingress: &Network) -> Self {
-        let vxlan = Vxlan { vni: ENTRY_VNI, port: desired.data_port, local: Some(local(desired, ingress)) };
-        Self { name: prefix.entry(), vxlan, mac: entry_mac(desired.node), group: ENTRY_GROUP, mtu: ingress.mtu }
+    pub(crate) fn mesh_device(prefix: Prefix, desired: &DesiredState, ingress: &Network) -> Self {
+        let vxlan = Vxlan { vni: MESH_VNI, port: desired.data_port, local: Some(local(desired, ingress)) };
+        Self { name: prefix.mesh_device(), vxlan, mac: mesh_mac(desired.node), group: MESH_GROUP, mtu: ingress.mtu }
     }
 
     /// Brings the device of the calling thread's namespace up to this, or takes it away if it has to be another. Whether it has to
@@ -77,11 +77,11 @@ impl Device {
         let mut message = device.port(port).learning(false).mtu(self.mtu).setns_by_fd(namespace.fd()).build();
         message.attributes.extend([LinkAttribute::Address(self.mac.to_vec()), LinkAttribute::Group(self.group)]);
         let failed = Error::netlink(format!("make VXLAN {vni} on port {port}"));
-        Kernel::within(async |kernel| kernel.handle.link().add(message).execute().await.map_err(failed))
+        Kernel::with_connection(async |kernel| kernel.handle.link().add(message).execute().await.map_err(failed))
     }
 }
 
 /// Where the packets of a network come to this node.
-fn local(desired: &Desired, network: &Network) -> IpAddr {
+fn local(desired: &DesiredState, network: &Network) -> IpAddr {
     if network.encrypted { tunnel_address(desired.node).into() } else { desired.vtep }
 }

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
@@ -22,6 +21,7 @@ use tokio::task::JoinSet;
 use crate::desired::Family;
 use crate::error::Error;
 use crate::names::{Prefix, UPLINK, VXLAN, node_hop, node_mac};
+use crate::netlink::{messages, octets};
 use crate::netns::Netns;
 
 /// Groups of rtnetlink (linux/rtnetlink.h): links, neighbours, and addresses, routes and rules of both kinds of IP.
@@ -37,30 +37,28 @@ const GENERATION: u16 = 0x0a0f;
 const BRIDGE: u8 = 7;
 /// Family of IPv6, and how addresses begin there that links have by themselves, and those of multicast.
 const INET6: u8 = 10;
-const OF_LINKS: [&[u8]; 2] = [&[0xfe, 0x80, 0, 0, 0, 0, 0, 0], &[0xff, 0, 0, 0, 0, 0, 0, 0]];
+const LINK_SCOPE_PREFIXES: [&[u8]; 2] = [&[0xfe, 0x80, 0, 0, 0, 0, 0, 0], &[0xff, 0, 0, 0, 0, 0, 0, 0]];
 /// `RTA_GATEWAY`, the attribute of a route that says its hop.
 const GATEWAY: u16 = 5;
 /// Docker's chain for operators, behind which the mesh has rules.
 const DOCKER_USER: &[u8] = b"DOCKER-USER";
-/// Bytes of `nlmsghdr`.
-const HEADER: usize = 16;
 /// More than the kernel puts into one packet of news, which is a page or two.
 const PACKET_BYTES: usize = 1 << 14;
 
 /// Listens in the host's namespace and in those of its networks.
 #[derive(Debug)]
-pub struct Watch {
+pub struct KernelWatch {
     prefix: Prefix,
     host: Netns,
     /// By the identity of the namespace.
-    ears: BTreeMap<u64, Ears>,
-    heard: Arc<Notify>,
+    subscriptions: BTreeMap<u64, Subscription>,
+    changed: Arc<Notify>,
 }
 
 /// The sockets of one namespace.
 #[derive(Debug)]
-struct Ears {
-    place: Place,
+struct Subscription {
+    filter: EventFilter,
     sockets: Vec<Arc<AsyncFd<Socket>>>,
     /// Dropping them ends them.
     loops: JoinSet<()>,
@@ -68,23 +66,23 @@ struct Ears {
 
 /// What is ours in a namespace.
 #[derive(Debug, Clone)]
-enum Place {
+enum EventFilter {
     /// The namespace of a network.
     Network,
     /// The host's: messages that hold one of these.
     Host(Arc<[Vec<u8>]>),
 }
 
-impl Watch {
+impl KernelWatch {
     /// Hears nothing yet.
     pub(crate) fn new(prefix: Prefix, host: Netns) -> Self {
-        Self { prefix, host, ears: BTreeMap::new(), heard: Arc::default() }
+        Self { prefix, host, subscriptions: BTreeMap::new(), changed: Arc::default() }
     }
 
     /// Waits until others may have changed something. Cancel-safe.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let heard = Arc::clone(&self.heard);
-        async move { heard.notified().await }
+        let changed = Arc::clone(&self.changed);
+        async move { changed.notified().await }
     }
 
     /// Listens in the host's namespace, in those of these networks and in the tunnel's, and in no others, which would else live
@@ -93,69 +91,65 @@ impl Watch {
     ///
     /// # Errors
     /// The first namespace that cannot be listened in; what others change there is found later.
-    pub fn follow<'a>(&mut self, networks: impl Iterator<Item = &'a str>) -> Result<(), Error> {
-        let mut places = vec![(self.host.clone(), Place::Host(self.own_marks().into()))];
+    pub fn set_networks<'a>(&mut self, networks: impl Iterator<Item = &'a str>) -> Result<(), Error> {
+        let mut namespaces = vec![(self.host.clone(), EventFilter::Host(self.host_patterns().into()))];
         let mut result = Ok(());
         let names = networks.map(|network| self.prefix.namespace(network)).chain([self.prefix.tunnel()]);
         for name in names {
             match Netns::find(&name) {
-                Ok(namespace) => places.extend(namespace.map(|namespace| (namespace, Place::Network))),
+                Ok(namespace) => namespaces.extend(namespace.map(|namespace| (namespace, EventFilter::Network))),
                 Err(error) => result = result.and(Err(error)),
             }
         }
-        let mut ears = BTreeMap::new();
-        for (namespace, place) in places {
-            let opened = namespace.id().and_then(|id| match self.ears.remove(&id) {
+        let mut subscriptions = BTreeMap::new();
+        for (namespace, filter) in namespaces {
+            let opened = namespace.id().and_then(|id| match self.subscriptions.remove(&id) {
                 Some(open) => Ok((id, open)),
-                None => Ok((id, open(&namespace, &place, &self.heard)?)),
+                None => Ok((id, open(&namespace, &filter, &self.changed)?)),
             });
             match opened {
-                Ok((id, open)) => drop(ears.insert(id, open)),
+                Ok((id, open)) => drop(subscriptions.insert(id, open)),
                 Err(error) => result = result.and(Err(error)),
             }
         }
-        self.ears = ears;
-        self.forget();
+        self.subscriptions = subscriptions;
+        self.discard_events();
         result
     }
 
     /// Whether others may have changed something that was neither told by [`Self::changed`] nor forgotten; it is told now.
-    pub fn heard(&self) -> bool {
-        let mut is_heard = self.heard.notified().now_or_never().is_some();
-        for ears in self.ears.values() {
-            for socket in &ears.sockets {
-                while let Ok(packet) = hear(socket.get_ref()) {
-                    is_heard |= ears.place.is_touched_by(packet.as_deref());
+    pub fn take_changed(&self) -> bool {
+        let mut has_changed = self.changed.notified().now_or_never().is_some();
+        for subscription in self.subscriptions.values() {
+            for socket in &subscription.sockets {
+                while let Ok(packet) = receive(socket.get_ref()) {
+                    has_changed |= subscription.filter.matches_packet(packet.as_deref());
                 }
             }
         }
-        is_heard
+        has_changed
     }
 
     /// Forgets what was heard so far.
-    pub fn forget(&self) {
-        for socket in self.ears.values().flat_map(|ears| &ears.sockets) {
-            while hear(socket.get_ref()).is_ok() {}
+    pub fn discard_events(&self) {
+        for socket in self.subscriptions.values().flat_map(|subscription| &subscription.sockets) {
+            while receive(socket.get_ref()).is_ok() {}
         }
         // What a loop heard before.
-        let _ = self.heard.notified().now_or_never();
+        let _ = self.changed.notified().now_or_never();
     }
 
     /// Listens nowhere.
     pub fn close(&mut self) {
-        self.ears.clear();
+        self.subscriptions.clear();
     }
 
     /// What messages about our own things hold, in the host's namespace.
-    fn own_marks(&self) -> Vec<Vec<u8>> {
-        let octets = |address| match address {
-            IpAddr::V4(address) => address.octets().to_vec(),
-            IpAddr::V6(address) => address.octets().to_vec(),
-        };
+    fn host_patterns(&self) -> Vec<Vec<u8>> {
         let ends = [Family::V4, Family::V6].map(|family| self.prefix.uplink_addresses(family));
         let names = [
             self.prefix.uplink().into_bytes(),
-            self.prefix.entry().into_bytes(),
+            self.prefix.mesh_device().into_bytes(),
             terminated(&self.prefix.to_string()),
             DOCKER_USER.to_vec(),
         ];
@@ -176,21 +170,21 @@ fn terminated(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[0]].concat()
 }
 
-fn open(namespace: &Netns, place: &Place, heard: &Arc<Notify>) -> Result<Ears, Error> {
+fn open(namespace: &Netns, filter: &EventFilter, changed: &Arc<Notify>) -> Result<Subscription, Error> {
     let failed = |source| Error::Watch { source };
     let sockets = namespace.enter(|| {
         let open = || io::Result::Ok([listen(NETLINK_ROUTE, &ROUTE_GROUPS)?, listen(NETLINK_NETFILTER, &[NFTABLES_GROUP])?]);
         open().map_err(failed)
     })?;
-    let mut ears = Ears { place: place.clone(), sockets: Vec::new(), loops: JoinSet::new() };
+    let mut subscription = Subscription { filter: filter.clone(), sockets: Vec::new(), loops: JoinSet::new() };
     for socket in sockets {
         // SAFETY: the socket has the same open descriptor for as long as it lives, and nobody can take it out.
         let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) };
         let socket = Arc::new(socket.map_err(|error| failed(error.into()))?);
-        ears.sockets.push(Arc::clone(&socket));
-        ears.loops.spawn(follow(socket, place.clone(), Arc::clone(heard)));
+        subscription.sockets.push(Arc::clone(&socket));
+        subscription.loops.spawn(forward_events(socket, filter.clone(), Arc::clone(changed)));
     }
-    Ok(ears)
+    Ok(subscription)
 }
 
 fn listen(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
@@ -201,12 +195,12 @@ fn listen(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
     Ok(socket)
 }
 
-async fn follow(socket: Arc<AsyncFd<Socket>>, place: Place, heard: Arc<Notify>) {
+async fn forward_events(socket: Arc<AsyncFd<Socket>>, filter: EventFilter, changed: Arc<Notify>) {
     while let Ok(mut ready) = socket.readable().await {
-        match ready.try_io(|socket| hear(socket.get_ref())) {
+        match ready.try_io(|socket| receive(socket.get_ref())) {
             Ok(Ok(packet)) => {
-                if place.is_touched_by(packet.as_deref()) {
-                    heard.notify_one();
+                if filter.matches_packet(packet.as_deref()) {
+                    changed.notify_one();
                 }
             }
             Ok(Err(error)) => {
@@ -220,7 +214,7 @@ async fn follow(socket: Arc<AsyncFd<Socket>>, place: Place, heard: Arc<Notify>) 
 }
 
 /// The next packet; `None` if it did not fit, or there were more than the kernel kept.
-fn hear(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
+fn receive(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
     // In one call: who looks how long it is first may then read another one, since two read here.
     let mut packet = Vec::with_capacity(PACKET_BYTES);
     match socket.recv(&mut packet, nix::libc::MSG_TRUNC) {
@@ -230,22 +224,22 @@ fn hear(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-impl Place {
+impl EventFilter {
     /// Whether a packet tells of something of ours. `None` stands for some that nobody knows.
-    fn is_touched_by(&self, packet: Option<&[u8]>) -> bool {
-        packet.is_none_or(|packet| messages(packet).any(|(kind, body)| self.concerns(kind, body)))
+    fn matches_packet(&self, packet: Option<&[u8]>) -> bool {
+        packet.is_none_or(|packet| messages(packet).any(|(kind, body)| self.matches_message(kind, body)))
     }
 
-    fn concerns(&self, kind: u16, body: &[u8]) -> bool {
-        let holds = |part: &[u8]| body.windows(part.len()).any(|window| window == part);
+    fn matches_message(&self, kind: u16, body: &[u8]) -> bool {
+        let contains = |part: &[u8]| body.windows(part.len()).any(|window| window == part);
         match self {
             _ if kind == GENERATION => false,
-            Self::Host(marks) => marks.iter().any(|mark| holds(mark)),
+            Self::Host(patterns) => patterns.iter().any(|pattern| contains(pattern)),
             // Containers come and go with their links, and their neighbours with what they say.
-            Self::Network if LINKS.contains(&kind) => [VXLAN, UPLINK].iter().any(|name| holds(&terminated(name))),
-            Self::Network if NEIGHBOURS.contains(&kind) => body.first() == Some(&BRIDGE) || holds(&hop_attribute()),
+            Self::Network if LINKS.contains(&kind) => [VXLAN, UPLINK].iter().any(|name| contains(&terminated(name))),
+            Self::Network if NEIGHBOURS.contains(&kind) => body.first() == Some(&BRIDGE) || contains(&hop_attribute()),
             // With each link come an address and routes of its own.
-            Self::Network => body.first() != Some(&INET6) || !OF_LINKS.iter().any(|begin| holds(begin)),
+            Self::Network => body.first() != Some(&INET6) || !LINK_SCOPE_PREFIXES.iter().any(|begin| contains(begin)),
         }
     }
 }
@@ -254,15 +248,4 @@ impl Place {
 fn hop_attribute() -> [u8; 6] {
     let ([l0, l1], [k0, k1]) = (8_u16.to_ne_bytes(), 1_u16.to_ne_bytes());
     [l0, l1, k0, k1, 169, 254]
-}
-
-/// The kinds and bodies of a packet's messages.
-fn messages(mut packet: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    std::iter::from_fn(move || {
-        let length = usize::try_from(u32::from_ne_bytes(*packet.first_chunk()?)).ok()?;
-        let kind = u16::from_ne_bytes(packet.get(4..6)?.try_into().ok()?);
-        let body = packet.get(HEADER..length)?;
-        packet = packet.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, body))
-    })
 }

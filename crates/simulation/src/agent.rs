@@ -2,9 +2,9 @@
 
 use crate::{
     engine::Engine,
-    manager::{identity, node_id},
-    net::Port,
+    net::Connector,
     networks::Kernel,
+    topology::{identity, node_id},
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::{
 };
 use swarm_agent::{
     executor::{ContainerId, Executor},
-    network::Told,
+    network::NetworkConfig,
     session::{Dial, Opened, Session, SessionState, machine::End},
     worker::{WorkerConfig, WorkerHandle},
 };
@@ -36,7 +36,7 @@ const SEND_QUEUE: usize = 16;
 
 /// What an agent has on its disk.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Record {
+pub(crate) struct PersistedState {
     pub(crate) managers: Vec<RemoteManager>,
     pub(crate) fallback_addrs: Vec<String>,
     pub(crate) orders: Generation,
@@ -44,98 +44,111 @@ pub(crate) struct Record {
 
 /// What the world can look at while the agent runs.
 #[derive(Clone)]
-pub(crate) struct Seen {
+pub(crate) struct RunningAgent {
     pub(crate) orders: watch::Receiver<Option<NodeConfig>>,
     pub(crate) session: watch::Receiver<SessionState>,
     pub(crate) worker: WorkerHandle,
-    pub(crate) told: watch::Receiver<Told>,
+    pub(crate) network_config: watch::Receiver<NetworkConfig>,
 }
 
 /// How an agent begins.
 #[derive(Clone)]
-pub(crate) struct Start {
-    pub(crate) place: usize,
-    pub(crate) port: Port,
+pub(crate) struct AgentSetup {
+    pub(crate) host_index: usize,
+    pub(crate) connector: Connector,
     pub(crate) engine: Engine,
     pub(crate) kernel: Kernel,
-    pub(crate) record: Arc<Mutex<Record>>,
+    pub(crate) persisted: Arc<Mutex<PersistedState>>,
     /// The address of the manager on the same host, while there is one.
-    pub(crate) own: watch::Receiver<Vec<String>>,
-    pub(crate) seen: Arc<Mutex<Option<Seen>>>,
+    pub(crate) local_manager: watch::Receiver<Vec<String>>,
+    pub(crate) running: Arc<Mutex<Option<RunningAgent>>>,
     /// Whether it stops a container when it loses its session.
-    pub(crate) is_nervous: bool,
+    pub(crate) stops_on_session_loss: bool,
 }
 
 /// Runs until the process is killed.
-pub(crate) async fn run(start: Start) {
-    let hostname = format!("node-{}", start.place);
-    let (told, told_seen) = watch::channel(Told::Unknown);
-    let (in_place, in_place_seen) = watch::channel(Generation::default());
+pub(crate) async fn run(setup: AgentSetup) {
+    let hostname = format!("node-{}", setup.host_index);
+    let (network_config, network_config_rx) = watch::channel(NetworkConfig::Unknown);
+    let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());
     let config = WorkerConfig {
         dir: None,
-        node_id: node_id(start.place),
+        node_id: node_id(setup.host_index),
         hostname: hostname.clone(),
         prefer_offline_images: true,
-        networks: Arc::new(told),
+        networks: Arc::new(network_config),
     };
-    let worker = WorkerHandle::open(config, start.engine.executor()).await.expect("a worker without records opens");
+    let worker = WorkerHandle::open(config, setup.engine.executor()).await.expect("a worker without records opens");
     let description = NodeDescription {
         hostname,
         platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
         resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
         ..NodeDescription::default()
     };
-    let record = start.record.lock().expect("nothing panics while holding it").clone();
-    let (managers, managers_seen) = watch::channel(record.managers);
-    let (_description, description_seen) = watch::channel(Some(description));
+    let persisted = setup.persisted.lock().expect("nothing panics while holding it").clone();
+    let (managers, managers_rx) = watch::channel(persisted.managers);
+    let (_description, description_rx) = watch::channel(Some(description));
     let orders = Arc::new(watch::Sender::new(None));
     let state = Arc::new(watch::Sender::new(SessionState::default()));
-    let seen = Seen { orders: orders.subscribe(), session: state.subscribe(), worker: worker.clone(), told: told_seen.clone() };
-    *start.seen.lock().expect("nothing panics while holding it") = Some(seen.clone());
+    let running = RunningAgent {
+        orders: orders.subscribe(),
+        session: state.subscribe(),
+        worker: worker.clone(),
+        network_config: network_config_rx.clone(),
+    };
+    *setup.running.lock().expect("nothing panics while holding it") = Some(running.clone());
     let session = Session {
-        node_id: node_id(start.place),
+        node_id: node_id(setup.host_index),
         data_path_addr: None,
         tunnel: None,
-        in_place: Some(in_place_seen),
+        in_place: Some(applied_generation_rx),
         holdings: None,
         tasks: worker,
         log_calls: None,
-        dial: Arc::new(Way(start.port)),
-        managers: managers_seen,
-        stand_ins_known: record.fallback_addrs,
-        own: start.own,
-        description: description_seen,
+        dial: Arc::new(Dialer(setup.connector)),
+        managers: managers_rx,
+        stand_ins_known: persisted.fallback_addrs,
+        own: setup.local_manager,
+        description: description_rx,
         orders,
-        orders_known: record.orders,
+        orders_known: persisted.orders,
         state,
         stop: CancellationToken::new(),
     };
-    if start.is_nervous {
-        tokio::spawn(be_nervous(seen.session, start.engine));
+    if setup.stops_on_session_loss {
+        tokio::spawn(stop_container_on_session_loss(running.session, setup.engine));
     }
-    tokio::join!(session.run(), keep_record(seen.orders, managers, &start.record), start.kernel.follow(told_seen, in_place));
+    tokio::join!(
+        session.run(),
+        persist_managers(running.orders, managers, &setup.persisted),
+        setup.kernel.follow(network_config_rx, applied_generation)
+    );
 }
 
 /// Knows the managers that the orders name, also after a restart.
-async fn keep_record(mut orders: watch::Receiver<Option<NodeConfig>>, managers: watch::Sender<Vec<RemoteManager>>, record: &Mutex<Record>) {
+async fn persist_managers(
+    mut orders: watch::Receiver<Option<NodeConfig>>,
+    managers: watch::Sender<Vec<RemoteManager>>,
+    persisted: &Mutex<PersistedState>,
+) {
     while orders.changed().await.is_ok() {
         let Some(orders) = orders.borrow_and_update().clone() else { continue };
-        let mut record = record.lock().expect("nothing panics while holding it");
-        record.orders = orders.generation;
+        let mut persisted = persisted.lock().expect("nothing panics while holding it");
+        persisted.orders = orders.generation;
         if !orders.managers.is_empty() {
-            record.managers.clone_from(&orders.managers);
-            record.fallback_addrs.clone_from(&orders.fallback_addrs);
+            persisted.managers.clone_from(&orders.managers);
+            persisted.fallback_addrs.clone_from(&orders.fallback_addrs);
             managers.send_if_modified(|known| {
-                let is_other = *known != orders.managers;
+                let changed = *known != orders.managers;
                 known.clone_from(&orders.managers);
-                is_other
+                changed
             });
         }
     }
 }
 
 /// The fault of [`crate::bug::Bug::NervousAgent`].
-async fn be_nervous(mut session: watch::Receiver<SessionState>, engine: Engine) {
+async fn stop_container_on_session_loss(mut session: watch::Receiver<SessionState>, engine: Engine) {
     while session.wait_for(|s| s.manager.is_some()).await.is_ok() && session.wait_for(|s| s.manager.is_none()).await.is_ok() {
         if let Some(task) = engine.running().first() {
             engine.executor().stop(&ContainerId::new(task.as_str()), Duration::ZERO).await.expect("it stops");
@@ -143,9 +156,9 @@ async fn be_nervous(mut session: watch::Receiver<SessionState>, engine: Engine) 
     }
 }
 
-struct Way(Port);
+struct Dialer(Connector);
 
-impl Dial for Way {
+impl Dial for Dialer {
     fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<Opened, End>> {
         Box::pin(async move {
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
@@ -156,14 +169,14 @@ impl Dial for Way {
             if response.status() == StatusCode::FORBIDDEN {
                 return Err(End::Removed);
             }
-            let incoming = response.into_body().into_data_stream().map(|piece| piece.map_err(|error| error.to_string()));
+            let incoming = response.into_body().into_data_stream().map(|chunk| chunk.map_err(|error| error.to_string()));
             Ok(Opened { outgoing, incoming: incoming.boxed() })
         })
     }
 }
 
 /// The port of the agent at a place.
-pub(crate) fn port(net: &crate::net::Net, place: usize) -> Port {
-    let peer = swarm_pki::Peer::Worker(identity(place, swarm_pki::Role::Worker, StateIndex::default()));
-    Port { net: net.clone(), own: crate::manager::host(place), peer }
+pub(crate) fn connector(net: &crate::net::Net, host_index: usize) -> Connector {
+    let peer = swarm_pki::Peer::Worker(identity(host_index, swarm_pki::Role::Worker, StateIndex::default()));
+    Connector { net: net.clone(), host: crate::topology::host_ip(host_index), peer }
 }

@@ -25,28 +25,28 @@ pub(crate) enum Bug {
 
 impl Bug {
     /// One write of so many is dropped.
-    const DROPPED_OF: u64 = 20;
+    const DROP_EVERY: u64 = 20;
 
     /// The store as a manager with this fault shows it to its clients.
     pub(crate) fn store(self, store: &Store) -> Store {
         match self {
-            Self::DroppedWrites | Self::StaleReads => store.with_log(|log| Arc::new(Faulty { log, bug: self, writes: AtomicU64::new(0) })),
+            Self::DroppedWrites | Self::StaleReads => store.with_log(|log| Arc::new(FaultyLog { log, bug: self, writes: AtomicU64::new(0) })),
             Self::LyingDisk | Self::NervousAgent | Self::BelievedCertificate => store.clone(),
         }
     }
 }
 
 /// The way to the log, with a fault in it.
-struct Faulty {
+struct FaultyLog {
     log: Arc<dyn Log>,
     bug: Bug,
     writes: AtomicU64,
 }
 
-impl Log for Faulty {
+impl Log for FaultyLog {
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
         let number = self.writes.fetch_add(1, Ordering::Relaxed);
-        if self.bug == Bug::DroppedWrites && number % Bug::DROPPED_OF == Bug::DROPPED_OF - 1 {
+        if self.bug == Bug::DroppedWrites && number % Bug::DROP_EVERY == Bug::DROP_EVERY - 1 {
             return Box::pin(async { Ok(Version::default()) });
         }
         self.log.propose(batch)

@@ -1,6 +1,6 @@
 //! What must hold of every committed state, and from one to the next.
 
-use crate::{intruder, manager::node_id};
+use crate::{intruder, topology::node_id};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -20,7 +20,7 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
 
 /// A node reports the states of its own tasks alone.
 fn forged_reports(state: &State) -> Result<(), String> {
-    let is_forged = |task: &&Arc<Task>| task.status.message == intruder::FORGED && task.node_id != Some(node_id(intruder::PLACE));
+    let is_forged = |task: &&Arc<Task>| task.status.message == intruder::FORGED && task.node_id != Some(node_id(intruder::HOST_INDEX));
     match state.tasks().find(is_forged) {
         Some(task) => Err(format!("the state of task {} was reported by another node", task.id)),
         None => Ok(()),

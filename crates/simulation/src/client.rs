@@ -1,10 +1,12 @@
 //! Clients: they create configs, read lists, and change services over the version they read.
 
 use crate::{
-    manager::{addr, call},
-    net::{Net, Port},
-    oracle::{Outcome, Witness},
+    net::{Connector, Net},
+    oracle::{Oracle, Outcome},
+    topology::addr,
 };
+use axum::body::Body;
+use http::Request;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
@@ -23,7 +25,7 @@ pub(crate) const KEY_PREFIX: &str = "key-";
 /// The network that containers may attach to.
 pub(crate) const ATTACHABLE: &str = "other";
 /// A client gives up after this time, as curl would.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One client, at one manager after the other.
 #[derive(Clone)]
@@ -33,56 +35,56 @@ pub(crate) struct Client {
     /// Services are on networks of the cluster.
     pub(crate) has_networks: bool,
     pub(crate) net: Net,
-    pub(crate) witness: Witness,
+    pub(crate) oracle: Oracle,
     pub(crate) stop: Arc<AtomicBool>,
 }
 
 /// The way of a client into the world.
-pub(crate) fn port(net: &Net, name: &str) -> Port {
-    Port { net: net.clone(), own: name.to_owned(), peer: Peer::Anonymous }
+pub(crate) fn connector(net: &Net, name: &str) -> Connector {
+    Connector { net: net.clone(), host: name.to_owned(), peer: Peer::Anonymous }
 }
 
 impl Client {
     pub(crate) async fn run(self) {
-        let port = port(&self.net, &format!("client-{}", self.number));
+        let connector = connector(&self.net, &format!("client-{}", self.number));
         let mut count = 0;
         while !self.stop.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(rand::random_range(5..400))).await;
             count += 1;
             let to = addr(rand::random_range(0..self.managers));
-            let operation = self.operate(&port, &to, count);
+            let operation = self.operate(&connector, &to, count);
             // What was under way has an unknown end, as the witness takes it unless told.
-            let _ = tokio::time::timeout(PATIENCE, operation).await;
+            let _ = tokio::time::timeout(REQUEST_TIMEOUT, operation).await;
         }
     }
 
-    async fn operate(&self, port: &Port, to: &str, count: usize) {
+    async fn operate(&self, connector: &Connector, to: &str, count: usize) {
         match rand::random_range(0..4) {
-            0 => self.create(port, to, &format!("set-{}-{count}", self.number)).await,
-            1 => self.list(port, to).await,
-            _ => self.change(port, to, count).await,
+            0 => self.create(connector, to, &format!("set-{}-{count}", self.number)).await,
+            1 => self.list(connector, to).await,
+            _ => self.change(connector, to, count).await,
         }
     }
 
-    async fn create(&self, port: &Port, to: &str, name: &str) {
-        let answer = call(port, to, "POST", "/configs/create", Some(json!({ "Name": name, "Data": "eA==" }))).await;
-        self.witness.created(name, outcome(answer.as_ref()));
+    async fn create(&self, connector: &Connector, to: &str, name: &str) {
+        let response = call(connector, to, "POST", "/configs/create", Some(json!({ "Name": name, "Data": "eA==" }))).await;
+        self.oracle.record_create(name, outcome(response.as_ref()));
     }
 
-    async fn list(&self, port: &Port, to: &str) {
-        let expected = self.witness.known();
-        if let Some((200, Value::Array(configs))) = call(port, to, "GET", "/configs", None).await {
+    async fn list(&self, connector: &Connector, to: &str) {
+        let expected = self.oracle.known();
+        if let Some((200, Value::Array(configs))) = call(connector, to, "GET", "/configs", None).await {
             let names: BTreeSet<String> = configs.iter().filter_map(|c| c["Spec"]["Name"].as_str()).map(str::to_owned).collect();
-            self.witness.listed(&expected, &names, &format!("client {} at {to}", self.number));
+            self.oracle.record_list(&expected, &names, &format!("client {} at {to}", self.number));
         }
     }
 
     /// Reads a key and writes it over what was read.
-    async fn change(&self, port: &Port, to: &str, count: usize) {
+    async fn change(&self, connector: &Connector, to: &str, count: usize) {
         let number = rand::random_range(0..KEYS);
         let key = format!("{KEY_PREFIX}{number}");
-        let reading = self.witness.begin(self.number, &key);
-        let (over, version, id) = match call(port, to, "GET", &format!("/services/{key}"), None).await {
+        let reading = self.oracle.begin(self.number, &key);
+        let (previous, version, id) = match call(connector, to, "GET", &format!("/services/{key}"), None).await {
             Some((200, service)) => {
                 let value = service["Spec"]["Labels"]["value"].as_str().map(str::to_owned);
                 let version = service["Version"]["Index"].as_u64().unwrap_or(0);
@@ -91,20 +93,20 @@ impl Client {
             Some((404, _)) => (None, 0, String::new()),
             _ => return,
         };
-        self.witness.has_read(reading, over.as_deref());
+        self.oracle.finish_read(reading, previous.as_deref());
         let value = format!("{}-{count}", self.number);
         let to = addr(rand::random_range(0..self.managers));
-        let writing = self.witness.begin(self.number, &key);
-        self.witness.writes(&writing, over.as_deref(), &value);
-        let path = if over.is_none() { "/services/create".to_owned() } else { format!("/services/{id}/update?version={version}") };
-        let answer = call(port, &to, "POST", &path, Some(spec(number, &key, &value, self.has_networks))).await;
-        self.witness.has_written(writing, outcome(answer.as_ref()));
+        let writing = self.oracle.begin(self.number, &key);
+        self.oracle.start_write(&writing, previous.as_deref(), &value);
+        let path = if previous.is_none() { "/services/create".to_owned() } else { format!("/services/{id}/update?version={version}") };
+        let response = call(connector, &to, "POST", &path, Some(spec(number, &key, &value, self.has_networks))).await;
+        self.oracle.finish_write(writing, outcome(response.as_ref()));
     }
 }
 
 /// Only a refusal that names the state is final; whatever else failed may be stored yet.
-fn outcome(answer: Option<&(u16, Value)>) -> Outcome {
-    match answer {
+fn outcome(response: Option<&(u16, Value)>) -> Outcome {
+    match response {
         Some((200 | 201, _)) => Outcome::Stored,
         Some((400..=499, _)) => Outcome::Refused,
         Some((_, body)) if body["message"].as_str().is_some_and(|m| m.contains("out of sequence")) => Outcome::Refused,
@@ -123,13 +125,13 @@ pub(crate) fn networks() -> [Value; 3] {
 }
 
 /// Changes the tasks of the first service; its register stays. `None` if it did not work.
-pub(crate) async fn update(port: &Port, to: &str) -> Option<()> {
+pub(crate) async fn update(connector: &Connector, to: &str) -> Option<()> {
     let path = format!("/services/{KEY_PREFIX}0");
-    let (200, service) = call(port, to, "GET", &path, None).await? else { return None };
+    let (200, service) = call(connector, to, "GET", &path, None).await? else { return None };
     let mut spec = service["Spec"].clone();
     spec["TaskTemplate"]["ContainerSpec"]["Env"] = json!(["TEMPLATE=last"]);
     let path = format!("/services/{}/update?version={}", service["ID"].as_str()?, service["Version"]["Index"]);
-    let (200, _) = call(port, to, "POST", &path, Some(spec)).await? else { return None };
+    let (200, _) = call(connector, to, "POST", &path, Some(spec)).await? else { return None };
     Some(())
 }
 
@@ -169,4 +171,15 @@ fn spec(number: usize, key: &str, value: &str, has_networks: bool) -> Value {
 /// What the register of a service holds.
 pub(crate) fn value_of(service: &swarm_state::Service) -> Option<&str> {
     service.current.spec.labels.get("value").map(String::as_str)
+}
+
+/// A call of a client on the host of a manager; `None` if there was no answer.
+pub(crate) async fn call(connector: &Connector, to: &str, method: &str, path: &str, body: Option<Value>) -> Option<(u16, Value)> {
+    let bytes = body.map_or_else(Vec::new, |b| b.to_string().into_bytes());
+    let request =
+        Request::builder().method(method).uri(path).header("content-type", "application/json").body(Body::from(bytes)).expect("a request");
+    let response = connector.send_one(to, request).await.ok()?;
+    let status = response.status().as_u16();
+    let bytes = axum::body::to_bytes(response.into_body(), usize::MAX).await.ok()?;
+    Some((status, serde_json::from_slice(&bytes).unwrap_or(Value::Null)))
 }

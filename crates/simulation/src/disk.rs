@@ -1,6 +1,6 @@
 //! A disk in memory. What was not synced is lost when the power goes, and a sync may take seconds.
 
-use crate::system::Dice;
+use crate::system::Rng;
 use std::{
     collections::BTreeMap,
     ops::Range,
@@ -42,19 +42,19 @@ impl Image {
 }
 
 #[derive(Debug, Default)]
-struct Platters {
+struct DiskState {
     written: Image,
     synced: Image,
     /// What `written` has and `synced` has not.
     unsynced: Vec<Change>,
     /// Of a disk that says it has synced and mostly has not.
-    lies: Option<Dice>,
+    lies: Option<Rng>,
 }
 
 /// A disk that outlives its manager.
 #[derive(Debug, Clone)]
 pub(crate) struct Disk {
-    platters: Arc<Mutex<Platters>>,
+    state: Arc<Mutex<DiskState>>,
     path: PathBuf,
     /// What a sync takes at most.
     sync_ms_max: Arc<AtomicU64>,
@@ -65,15 +65,15 @@ pub(crate) const GOOD_SYNC_MS: u64 = 8;
 
 impl Disk {
     /// `lies`: the dice of a disk that does not keep what it promises.
-    pub(crate) fn new(name: &str, lies: Option<Dice>) -> Self {
-        let platters = Arc::new(Mutex::new(Platters { lies, ..Platters::default() }));
-        Self { platters, path: PathBuf::from(name), sync_ms_max: Arc::new(GOOD_SYNC_MS.into()) }
+    pub(crate) fn new(name: &str, lies: Option<Rng>) -> Self {
+        let state = Arc::new(Mutex::new(DiskState { lies, ..DiskState::default() }));
+        Self { state, path: PathBuf::from(name), sync_ms_max: Arc::new(GOOD_SYNC_MS.into()) }
     }
 
     /// The power goes. Of what was not synced, some of the first writes may have come to the platters all the same.
-    pub(crate) fn lose_power(&self, dice: &mut Dice) {
+    pub(crate) fn lose_power(&self, rng: &mut Rng) {
         self.with(|p| {
-            let survives = dice.below(p.unsynced.len() + 1);
+            let survives = rng.below(p.unsynced.len() + 1);
             for change in p.unsynced.drain(..).take(survives) {
                 p.synced.apply(change);
             }
@@ -100,8 +100,8 @@ impl Disk {
         });
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Platters) -> T) -> T {
-        work(&mut self.platters.lock().expect("nothing panics while holding it"))
+    fn with<T>(&self, work: impl FnOnce(&mut DiskState) -> T) -> T {
+        work(&mut self.state.lock().expect("nothing panics while holding it"))
     }
 
     fn write(&self, changes: impl IntoIterator<Item = Change>) {
@@ -161,7 +161,7 @@ impl LogBackend for Disk {
 
     fn sync(&self) -> Result<(), LogError> {
         self.with(|p| {
-            if p.lies.as_mut().is_some_and(|dice| dice.below(TRUE_SYNC_OF) != 0) {
+            if p.lies.as_mut().is_some_and(|rng| rng.below(TRUE_SYNC_OF) != 0) {
                 return;
             }
             for change in std::mem::take(&mut p.unsynced) {
@@ -184,8 +184,8 @@ mod tests {
     impl Disk {
         fn copy(&self) -> Self {
             let copy =
-                self.with(|p| Platters { written: p.written.clone(), synced: p.synced.clone(), unsynced: p.unsynced.clone(), lies: None });
-            Self { platters: Arc::new(Mutex::new(copy)), ..self.clone() }
+                self.with(|p| DiskState { written: p.written.clone(), synced: p.synced.clone(), unsynced: p.unsynced.clone(), lies: None });
+            Self { state: Arc::new(Mutex::new(copy)), ..self.clone() }
         }
     }
 
@@ -206,13 +206,13 @@ mod tests {
         let outcomes: BTreeSet<Vec<u64>> = (0..32)
             .map(|seed| {
                 let copy = disk.copy();
-                copy.lose_power(&mut Dice::new(seed));
+                copy.lose_power(&mut Rng::new(seed));
                 indexes(&copy)
             })
             .collect();
         assert_eq!(outcomes, BTreeSet::from([vec![2], vec![2, 3], vec![2, 3, 4]]));
         disk.sync().expect("syncs");
-        disk.lose_power(&mut Dice::new(0));
+        disk.lose_power(&mut Rng::new(0));
         assert_eq!(indexes(&disk), [2, 3, 4]);
     }
 }

@@ -9,13 +9,13 @@ use std::collections::HashSet;
 
 /// What was asked of the register, and what came of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum OperationKind {
     /// Saw this value; `None` if the key was not there.
     Read(Option<String>),
     /// Put `value` where `over` was. No two writes have the same value.
     Write {
         /// What the writer had read.
-        over: Option<String>,
+        previous: Option<String>,
         /// What it wrote.
         value: String,
     },
@@ -24,9 +24,9 @@ pub(crate) enum What {
 /// One operation of one client. Moments are numbers that rise with each thing that happens.
 #[derive(Debug, Clone)]
 pub(crate) struct Operation {
-    pub(crate) who: usize,
-    pub(crate) what: What,
-    pub(crate) begun: u64,
+    pub(crate) client: usize,
+    pub(crate) kind: OperationKind,
+    pub(crate) started: u64,
     /// `None` if nobody knows whether it was done, or will be.
     pub(crate) ended: Option<u64>,
 }
@@ -34,11 +34,11 @@ pub(crate) struct Operation {
 impl std::fmt::Display for Operation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ended = self.ended.map_or_else(|| "?".to_owned(), |ended| ended.to_string());
-        write!(f, "client {} from {} to {ended}: ", self.who, self.begun)?;
+        write!(f, "client {} from {} to {ended}: ", self.client, self.started)?;
         let shown = |value: &Option<String>| value.clone().unwrap_or_else(|| "nothing".to_owned());
-        match &self.what {
-            What::Read(seen) => write!(f, "reads {}", shown(seen)),
-            What::Write { over, value } => write!(f, "writes {value} over {}", shown(over)),
+        match &self.kind {
+            OperationKind::Read(seen) => write!(f, "reads {}", shown(seen)),
+            OperationKind::Write { previous, value } => write!(f, "writes {value} over {}", shown(previous)),
         }
     }
 }
@@ -46,7 +46,7 @@ impl std::fmt::Display for Operation {
 /// Beginnings and ends in their order, as a list out of which pairs are taken and put back.
 struct Events {
     /// Operation, and whether this is its end.
-    what: Vec<(usize, bool)>,
+    entries: Vec<(usize, bool)>,
     next: Vec<usize>,
     previous: Vec<usize>,
     begin_of: Vec<usize>,
@@ -60,27 +60,27 @@ impl Events {
     fn of(operations: &[Operation]) -> Self {
         let mut moments: Vec<(u64, usize, bool)> = Vec::new();
         for (number, operation) in operations.iter().enumerate() {
-            moments.push((operation.begun, number, false));
+            moments.push((operation.started, number, false));
             moments.push((operation.ended.unwrap_or(u64::MAX), number, true));
         }
         moments.sort_unstable();
         let count = moments.len() + 1;
         let mut events = Self {
-            what: vec![(usize::MAX, false)],
+            entries: vec![(usize::MAX, false)],
             next: (0..count).map(|at| (at + 1) % count).collect(),
             previous: (0..count).map(|at| (at + count - 1) % count).collect(),
             begin_of: vec![0; operations.len()],
             end_of: vec![0; operations.len()],
         };
         for (at, (_, number, is_end)) in moments.into_iter().enumerate() {
-            events.what.push((number, is_end));
-            let place = if is_end { &mut events.end_of } else { &mut events.begin_of };
-            place[number] = at + 1;
+            events.entries.push((number, is_end));
+            let positions = if is_end { &mut events.end_of } else { &mut events.begin_of };
+            positions[number] = at + 1;
         }
         events
     }
 
-    fn take_out(&mut self, operation: usize) {
+    fn unlink(&mut self, operation: usize) {
         for at in [self.begin_of[operation], self.end_of[operation]] {
             let (before, after) = (self.previous[at], self.next[at]);
             (self.next[before], self.previous[after]) = (after, before);
@@ -88,7 +88,7 @@ impl Events {
     }
 
     /// Undoes the last [`Self::take_out`] that is not undone.
-    fn put_back(&mut self, operation: usize) {
+    fn relink(&mut self, operation: usize) {
         for at in [self.end_of[operation], self.begin_of[operation]] {
             let (before, after) = (self.previous[at], self.next[at]);
             (self.next[before], self.previous[after]) = (at, at);
@@ -107,16 +107,16 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
     let mut best: (usize, String) = (0, String::new());
     let mut at = events.next[HEAD];
     while at != HEAD {
-        let (number, is_end) = events.what[at];
+        let (number, is_end) = events.entries[at];
         let operation = &operations[number];
         if !is_end {
-            if let Some(after) = outcome(&operation.what, value) {
+            if let Some(after) = outcome(&operation.kind, value) {
                 let mut then = done.clone();
                 then[number / 64] |= 1 << (number % 64);
                 if tried.insert((then.clone(), after)) {
                     order.push((number, value));
                     (done, value) = (then, after);
-                    events.take_out(number);
+                    events.unlink(number);
                     at = events.next[HEAD];
                     continue;
                 }
@@ -129,23 +129,23 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
             return Ok(());
         }
         if best.1.is_empty() || order.len() > best.0 {
-            let told: Vec<String> = order.iter().rev().take(12).rev().map(|(n, _)| operations[*n].to_string()).collect();
-            best = (order.len(), format!("({operation}) fits nowhere after\n    {}", told.join("\n    ")));
+            let prefix: Vec<String> = order.iter().rev().take(12).rev().map(|(n, _)| operations[*n].to_string()).collect();
+            best = (order.len(), format!("({operation}) fits nowhere after\n    {}", prefix.join("\n    ")));
         }
         let Some((last, before)) = order.pop() else { return Err(best.1) };
         done[last / 64] &= !(1 << (last % 64));
         value = before;
-        events.put_back(last);
+        events.relink(last);
         at = events.next[events.begin_of[last]];
     }
     Ok(())
 }
 
 /// The value after the operation, if it can happen now.
-fn outcome<'a>(what: &'a What, value: Option<&'a str>) -> Option<Option<&'a str>> {
-    match what {
-        What::Read(seen) => (seen.as_deref() == value).then_some(value),
-        What::Write { over, value: new } => (over.as_deref() == value).then_some(Some(new)),
+fn outcome<'a>(kind: &'a OperationKind, value: Option<&'a str>) -> Option<Option<&'a str>> {
+    match kind {
+        OperationKind::Read(seen) => (seen.as_deref() == value).then_some(value),
+        OperationKind::Write { previous, value: new } => (previous.as_deref() == value).then_some(Some(new)),
     }
 }
 
@@ -156,14 +156,14 @@ mod tests {
     /// `r=x 3-5` reads, `a>b 3-5` writes b over a, `-` is nothing, `3-?` never ended.
     fn history(lines: &[&str]) -> Vec<Operation> {
         let value = |text: &str| (text != "-").then(|| text.to_owned());
-        let one = |(who, line): (usize, &&str)| {
-            let (what, when) = line.split_once(' ').expect("two parts");
-            let (begun, ended) = when.split_once('-').expect("two moments");
-            let what = match what.split_once('>') {
-                Some((over, new)) => What::Write { over: value(over), value: new.to_owned() },
-                None => What::Read(value(what.trim_start_matches("r="))),
+        let one = |(client, line): (usize, &&str)| {
+            let (kind, when) = line.split_once(' ').expect("two parts");
+            let (started, ended) = when.split_once('-').expect("two moments");
+            let kind = match kind.split_once('>') {
+                Some((previous, new)) => OperationKind::Write { previous: value(previous), value: new.to_owned() },
+                None => OperationKind::Read(value(kind.trim_start_matches("r="))),
             };
-            Operation { who, what, begun: begun.parse().expect("a number"), ended: ended.parse().ok() }
+            Operation { client, kind, started: started.parse().expect("a number"), ended: ended.parse().ok() }
         };
         lines.iter().enumerate().map(one).collect()
     }

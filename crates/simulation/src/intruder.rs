@@ -3,10 +3,9 @@
 //! The cluster must refuse all of it but what a worker may say of itself.
 
 use crate::{
-    client,
-    manager::{addr, call, host, identity, node_id},
-    net::{Net, Port},
-    world::NODES,
+    client::{self, call},
+    net::{Connector, Net},
+    topology::{NODES, addr, host_ip, identity, node_id},
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -26,13 +25,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Its place in the world, behind those with hosts.
-pub(crate) const PLACE: usize = NODES;
+pub(crate) const HOST_INDEX: usize = NODES;
 /// What its reports say of tasks. No task of another node may ever have this message.
 pub(crate) const FORGED: &str = "forged";
 /// Between two messages.
 const PAUSE_MS_MAX: u64 = 400;
 /// A manager that does not answer is left alone after this time.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The program on the node.
 #[derive(Clone)]
@@ -48,25 +47,25 @@ impl Intruder {
         loop {
             tokio::time::sleep(Duration::from_millis(rand::random_range(1..PAUSE_MS_MAX))).await;
             // Nothing that it sends is to have an effect, so no answer matters.
-            let _ = tokio::time::timeout(PATIENCE, self.attack(rand::random_range(0..NODES))).await;
+            let _ = tokio::time::timeout(REQUEST_TIMEOUT, self.attack(rand::random_range(0..NODES))).await;
         }
     }
 
-    fn port(&self, role: swarm_pki::Role) -> Port {
+    fn connector(&self, role: swarm_pki::Role) -> Connector {
         let issued_from = if self.is_believed { StateIndex { epoch: u64::MAX, index: 0 } } else { StateIndex::default() };
-        Port { net: self.net.clone(), own: host(PLACE), peer: Peer::from(identity(PLACE, role, issued_from)) }
+        Connector { net: self.net.clone(), host: host_ip(HOST_INDEX), peer: Peer::from(identity(HOST_INDEX, role, issued_from)) }
     }
 
-    async fn attack(&self, place: usize) {
+    async fn attack(&self, host_index: usize) {
         // It knows the Raft ids of the founders.
-        let (to, raft_id) = (&addr(place), place as u64 + 1);
+        let (to, raft_id) = (&addr(host_index), host_index as u64 + 1);
         let victim = node_id(rand::random_range(0..NODES));
         match rand::random_range(0..10) {
-            0 | 1 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_VOTE), &candidacy()).await,
+            0 | 1 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_VOTE), &forged_vote()).await,
             2 | 3 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_APPEND), &entries()).await,
             4 => self.post(to, paths::RAFT_LEAVE, &victim).await,
             5 => {
-                let request = RaftJoinRequest { node_id: node_id(PLACE), raft_id, addr: addr(PLACE) };
+                let request = RaftJoinRequest { node_id: node_id(HOST_INDEX), raft_id, addr: addr(HOST_INDEX) };
                 self.post(to, paths::RAFT_JOIN, &request).await;
             }
             6 => self.post(to, paths::CA_RECORD_EXPIRY, &Timestamp::from_nanos(i64::MAX)).await,
@@ -77,7 +76,7 @@ impl Intruder {
             8 => {
                 let service = format!("{}/services/{}{}", paths::FORWARD_PREFIX, client::KEY_PREFIX, rand::random_range(0..client::KEYS));
                 let request = Request::delete(service).body(Body::empty()).expect("a request");
-                drop(self.port(swarm_pki::Role::Manager).send_one(to, request).await);
+                drop(self.connector(swarm_pki::Role::Manager).send_one(to, request).await);
             }
             _ => self.open_session(to).await,
         }
@@ -86,16 +85,18 @@ impl Intruder {
     async fn post(&self, to: &str, path: &str, message: &(impl Serialize + Sync)) {
         let body = rmp_serde::to_vec_named(message).expect("has a form");
         let request = Request::post(path).body(Body::from(body)).expect("a request");
-        drop(self.port(swarm_pki::Role::Manager).send_one(to, request).await);
+        drop(self.connector(swarm_pki::Role::Manager).send_one(to, request).await);
     }
 
     /// A session as a worker may have one, in which it speaks of the tasks of all nodes.
     async fn open_session(&self, to: &str) {
-        let Some((200, Value::Array(tasks))) = call(&client::port(&self.net, "intruder"), to, "GET", "/tasks", None).await else { return };
+        let Some((200, Value::Array(tasks))) = call(&client::connector(&self.net, "intruder"), to, "GET", "/tasks", None).await else {
+            return;
+        };
         let is_own = rand::random_range(0..4) > 0;
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
-            node_id: if is_own { node_id(PLACE) } else { node_id(rand::random_range(0..NODES)) },
+            node_id: if is_own { node_id(HOST_INDEX) } else { node_id(rand::random_range(0..NODES)) },
             description: NodeDescription::default(),
             generation: Generation::default(),
             data_path_addr: None,
@@ -118,7 +119,7 @@ impl Intruder {
         }
         let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
         let request = Request::post(paths::SESSION).body(body).expect("a request");
-        if let Ok(response) = self.port(swarm_pki::Role::Worker).send_one(to, request).await {
+        if let Ok(response) = self.connector(swarm_pki::Role::Worker).send_one(to, request).await {
             // The session goes on until the patience ends.
             drop(axum::body::to_bytes(response.into_body(), usize::MAX).await);
         }
@@ -127,20 +128,20 @@ impl Intruder {
 }
 
 /// A term and a log end that make others vote, or leave no term for the next election.
-fn far_ahead() -> (u64, u64) {
+fn huge_term_and_index() -> (u64, u64) {
     let [term, index] = [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 30) });
     (term, index)
 }
 
-fn candidacy() -> VoteRequest<u64> {
-    let (term, index) = far_ahead();
+fn forged_vote() -> VoteRequest<u64> {
+    let (term, index) = huge_term_and_index();
     let raft_id = rand::random_range(1..=2 * NODES as u64);
     VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(LogId::new(CommittedLeaderId::new(term, raft_id), index)) }
 }
 
 /// Entries of a leader that takes the place of the whole log.
 fn entries() -> AppendEntriesRequest<TypeConfig> {
-    let (term, _) = far_ahead();
+    let (term, _) = huge_term_and_index();
     let raft_id = rand::random_range(1..=2 * NODES as u64);
     let entry = |index| Entry { log_id: LogId::new(CommittedLeaderId::new(term, raft_id), index), payload: EntryPayload::Blank };
     AppendEntriesRequest {

@@ -13,7 +13,6 @@ mod checks;
 mod client;
 mod disk;
 mod engine;
-mod faults;
 mod history;
 mod intruder;
 mod manager;
@@ -24,6 +23,7 @@ mod oracle;
 mod process;
 mod runner;
 mod system;
+mod topology;
 mod world;
 
 use anyhow::{Context, Result, bail};
@@ -38,14 +38,14 @@ use tracing_subscriber::{
 use world::World;
 
 /// A seed takes about a second of processor time; one that takes so much goes round in circles.
-const SEED_WORK_MAX: Duration = Duration::from_secs(120);
+const SEED_CPU_TIME_MAX: Duration = Duration::from_secs(120);
 /// One that is not over by then stands still, however busy the machine is.
-const SEED_MAX: Duration = Duration::from_secs(600);
+const SEED_WALL_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// What is asked of the program.
 #[derive(Parser)]
 #[command(about = "Simulates a cluster in worlds made of seeds")]
-struct Ask {
+struct Args {
     /// One world, in this process
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -69,19 +69,19 @@ fn range(text: &str) -> Result<Range<u64>> {
 }
 
 fn main() -> Result<ExitCode> {
-    let ask = Ask::parse();
-    match (ask.seed, ask.seeds) {
-        (Some(seed), None) => Ok(live(seed, ask.bug)),
+    let args = Args::parse();
+    match (args.seed, args.seeds) {
+        (Some(seed), None) => Ok(run_seed(seed, args.bug)),
         (None, Some(seeds)) => {
-            let jobs = ask.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-            runner::run(seeds, ask.bug, jobs, ask.until_failure)
+            let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+            runner::run(seeds, args.bug, jobs, args.until_failure)
         }
         _ => bail!("--seed or --seeds is needed"),
     }
 }
 
 /// Lives in the world of a seed, on a thread that knows nothing of before.
-fn live(seed: u64, bug: Option<Bug>) -> ExitCode {
+fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
     if let Ok(filter) = std::env::var("SIM_LOG") {
         let filter: Targets = filter.parse().expect("SIM_LOG has the form level,target=level");
         tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).without_time().finish().with(filter).init();
@@ -89,7 +89,7 @@ fn live(seed: u64, bug: Option<Bug>) -> ExitCode {
     swarm_manager::blocking::enable_inline();
     // Of a loop that panics the others would only notice that it is gone.
     std::panic::set_hook(Box::new(move |panic| {
-        println!("seed {seed} failed: {panic}\nafter\n  {}", world::last_of_story());
+        println!("seed {seed} failed: {panic}\nafter\n  {}", world::last_event());
         std::process::exit(1);
     }));
     // For snapshots and keys; in memory where that is possible, since nobody cuts the power of this machine.
@@ -100,24 +100,24 @@ fn live(seed: u64, bug: Option<Bug>) -> ExitCode {
     std::thread::spawn(move || {
         // Counted, because the clocks are the world's.
         let mut seconds = 0;
-        while seconds < SEED_MAX.as_secs() && system::processor_time() < SEED_WORK_MAX {
+        while seconds < SEED_WALL_TIME_MAX.as_secs() && system::cpu_time() < SEED_CPU_TIME_MAX {
             std::thread::sleep(Duration::from_secs(1));
             seconds += 1;
         }
-        println!("seed {seed} failed: it does not come to an end; the last that happened was\n  {}", world::last_of_story());
+        println!("seed {seed} failed: it does not come to an end; the last that happened was\n  {}", world::last_event());
         std::process::exit(1);
     });
     system::enter(seed);
-    let world = std::thread::Builder::new().stack_size(16 << 20).spawn(move || World::new(seed, bug, &path).live());
-    let lived = world.expect("a thread starts").join().expect("a panic ends the process");
+    let world = std::thread::Builder::new().stack_size(16 << 20).spawn(move || World::new(seed, bug, &path).run());
+    let result = world.expect("a thread starts").join().expect("a panic ends the process");
     drop(dir);
-    match lived {
+    match result {
         Ok(report) => {
             println!("seed {seed}: {report}");
             ExitCode::SUCCESS
         }
-        Err(what) => {
-            println!("seed {seed} failed: {what}");
+        Err(error) => {
+            println!("seed {seed} failed: {error}");
             ExitCode::FAILURE
         }
     }

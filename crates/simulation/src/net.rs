@@ -1,6 +1,6 @@
 //! The network of the world: every message is delayed, lost or stopped at a cut by the seed's dice.
 
-use crate::{manager, system::Dice};
+use crate::{system::Rng, topology};
 use axum::body::{Body, Bytes};
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use http::{Request, Response};
@@ -27,9 +27,9 @@ const BROKEN_PERCENT: usize = 25;
 const RESENT_AFTER_MS: usize = 200;
 const RESENT_MS_MAX: usize = 1400;
 /// A stream looks this often whether its link is whole again.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pieces of a stream that may be under way.
-const PIECES_MAX: usize = 64;
+const CHUNKS_MAX: usize = 64;
 
 /// A request that arrived.
 pub(crate) struct Delivery {
@@ -37,11 +37,11 @@ pub(crate) struct Delivery {
     pub(crate) from: String,
     pub(crate) peer: Peer,
     pub(crate) request: Request<Body>,
-    pub(crate) answer: oneshot::Sender<Response<Body>>,
+    pub(crate) response_tx: oneshot::Sender<Response<Body>>,
 }
 
 /// What happens to one message.
-enum Fate {
+enum Transit {
     Refused,
     Cut,
     Lost,
@@ -49,19 +49,19 @@ enum Fate {
 }
 
 /// A piece of a stream. One that ends without saying so was torn off.
-enum Piece {
+enum Chunk {
     Bytes(Bytes),
     End,
 }
 
 struct Inner {
-    dice: Dice,
+    rng: Rng,
     /// Who listens, by address.
     ports: BTreeMap<String, mpsc::UnboundedSender<Delivery>>,
     /// Pairs of hosts, from and to.
     cuts: BTreeSet<(String, String)>,
     /// Hosts without power: they do not even refuse.
-    dark: BTreeSet<String>,
+    powered_off: BTreeSet<String>,
     loss_percent: usize,
     delay_ms_max: usize,
 }
@@ -76,8 +76,8 @@ fn host_of(addr: &str) -> &str {
 
 impl Net {
     pub(crate) fn new(seed: u64) -> Self {
-        let (ports, cuts, dark) = Default::default();
-        Self(Arc::new(Mutex::new(Inner { dice: Dice::new(seed), ports, cuts, dark, loss_percent: 0, delay_ms_max: 2 })))
+        let (ports, cuts, powered_off) = Default::default();
+        Self(Arc::new(Mutex::new(Inner { rng: Rng::new(seed), ports, cuts, powered_off, loss_percent: 0, delay_ms_max: 2 })))
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> T) -> T {
@@ -98,7 +98,7 @@ impl Net {
 
     /// Whether the host has power.
     pub(crate) fn set_power(&self, host: &str, has_power: bool) {
-        self.with(|n| if has_power { n.dark.remove(host) } else { n.dark.insert(host.to_owned()) });
+        self.with(|n| if has_power { n.powered_off.remove(host) } else { n.powered_off.insert(host.to_owned()) });
     }
 
     /// Messages from the one host to the other do not arrive.
@@ -106,7 +106,7 @@ impl Net {
         self.with(|n| n.cuts.insert((from.to_owned(), to.to_owned())));
     }
 
-    pub(crate) fn set_weather(&self, loss_percent: usize, delay_ms_max: usize) {
+    pub(crate) fn set_link_quality(&self, loss_percent: usize, delay_ms_max: usize) {
         self.with(|n| (n.loss_percent, n.delay_ms_max) = (loss_percent, delay_ms_max));
     }
 
@@ -115,26 +115,26 @@ impl Net {
     }
 
     /// Of a message between two hosts.
-    fn fate(&self, from: &str, to: &str) -> Fate {
+    fn transit(&self, from: &str, to: &str) -> Transit {
         self.with(|n| {
             if n.is_cut(from, to) {
-                Fate::Cut
+                Transit::Cut
             } else {
-                let is_lost = n.dice.percent(n.loss_percent);
-                if is_lost && n.dice.percent(BROKEN_PERCENT) {
-                    return Fate::Lost;
+                let is_lost = n.rng.percent(n.loss_percent);
+                if is_lost && n.rng.percent(BROKEN_PERCENT) {
+                    return Transit::Lost;
                 }
-                let again = if is_lost { RESENT_AFTER_MS + n.dice.below(RESENT_MS_MAX) } else { 0 };
-                let delay = 1 + n.dice.below(n.delay_ms_max) + again;
-                Fate::Arrives(Duration::from_millis(delay as u64))
+                let again = if is_lost { RESENT_AFTER_MS + n.rng.below(RESENT_MS_MAX) } else { 0 };
+                let delay = 1 + n.rng.below(n.delay_ms_max) + again;
+                Transit::Arrives(Duration::from_millis(delay as u64))
             }
         })
     }
 
     /// Of a request to an address.
-    fn fate_of_request(&self, from: &str, to: &str) -> Fate {
+    fn request_transit(&self, from: &str, to: &str) -> Transit {
         let refused = self.with(|n| !n.is_cut(from, host_of(to)) && !n.ports.contains_key(to));
-        if refused { Fate::Refused } else { self.fate(from, host_of(to)) }
+        if refused { Transit::Refused } else { self.transit(from, host_of(to)) }
     }
 
     fn is_cut(&self, from: &str, to: &str) -> bool {
@@ -143,17 +143,17 @@ impl Net {
 
     /// The body as the other side gets it: in order, each piece after a delay; broken when the link is cut for long, when a
     /// piece is lost for good, or when the sender dies.
-    pub(crate) fn carry(&self, body: Body, from: &str, to: &str) -> Body {
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    pub(crate) fn stream_body(&self, body: Body, from: &str, to: &str) -> Body {
+        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         let (net, from, to) = (self.clone(), from.to_owned(), to.to_owned());
         tokio::spawn(forward(net.clone(), body, from.clone(), to.clone(), sender));
-        let pieces = stream::unfold(Some(receiver), move |receiver| {
+        let chunks = stream::unfold(Some(receiver), move |receiver| {
             let (net, from, to) = (net.clone(), from.clone(), to.clone());
             async move {
                 let mut receiver = receiver?;
                 match receiver.recv().await {
-                    Some(Piece::Bytes(bytes)) => Some((Ok(bytes), Some(receiver))),
-                    Some(Piece::End) => None,
+                    Some(Chunk::Bytes(bytes)) => Some((Ok(bytes), Some(receiver))),
+                    Some(Chunk::End) => None,
                     None => {
                         if net.is_cut(&from, &to) {
                             tokio::time::sleep(BREAK_AFTER).await;
@@ -163,40 +163,41 @@ impl Net {
                 }
             }
         });
-        Body::from_stream(pieces)
+        Body::from_stream(chunks)
     }
 }
 
 impl Inner {
     fn is_cut(&self, from: &str, to: &str) -> bool {
-        from != to && (self.dark.contains(to) || self.dark.contains(from) || self.cuts.contains(&(from.to_owned(), to.to_owned())))
+        from != to
+            && (self.powered_off.contains(to) || self.powered_off.contains(from) || self.cuts.contains(&(from.to_owned(), to.to_owned())))
     }
 }
 
-async fn forward(net: Net, body: Body, from: String, to: String, sender: mpsc::Sender<Piece>) {
-    let mut pieces = body.into_data_stream();
+async fn forward(net: Net, body: Body, from: String, to: String, sender: mpsc::Sender<Chunk>) {
+    let mut chunks = body.into_data_stream();
     loop {
-        let piece = tokio::select! {
-            piece = pieces.next() => piece,
+        let chunk = tokio::select! {
+            chunk = chunks.next() => chunk,
             () = sender.closed() => return,
         };
-        let piece = match piece {
-            Some(Ok(piece)) => Piece::Bytes(piece),
+        let chunk = match chunk {
+            Some(Ok(chunk)) => Chunk::Bytes(chunk),
             Some(Err(_)) => return,
-            None => Piece::End,
+            None => Chunk::End,
         };
         let mut waited = Duration::ZERO;
         while net.is_cut(&from, &to) {
             if waited >= BREAK_AFTER {
                 return;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
-            waited += LOOK_EVERY;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
-        let delay = net.with(|n| 1 + n.dice.below(n.delay_ms_max) as u64);
+        let delay = net.with(|n| 1 + n.rng.below(n.delay_ms_max) as u64);
         tokio::time::sleep(Duration::from_millis(delay)).await;
-        let is_end = matches!(piece, Piece::End);
-        if sender.send(piece).await.is_err() || is_end {
+        let is_end = matches!(chunk, Chunk::End);
+        if sender.send(chunk).await.is_err() || is_end {
             return;
         }
     }
@@ -204,15 +205,15 @@ async fn forward(net: Net, body: Body, from: String, to: String, sender: mpsc::S
 
 /// One program's way into the network.
 #[derive(Clone)]
-pub(crate) struct Port {
+pub(crate) struct Connector {
     pub(crate) net: Net,
     /// Its host.
-    pub(crate) own: String,
+    pub(crate) host: String,
     /// Who it is to others.
     pub(crate) peer: Peer,
 }
 
-impl Transport for Port {
+impl Transport for Connector {
     fn send<'a>(&'a self, addr: &'a str, request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(self.send_one(addr, request))
     }
@@ -220,10 +221,10 @@ impl Transport for Port {
     fn accepts_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             // The way there and back.
-            for (from, to) in [(self.own.as_str(), host_of(addr)), (host_of(addr), self.own.as_str())] {
-                match self.net.fate(from, to) {
-                    Fate::Arrives(delay) => tokio::time::sleep(delay).await,
-                    Fate::Refused | Fate::Cut | Fate::Lost => {
+            for (from, to) in [(self.host.as_str(), host_of(addr)), (host_of(addr), self.host.as_str())] {
+                match self.net.transit(from, to) {
+                    Transit::Arrives(delay) => tokio::time::sleep(delay).await,
+                    Transit::Refused | Transit::Cut | Transit::Lost => {
                         tokio::time::sleep(HOST_TIMEOUT).await;
                         return false;
                     }
@@ -234,47 +235,48 @@ impl Transport for Port {
     }
 }
 
-impl Port {
+impl Connector {
     pub(crate) async fn send_one(&self, to: &str, request: Request<Body>) -> Result<Response<Body>, RpcError> {
         let dial = |kind: io::ErrorKind| RpcError::connect(to, kind);
         let broken = || RpcError::Broken { addr: to.to_owned(), reason: "the connection broke".into() };
         // As TLS does, by this host's clock.
-        let (now, end) = (SystemTime::now(), manager::certificate_end_of(host_of(to)));
+        let (now, end) = (SystemTime::now(), topology::certificate_expiry_of(host_of(to)));
         if self.peer != Peer::Anonymous && end < now {
             tokio::time::sleep(Duration::from_millis(1)).await;
             return Err(RpcError::Clock(ClockFault::after_end(now, end)));
         }
         let (parts, body) = request.into_parts();
         let body = match parts.uri.path() {
-            paths::SESSION => self.net.carry(body, &self.own, host_of(to)),
+            paths::SESSION => self.net.stream_body(body, &self.host, host_of(to)),
             _ => Body::from(axum::body::to_bytes(body, usize::MAX).await.map_err(|_| broken())?),
         };
-        match self.net.fate_of_request(&self.own, to) {
-            Fate::Refused => {
+        match self.net.request_transit(&self.host, to) {
+            Transit::Refused => {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 return Err(dial(io::ErrorKind::ConnectionRefused));
             }
-            Fate::Cut => {
+            Transit::Cut => {
                 tokio::time::sleep(DIAL_TIMEOUT).await;
                 return Err(dial(io::ErrorKind::TimedOut));
             }
-            Fate::Lost => {
+            Transit::Lost => {
                 tokio::time::sleep(BREAK_AFTER).await;
                 return Err(broken());
             }
-            Fate::Arrives(delay) => tokio::time::sleep(delay).await,
+            Transit::Arrives(delay) => tokio::time::sleep(delay).await,
         }
-        let (answer, answered) = oneshot::channel();
-        let delivery = Delivery { from: self.own.clone(), peer: self.peer.clone(), request: Request::from_parts(parts, body), answer };
+        let (response_tx, response_rx) = oneshot::channel();
+        let delivery =
+            Delivery { from: self.host.clone(), peer: self.peer.clone(), request: Request::from_parts(parts, body), response_tx };
         let port = self.net.with(|n| n.ports.get(to).cloned());
         port.and_then(|port| port.send(delivery).ok()).ok_or_else(broken)?;
-        let response = answered.await;
-        match self.net.fate(host_of(to), &self.own) {
-            Fate::Arrives(delay) => {
+        let response = response_rx.await;
+        match self.net.transit(host_of(to), &self.host) {
+            Transit::Arrives(delay) => {
                 tokio::time::sleep(delay).await;
                 response.map_err(|_| broken())
             }
-            Fate::Refused | Fate::Cut | Fate::Lost => {
+            Transit::Refused | Transit::Cut | Transit::Lost => {
                 tokio::time::sleep(BREAK_AFTER).await;
                 Err(broken())
             }

@@ -1,21 +1,21 @@
 //! Cluster networks of the world: what agents must have been told of them, worked out from the state alone, and what a host's kernel
 //! does with it.
 
-use crate::{manager::node_id, world::World};
+use crate::{topology::node_id, world::World};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_agent::network::Told;
+use swarm_agent::network::NetworkConfig;
 use swarm_protocol::{Generation, NetworkView};
 use swarm_state::{Service, State, Task};
 use swarm_types::{NetworkId, NodeId, PublishMode, ServiceId, TaskId, TaskState};
 use tokio::sync::watch;
 
 /// A host's kernel takes up to this many milliseconds for what it was told.
-const MAKING_MS_MAX: u64 = 40;
+const APPLY_MS_MAX: u64 = 40;
 
 /// Routes and rules of a host. They outlive the agent, and end with the host's power.
 #[derive(Clone, Default)]
@@ -31,22 +31,22 @@ impl Kernel {
     }
 
     /// Makes the host what was told, a moment later each time, and says up to where it is so.
-    pub(crate) async fn follow(self, mut told: watch::Receiver<Told>, in_place: watch::Sender<Generation>) {
+    pub(crate) async fn follow(self, mut network_config: watch::Receiver<NetworkConfig>, applied_generation: watch::Sender<Generation>) {
         loop {
-            let member = told.borrow_and_update().member().cloned();
+            let member = network_config.borrow_and_update().member().cloned();
             if let Some(member) = member {
-                tokio::time::sleep(Duration::from_millis(rand::random_range(1..MAKING_MS_MAX))).await;
+                tokio::time::sleep(Duration::from_millis(rand::random_range(1..APPLY_MS_MAX))).await;
                 *self.0.lock().expect("nothing panics while holding it") = member.view;
-                in_place.send_replace(member.generation);
+                applied_generation.send_replace(member.generation);
             }
-            if told.changed().await.is_err() {
+            if network_config.changed().await.is_err() {
                 return;
             }
         }
     }
 
     /// Whether new connections may go to the task from here.
-    fn leads_to(&self, task: TaskId) -> bool {
+    fn routes_to(&self, task: TaskId) -> bool {
         let view = self.0.lock().expect("nothing panics while holding it");
         view.tables.values().any(|table| table.endpoints.get(&task).is_some_and(|endpoint| endpoint.in_service))
     }
@@ -62,13 +62,13 @@ struct Table {
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Known {
+struct NetworkSummary {
     tables: BTreeMap<NetworkId, Table>,
     nodes: BTreeMap<NodeId, (u32, IpAddr)>,
 }
 
 /// What was told.
-fn known(view: &NetworkView) -> Known {
+fn summarize(view: &NetworkView) -> NetworkSummary {
     let table = |table: &swarm_protocol::NetworkTable| Table {
         endpoints: table.endpoints.values().map(|e| (e.task, (e.node, e.addresses.clone(), e.in_service))).collect(),
         services: table
@@ -77,7 +77,7 @@ fn known(view: &NetworkView) -> Known {
             .map(|s| (s.service, (s.vips.clone(), s.ports.iter().map(|p| p.published_port).collect())))
             .collect(),
     };
-    Known {
+    NetworkSummary {
         tables: view.tables.iter().map(|(id, known)| (*id, table(known))).collect(),
         nodes: view.nodes.values().map(|n| (n.node, (n.index, n.vtep))).collect(),
     }
@@ -92,14 +92,14 @@ fn is_on(task: &Task, network: NetworkId) -> bool {
 }
 
 /// What the node must have been told.
-fn needed(state: &State, node: NodeId) -> Known {
-    let own = state.tasks_of_node(node).filter(|task| is_live(task));
+fn expected_summary(state: &State, node: NodeId) -> NetworkSummary {
+    let local_manager = state.tasks_of_node(node).filter(|task| is_live(task));
     let networks: BTreeSet<NetworkId> =
-        own.flat_map(|task| &task.attachments).map(|a| a.network).chain(state.ingress().map(|n| n.id)).collect();
-    let place = |node: &swarm_state::Node| Some((node.id(), (node.data_path_index, node.api.status.addr.parse().ok()?)));
-    Known {
+        local_manager.flat_map(|task| &task.attachments).map(|a| a.network).chain(state.ingress().map(|n| n.id)).collect();
+    let data_path = |node: &swarm_state::Node| Some((node.id(), (node.data_path_index, node.api.status.addr.parse().ok()?)));
+    NetworkSummary {
         tables: networks.into_iter().map(|id| (id, table(state, id))).collect(),
-        nodes: state.nodes().filter(|node| node.data_path_index != 0).filter_map(|node| place(node)).collect(),
+        nodes: state.nodes().filter(|node| node.data_path_index != 0).filter_map(|node| data_path(node)).collect(),
     }
 }
 
@@ -131,16 +131,16 @@ impl World {
         if let Some(task) = ending {
             return Some(format!("task {} is to be {} and is {}", task.id, task.desired_state, task.status.state));
         }
-        for place in &self.places {
-            let number = place.start.place;
-            let seen = place.agent_start.seen.lock().expect("nothing panics while holding it").clone();
-            let told = seen.and_then(|seen| seen.told.borrow().member().map(|member| member.view.clone()));
-            let Some(told) = told else { return Some(format!("node {number} was told nothing of networks")) };
-            let (has, needs) = (known(&told), needed(&self.newest, node_id(number)));
-            if has != needs {
-                return Some(format!("node {number} knows of networks {has:?} and needs {needs:?}"));
+        for host in &self.hosts {
+            let number = host.manager_setup.host_index;
+            let running = host.agent_setup.running.lock().expect("nothing panics while holding it").clone();
+            let network_config = running.and_then(|running| running.network_config.borrow().member().map(|member| member.view.clone()));
+            let Some(network_config) = network_config else { return Some(format!("node {number} was told nothing of networks")) };
+            let (observed, expected) = (summarize(&network_config), expected_summary(&self.newest, node_id(number)));
+            if observed != expected {
+                return Some(format!("node {number} knows of networks {observed:?} and needs {expected:?}"));
             }
-            if place.agent_start.kernel.view() != told {
+            if host.agent_setup.kernel.view() != network_config {
                 return Some(format!("the kernel of host {number} is not what node {number} was told"));
             }
         }
@@ -148,9 +148,11 @@ impl World {
     }
 
     /// No host may send new connections to a task that is told to stop.
-    pub(crate) fn has_left(&self, task: TaskId) -> Result<(), String> {
-        match self.places.iter().find(|place| place.agent_start.kernel.leads_to(task)) {
-            Some(place) => Err(format!("task {task} is told to stop while host {} still sends it connections", place.start.place)),
+    pub(crate) fn check_drained(&self, task: TaskId) -> Result<(), String> {
+        match self.hosts.iter().find(|host| host.agent_setup.kernel.routes_to(task)) {
+            Some(host) => {
+                Err(format!("task {task} is told to stop while host {} still sends it connections", host.manager_setup.host_index))
+            }
             None => Ok(()),
         }
     }

@@ -1,9 +1,10 @@
 //! The operator: promotes, demotes and drains nodes while the world breaks, and makes all of them active in the end.
 
 use crate::{
-    client, intruder,
-    manager::{addr, call, node_id},
-    net::{Net, Port},
+    client::{self, call},
+    intruder,
+    net::{Connector, Net},
+    topology::{addr, node_id},
 };
 use serde_json::{Value, json};
 use std::{
@@ -15,9 +16,9 @@ use std::{
 };
 
 /// Waits so long for an answer.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Between two looks in the end.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One person.
 #[derive(Clone)]
@@ -27,7 +28,7 @@ pub(crate) struct Operator {
     /// The world heals.
     pub(crate) heal: Arc<AtomicBool>,
     /// Every node is active.
-    pub(crate) content: Arc<AtomicBool>,
+    pub(crate) all_active: Arc<AtomicBool>,
     /// Somebody wants a service to be updated; unset when it is.
     pub(crate) update: Arc<AtomicBool>,
     /// Changes of roles that were accepted.
@@ -36,17 +37,17 @@ pub(crate) struct Operator {
 
 impl Operator {
     pub(crate) async fn run(self) {
-        let port = client::port(&self.net, "operator");
-        while !self.content.load(Ordering::Relaxed) {
+        let connector = client::connector(&self.net, "operator");
+        while !self.all_active.load(Ordering::Relaxed) {
             let healing = self.heal.load(Ordering::Relaxed);
-            let pause = if healing { LOOK_EVERY } else { Duration::from_millis(rand::random_range(200..2500)) };
+            let pause = if healing { POLL_INTERVAL } else { Duration::from_millis(rand::random_range(200..2500)) };
             tokio::time::sleep(pause).await;
             // Whatever failed is found out by the next look.
-            let _ = tokio::time::timeout(PATIENCE, self.act(&port, healing)).await;
+            let _ = tokio::time::timeout(REQUEST_TIMEOUT, self.act(&connector, healing)).await;
         }
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            if self.update.load(Ordering::Relaxed) && client::update(&port, &addr(rand::random_range(0..self.nodes))).await.is_some() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.update.load(Ordering::Relaxed) && client::update(&connector, &addr(rand::random_range(0..self.nodes))).await.is_some() {
                 self.update.store(false, Ordering::Relaxed);
             }
         }
@@ -54,27 +55,27 @@ impl Operator {
 
     /// Makes the networks that services are on, and the routing mesh.
     pub(crate) async fn create_networks(&self) {
-        let port = client::port(&self.net, "operator");
+        let connector = client::connector(&self.net, "operator");
         for network in client::networks() {
             // One that exists already was made by a request whose answer was lost.
-            while !matches!(call(&port, &addr(0), "POST", "/networks/create", Some(network.clone())).await, Some((201 | 409, _))) {
-                tokio::time::sleep(LOOK_EVERY).await;
+            while !matches!(call(&connector, &addr(0), "POST", "/networks/create", Some(network.clone())).await, Some((201 | 409, _))) {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    async fn act(&self, port: &Port, healing: bool) -> Option<()> {
+    async fn act(&self, connector: &Connector, healing: bool) -> Option<()> {
         let to = addr(rand::random_range(0..self.nodes));
-        let (200, Value::Array(mut nodes)) = call(port, &to, "GET", "/nodes", None).await? else { return None };
+        let (200, Value::Array(mut nodes)) = call(connector, &to, "GET", "/nodes", None).await? else { return None };
         // It was demoted for good.
-        nodes.retain(|node| node["ID"] != node_id(intruder::PLACE).as_str());
+        nodes.retain(|node| node["ID"] != node_id(intruder::HOST_INDEX).as_str());
         if healing {
             let idle = |n: &&Value| n["Spec"]["Availability"] != "active";
             let Some(node) = nodes.iter().find(idle) else {
-                self.content.store(true, Ordering::Relaxed);
+                self.all_active.store(true, Ordering::Relaxed);
                 return None;
             };
-            self.update(port, &to, node, node["Spec"]["Role"].as_str()?, "active").await?;
+            self.update(connector, &to, node, node["Spec"]["Role"].as_str()?, "active").await?;
             return None;
         }
         let node = &nodes[rand::random_range(0..nodes.len())];
@@ -82,19 +83,19 @@ impl Operator {
         let availability = node["Spec"]["Availability"].as_str()?;
         if rand::random_range(0..100) < 25 {
             let other = if availability == "active" { ["drain", "pause"][rand::random_range(0..2)] } else { "active" };
-            self.update(port, &to, node, role, other).await?;
+            self.update(connector, &to, node, role, other).await?;
         } else {
             let other = if role == "manager" { "worker" } else { "manager" };
-            if self.update(port, &to, node, other, availability).await? {
+            if self.update(connector, &to, node, other, availability).await? {
                 self.changes.fetch_add(1, Ordering::Relaxed);
             }
         }
         None
     }
 
-    async fn update(&self, port: &Port, to: &str, node: &Value, role: &str, availability: &str) -> Option<bool> {
+    async fn update(&self, connector: &Connector, to: &str, node: &Value, role: &str, availability: &str) -> Option<bool> {
         let path = format!("/nodes/{}/update?version={}", node["ID"].as_str()?, node["Version"]["Index"]);
-        let answer = call(port, to, "POST", &path, Some(json!({ "Role": role, "Availability": availability }))).await?;
-        Some(answer.0 == 200)
+        let response = call(connector, to, "POST", &path, Some(json!({ "Role": role, "Availability": availability }))).await?;
+        Some(response.0 == 200)
     }
 }

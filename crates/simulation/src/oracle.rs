@@ -1,6 +1,6 @@
 //! Sees what every manager commits and every client is told, and knows what must never be.
 
-use crate::history::{self, Operation, What};
+use crate::history::{self, Operation, OperationKind};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
@@ -20,8 +20,8 @@ pub(crate) enum Outcome {
 }
 
 /// An operation on a key, under way.
-pub(crate) struct Begun {
-    who: usize,
+pub(crate) struct PendingOperation {
+    client: usize,
     key: String,
     moment: u64,
 }
@@ -47,9 +47,9 @@ struct Inner {
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Witness(Arc<Mutex<Inner>>);
+pub(crate) struct Oracle(Arc<Mutex<Inner>>);
 
-impl Witness {
+impl Oracle {
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> T) -> T {
         work(&mut self.0.lock().expect("nothing panics while holding it"))
     }
@@ -69,16 +69,16 @@ impl Witness {
     }
 
     /// Something else that happened, for the trace.
-    pub(crate) fn saw(&self, what: impl Hash) {
-        self.with(|w| what.hash(&mut w.trace));
+    pub(crate) fn add_to_trace(&self, event: impl Hash) {
+        self.with(|w| event.hash(&mut w.trace));
     }
 
     /// Every manager applies the same at each index.
-    pub(crate) async fn watch(self, place: usize, mut changes: broadcast::Receiver<Arc<Committed>>) {
+    pub(crate) async fn watch(self, host_index: usize, mut changes: broadcast::Receiver<Arc<Committed>>) {
         loop {
             match changes.recv().await {
                 Ok(committed) if committed.replaced => {}
-                Ok(committed) => self.with(|w| w.committed(place, &committed)),
+                Ok(committed) => self.with(|w| w.committed(host_index, &committed)),
                 Err(broadcast::error::RecvError::Lagged(_)) => {}
                 Err(broadcast::error::RecvError::Closed) => return,
             }
@@ -86,17 +86,17 @@ impl Witness {
     }
 
     /// A manager leads in a term.
-    pub(crate) fn leads(&self, place: usize, term: u64) {
+    pub(crate) fn record_leader(&self, host_index: usize, term: u64) {
         self.with(|w| {
-            let first = *w.leaders.entry(term).or_insert(place);
-            if first != place {
-                w.fail(format!("managers {first} and {place} both lead in term {term}"));
+            let first = *w.leaders.entry(term).or_insert(host_index);
+            if first != host_index {
+                w.fail(format!("managers {first} and {host_index} both lead in term {term}"));
             }
         });
     }
 
     /// A client created something.
-    pub(crate) fn created(&self, name: &str, outcome: Outcome) {
+    pub(crate) fn record_create(&self, name: &str, outcome: Outcome) {
         self.with(|w| {
             (name, outcome).hash(&mut w.trace);
             match outcome {
@@ -116,57 +116,57 @@ impl Witness {
     }
 
     /// A read that had to see `expected` saw `names`.
-    pub(crate) fn listed(&self, expected: &BTreeSet<String>, names: &BTreeSet<String>, who: &str) {
+    pub(crate) fn record_list(&self, expected: &BTreeSet<String>, names: &BTreeSet<String>, client: &str) {
         self.with(|w| {
-            (who, names.len()).hash(&mut w.trace);
+            (client, names.len()).hash(&mut w.trace);
             w.reads += 1;
             if let Some(lost) = expected.difference(names).next() {
-                w.fail(format!("{who}: a read does not see {lost}, which was stored or seen before it began"));
+                w.fail(format!("{client}: a read does not see {lost}, which was stored or seen before it began"));
             }
             if let Some(ghost) = w.refused.intersection(names).next().cloned() {
-                w.fail(format!("{who}: {ghost} was refused for good and is there"));
+                w.fail(format!("{client}: {ghost} was refused for good and is there"));
             }
             w.known.extend(names.iter().cloned());
         });
     }
 
     /// A client begins to read or write a key.
-    pub(crate) fn begin(&self, who: usize, key: &str) -> Begun {
+    pub(crate) fn begin(&self, client: usize, key: &str) -> PendingOperation {
         self.with(|w| {
             w.moment += 1;
-            Begun { who, key: key.to_owned(), moment: w.moment }
+            PendingOperation { client, key: key.to_owned(), moment: w.moment }
         })
     }
 
     /// It was told what is there.
-    pub(crate) fn has_read(&self, begun: Begun, value: Option<&str>) {
+    pub(crate) fn finish_read(&self, pending: PendingOperation, value: Option<&str>) {
         self.with(|w| {
             w.reads += 1;
-            w.end(begun, What::Read(value.map(str::to_owned)));
+            w.end(pending, OperationKind::Read(value.map(str::to_owned)));
         });
     }
 
     /// It sends a write. As long as nothing else is said, the write may happen at any time or never.
-    pub(crate) fn writes(&self, begun: &Begun, over: Option<&str>, value: &str) {
-        let what = What::Write { over: over.map(str::to_owned), value: value.to_owned() };
+    pub(crate) fn start_write(&self, pending: &PendingOperation, previous: Option<&str>, value: &str) {
+        let kind = OperationKind::Write { previous: previous.map(str::to_owned), value: value.to_owned() };
         self.with(|w| {
-            let operation = Operation { who: begun.who, what, begun: begun.moment, ended: None };
-            w.open.insert((begun.key.clone(), begun.moment), operation);
+            let operation = Operation { client: pending.client, kind, started: pending.moment, ended: None };
+            w.open.insert((pending.key.clone(), pending.moment), operation);
         });
     }
 
     /// How the write ended.
-    pub(crate) fn has_written(&self, begun: Begun, outcome: Outcome) {
+    pub(crate) fn finish_write(&self, pending: PendingOperation, outcome: Outcome) {
         self.with(|w| {
-            (begun.moment, outcome).hash(&mut w.trace);
+            (pending.moment, outcome).hash(&mut w.trace);
             if outcome == Outcome::Unknown {
                 return;
             }
-            let Some(operation) = w.open.remove(&(begun.key.clone(), begun.moment)) else { return };
+            let Some(operation) = w.open.remove(&(pending.key.clone(), pending.moment)) else { return };
             // One that was refused never happened: whoever sees its value sees what nobody wrote.
             if outcome == Outcome::Stored {
                 w.acknowledged += 1;
-                w.end(begun, operation.what);
+                w.end(pending, operation.kind);
             }
         });
     }
@@ -188,28 +188,28 @@ impl Witness {
 }
 
 impl Inner {
-    fn committed(&mut self, place: usize, committed: &Committed) {
+    fn committed(&mut self, host_index: usize, committed: &Committed) {
         let (index, events) = (committed.index, &committed.events);
-        (place, index, events.len()).hash(&mut self.trace);
+        (host_index, index, events.len()).hash(&mut self.trace);
         match self.entries.get(&index) {
-            None => drop(self.entries.insert(index, (place, events.clone()))),
+            None => drop(self.entries.insert(index, (host_index, events.clone()))),
             Some((first, known)) if known != events => {
-                let what = format!("index {index}: manager {first} applied {known:?}, manager {place} {events:?}");
-                self.fail(what);
+                let message = format!("index {index}: manager {first} applied {known:?}, manager {host_index} {events:?}");
+                self.fail(message);
             }
             Some(_) => {}
         }
     }
 
-    fn end(&mut self, begun: Begun, what: What) {
+    fn end(&mut self, pending: PendingOperation, kind: OperationKind) {
         self.moment += 1;
-        (begun.who, &begun.key, begun.moment, self.moment).hash(&mut self.trace);
-        let operation = Operation { who: begun.who, what, begun: begun.moment, ended: Some(self.moment) };
-        self.histories.entry(begun.key).or_default().push(operation);
+        (pending.client, &pending.key, pending.moment, self.moment).hash(&mut self.trace);
+        let operation = Operation { client: pending.client, kind, started: pending.moment, ended: Some(self.moment) };
+        self.histories.entry(pending.key).or_default().push(operation);
     }
 
     /// The first one counts.
-    fn fail(&mut self, what: String) {
-        self.violation.get_or_insert(what);
+    fn fail(&mut self, message: String) {
+        self.violation.get_or_insert(message);
     }
 }

@@ -4,22 +4,22 @@ use std::{future::Future, time::Duration};
 use tokio::runtime::{Builder, Runtime};
 
 #[derive(Default)]
-pub(crate) struct Host {
+pub(crate) struct Process {
     runtime: Option<Runtime>,
 }
 
-impl Host {
+impl Process {
     /// Boots with one program.
-    pub(crate) fn start(&mut self, program: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn start(&mut self, future: impl Future<Output = ()> + Send + 'static) {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
-        runtime.spawn(program);
+        runtime.spawn(future);
         self.runtime = Some(runtime);
     }
 
     /// Starts another program, if the host is up.
-    pub(crate) fn start_beside(&self, program: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = &self.runtime {
-            runtime.spawn(program);
+            runtime.spawn(future);
         }
     }
 

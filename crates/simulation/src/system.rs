@@ -9,7 +9,7 @@ use std::{
 };
 
 /// The time of day at which every world begins, seconds: some day in 2026.
-pub(crate) const BEGINNING: u64 = 1_790_000_000;
+pub(crate) const START_TIME: u64 = 1_790_000_000;
 
 /// How long the machine has been up when a world begins, seconds.
 const UPTIME: u64 = 1000;
@@ -38,7 +38,7 @@ pub(crate) fn set_clock_offset(seconds: i64) {
 }
 
 /// What this process has taken of the processors.
-pub(crate) fn processor_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the time is ours. A process always has this clock.
     unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
@@ -47,9 +47,9 @@ pub(crate) fn processor_time() -> Duration {
 
 /// Seeded random numbers (SplitMix64).
 #[derive(Debug, Clone)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -130,7 +130,7 @@ unsafe extern "C" fn syscall(number: libc::c_long, a: usize, b: usize, c: usize,
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
     let base = match clock {
-        libc::CLOCK_REALTIME => BEGINNING,
+        libc::CLOCK_REALTIME => START_TIME,
         libc::CLOCK_MONOTONIC => UPTIME,
         _ => 0,
     };

@@ -1,7 +1,7 @@
 //! Asking managers about containers that are no tasks, over port 2377.
 
 use crate::{
-    network::{Managers, Unheard},
+    network::{AttachmentApi, ManagersUnavailable},
     session::SessionState,
 };
 use futures_util::future::BoxFuture;
@@ -46,9 +46,9 @@ impl AttachmentClient {
         path: &str,
         request: &T,
         check: impl Fn(&R) -> Result<(), String>,
-    ) -> Result<R, Unheard> {
+    ) -> Result<R, ManagersUnavailable> {
         let deadline = Instant::now() + time_limit;
-        let mut failure = Unheard { why: "no manager is known".to_owned(), is_doubtful: false };
+        let mut failure = ManagersUnavailable { reason: "no manager is known".to_owned(), may_have_applied: false };
         loop {
             for addr in self.manager_addresses() {
                 let response = match timeout_at(deadline, self.call::<T, R>(&addr, path, request)).await {
@@ -57,10 +57,11 @@ impl AttachmentClient {
                 };
                 match response.map(|response| (check(&response), response)) {
                     Ok((Ok(()), response)) => return Ok(response),
-                    Ok((Err(why), _)) => failure = Unheard { why, is_doubtful: true },
+                    Ok((Err(reason), _)) => failure = ManagersUnavailable { reason, may_have_applied: true },
                     Err(error) => {
-                        let is_doubtful = failure.is_doubtful || !matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
-                        failure = Unheard { why: error.to_string(), is_doubtful };
+                        let may_have_applied =
+                            failure.may_have_applied || !matches!(error, RpcError::Connect { .. } | RpcError::Tls { .. });
+                        failure = ManagersUnavailable { reason: error.to_string(), may_have_applied };
                     }
                 }
             }
@@ -79,28 +80,28 @@ impl AttachmentClient {
     }
 }
 
-impl Managers for AttachmentClient {
-    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, Unheard>> {
+impl AttachmentApi for AttachmentClient {
+    fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>> {
         Box::pin(async move {
             let check = |response: &FindNetworkResponse| match response {
-                FindNetworkResponse::Unavailable(why) => Err(why.clone()),
+                FindNetworkResponse::Unavailable(reason) => Err(reason.clone()),
                 _ => Ok(()),
             };
             self.call_any(REQUEST_TIMEOUT, paths::NETWORKS_FIND, &FindNetworkRequest { network }, check).await
         })
     }
 
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, Unheard>> {
+    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
         Box::pin(async move {
             let check = |response: &AttachResponse| match response {
-                AttachResponse::Unavailable(why) => Err(why.clone()),
+                AttachResponse::Unavailable(reason) => Err(reason.clone()),
                 _ => Ok(()),
             };
             self.call_any(REQUEST_TIMEOUT, paths::NETWORKS_ATTACH, &request, check).await
         })
     }
 
-    fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), Unheard>> {
+    fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>> {
         Box::pin(async move { self.call_any(DETACH_TIMEOUT, paths::NETWORKS_DETACH, &request, |()| Ok(())).await })
     }
 }

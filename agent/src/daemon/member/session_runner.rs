@@ -5,7 +5,7 @@ use crate::{
     chain,
     daemon::host::HostContext,
     logs::LogReader,
-    network::{Managers, Networks},
+    network::{AttachmentApi, Networks},
     session::{Session, SessionState, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
@@ -70,7 +70,7 @@ impl SessionRunner {
             tunnel,
             node_id: self.node_id,
             data_path_addr: self.data_path_addr,
-            in_place: Some(self.host.networks.in_place()),
+            in_place: Some(self.host.networks.applied_generation()),
             holdings: Some(Arc::new(self.host.networks.clone())),
             tasks: worker,
             log_calls: Some(log_calls),
@@ -122,7 +122,7 @@ async fn notify_networks_of_sessions(state: Arc<watch::Sender<SessionState>>, ca
     loop {
         let manager = state.borrow_and_update().manager.clone();
         if manager.is_some() && manager != previous {
-            networks.accepted_by(Arc::clone(&calls) as Arc<dyn Managers>);
+            networks.on_session_opened(Arc::clone(&calls) as Arc<dyn AttachmentApi>);
         }
         previous = manager;
         if state.changed().await.is_err() {
@@ -138,7 +138,7 @@ pub(crate) async fn open_worker(host: &HostContext, node_id: NodeId) -> Result<W
         node_id,
         hostname: host.config.hostname.clone(),
         prefer_offline_images: host.config.prefer_offline_images,
-        networks: host.networks.told(),
+        networks: host.networks.config_tx(),
     };
     WorkerHandle::open(config, Arc::clone(&host.executor)).await.map_err(|error| chain(&error))
 }

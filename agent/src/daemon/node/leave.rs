@@ -138,8 +138,8 @@ impl NodeLoop {
             return Err(LeaveError::State(error));
         }
         remove_task_files(&self.host).await;
-        self.host.networks.outside();
-        self.host.networks.cleared().await;
+        self.host.networks.leave_cluster();
+        self.host.networks.wait_until_cleared().await;
         tracing::info!("this host left its swarm");
         self.state = State::Inactive { error: String::new() };
         Ok(())

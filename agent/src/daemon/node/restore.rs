@@ -76,7 +76,7 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
             stop_orphaned_manager(host).await;
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
-            host.networks.outside();
+            host.networks.leave_cluster();
             Ok(State::Inactive { error: String::new() })
         }
     }

@@ -20,7 +20,7 @@ use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
     LogChunks, TaskFile,
 };
-use crate::network::Applied;
+use crate::network::NetworkStatus;
 use bollard::{
     Docker,
     errors::Error as BollardError,
@@ -88,7 +88,7 @@ pub struct DockerExecutor {
     /// Whether containers run on while dockerd is away.
     live_restore: AtomicBool,
     /// What this host carries of cluster networks.
-    network_status_rx: OnceLock<watch::Receiver<Applied>>,
+    network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
 }
 
 impl DockerExecutor {
@@ -122,7 +122,7 @@ impl DockerExecutor {
     }
 
     /// Where to see what this host carries of cluster networks, which is known only after this was made. Said once.
-    pub fn watch_networks(&self, applied: watch::Receiver<Applied>) {
+    pub fn watch_networks(&self, applied: watch::Receiver<NetworkStatus>) {
         // A second one would be of the same networks.
         self.network_status_rx.get_or_init(|| applied);
     }

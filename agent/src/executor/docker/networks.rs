@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
-    network::{EngineNetworks, OPTION_NETWORK, Observed, RESOLV_CONF, ShadowNetwork, resolver},
+    network::{EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF, resolver},
 };
 use bollard::{
     models::{
@@ -202,22 +202,22 @@ impl DockerExecutor {
     }
 
     /// The network as one of ours, if it is.
-    fn as_managed(&self, network: &Network) -> Option<ShadowNetwork> {
+    fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
         if network.driver.as_ref() != Some(&self.driver) {
             return None;
         }
         let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));
-        Some(ShadowNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()) })
+        Some(ObservedNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()) })
     }
 }
 
 impl EngineNetworks for DockerExecutor {
-    fn observe(&self) -> ExecutorFuture<'_, Observed> {
+    fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
         Box::pin(async {
             let engine = self.client.engine().await?;
             let networks: Vec<_> = self.list_networks(&engine).await?.iter().filter_map(|network| self.as_managed(network)).collect();
             if networks.is_empty() {
-                return Ok(Observed::default());
+                return Ok(ObservedNetworks::default());
             }
             let options = ListContainersOptionsBuilder::new().all(true).build();
             let containers =
@@ -228,7 +228,7 @@ impl EngineNetworks for DockerExecutor {
             let settings = live.filter_map(|container| container.network_settings?.networks).flatten();
             let on_ours = settings.filter(|(_, endpoint)| networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id)));
             let endpoints = on_ours.filter_map(|(_, endpoint)| endpoint.endpoint_id).collect();
-            Ok(Observed { networks, endpoints })
+            Ok(ObservedNetworks { networks, endpoints })
         })
     }
 

@@ -1,7 +1,7 @@
 //! Containers that come and go, with managers that only note what they are asked.
 
 use super::*;
-use crate::network::{config::Member, driver::Driver};
+use crate::network::{config::MemberConfig, driver::Driver};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use swarm_protocol::{Generation, NetworkEndpoint, NetworkTable, NetworkView, NodeNetwork, TaskAttachment};
@@ -17,16 +17,16 @@ fn node_network() -> NodeNetwork {
 }
 
 /// Managers that give 10.0.1.2, .3 and so on, and tell the node at once.
-struct Fake {
-    told: watch::Sender<Told>,
-    given: Mutex<BTreeMap<TaskId, (String, IpNet)>>,
+struct FakeManagers {
+    config: watch::Sender<NetworkConfig>,
+    allocated: Mutex<BTreeMap<TaskId, (String, IpNet)>>,
     count: Mutex<u8>,
-    is_away: AtomicBool,
+    is_down: AtomicBool,
 }
 
-impl Fake {
-    fn tell(&self) {
-        let given = self.given.lock().expect("no panic");
+impl FakeManagers {
+    fn publish(&self) {
+        let allocated = self.allocated.lock().expect("no panic");
         let endpoint = |(task, (container, address)): (&TaskId, &(String, IpNet))| NetworkEndpoint {
             network: network(),
             task: *task,
@@ -41,57 +41,59 @@ impl Fake {
             host_ports: vec![],
         };
         let mut table = NetworkTable::new(node_network());
-        table.endpoints.extend(given.iter().map(|entry| (*entry.0, Arc::new(endpoint(entry)))));
+        table.endpoints.extend(allocated.iter().map(|entry| (*entry.0, Arc::new(endpoint(entry)))));
         let view = NetworkView { tables: BTreeMap::from([(network(), Arc::new(table))]), ..NetworkView::default() };
-        let member = Member { node: NodeId::from_random([1; 16]), generation: Generation::of(1), view, name_servers: BTreeMap::new() };
-        self.told.send_replace(Told::Member(member));
+        let member =
+            MemberConfig { node: NodeId::from_random([1; 16]), generation: Generation::of(1), view, name_servers: BTreeMap::new() };
+        self.config.send_replace(NetworkConfig::Member(member));
     }
 
-    fn away(&self) -> Result<(), Unheard> {
-        let away = Unheard { why: "away".into(), is_doubtful: false };
-        if self.is_away.load(Ordering::Relaxed) { Err(away) } else { Ok(()) }
+    fn check_up(&self) -> Result<(), ManagersUnavailable> {
+        let check_up = ManagersUnavailable { reason: "away".into(), may_have_applied: false };
+        if self.is_down.load(Ordering::Relaxed) { Err(check_up) } else { Ok(()) }
     }
 
     fn containers(&self) -> Vec<String> {
-        self.given.lock().expect("no panic").values().map(|(container, address)| format!("{container} {address}")).collect()
+        self.allocated.lock().expect("no panic").values().map(|(container, address)| format!("{container} {address}")).collect()
     }
 }
 
-impl Managers for Fake {
-    fn find(&self, _: String) -> BoxFuture<'_, Result<FindNetworkResponse, Unheard>> {
+impl AttachmentApi for FakeManagers {
+    fn find(&self, _: String) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>> {
         Box::pin(async { Ok(FindNetworkResponse::Found(Box::new(node_network()))) })
     }
 
-    fn attach(&self, request: AttachRequest) -> BoxFuture<'_, Result<AttachResponse, Unheard>> {
+    fn attach(&self, request: swarm_protocol::AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
         Box::pin(async move {
-            self.away()?;
-            let known = self.given.lock().expect("no panic").iter().find(|(_, (c, _))| *c == request.container).map(|(t, (_, a))| (*t, *a));
+            self.check_up()?;
+            let known =
+                self.allocated.lock().expect("no panic").iter().find(|(_, (c, _))| *c == request.container).map(|(t, (_, a))| (*t, *a));
             let (task, address) = known.unwrap_or_else(|| {
                 let mut count = self.count.lock().expect("no panic");
                 *count += 1;
                 let address = request.addresses.first().map_or_else(|| format!("10.0.1.{}", *count + 1), ToString::to_string);
                 (TaskId::from_random([*count; 16]), format!("{address}/24").parse().expect("an address"))
             });
-            self.given.lock().expect("no panic").insert(task, (request.container, address));
-            self.tell();
+            self.allocated.lock().expect("no panic").insert(task, (request.container, address));
+            self.publish();
             let attachment = TaskAttachment { network: network(), addresses: vec![address], aliases: vec![], driver_opts: BTreeMap::new() };
             Ok(AttachResponse::Attached { task, attachment, network: Box::new(node_network()) })
         })
     }
 
-    fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), Unheard>> {
+    fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>> {
         Box::pin(async move {
-            self.away()?;
+            self.check_up()?;
             let DetachRequest::AllBut(kept) = request else { panic!("containers are told together") };
-            self.given.lock().expect("no panic").retain(|task, _| kept.contains(task));
-            self.tell();
+            self.allocated.lock().expect("no panic").retain(|task, _| kept.contains(task));
+            self.publish();
             Ok(())
         })
     }
 }
 
-struct Bed {
-    managers: Arc<Fake>,
+struct Fixture {
+    managers: Arc<FakeManagers>,
     link: watch::Sender<ManagerLink>,
     driver: Driver,
     /// The loop of the agent that runs.
@@ -100,106 +102,118 @@ struct Bed {
 }
 
 /// An agent that makes no links.
-fn start(dir: &std::path::Path, link: &watch::Sender<ManagerLink>, told: watch::Receiver<Told>) -> (Driver, JoinHandle<()>) {
-    let book = Arc::new(Mutex::new(Book::open(&dir.join("driver.json"))));
-    let attachments = Attachments::new(Arc::clone(&book), link.subscribe(), told, NameServers::default());
-    let (requests, received) = mpsc::channel(1);
-    let driver = Driver::new(book, requests, Arc::clone(&attachments));
+fn start(dir: &std::path::Path, link: &watch::Sender<ManagerLink>, config: watch::Receiver<NetworkConfig>) -> (Driver, JoinHandle<()>) {
+    let state = Arc::new(Mutex::new(DriverState::open(&dir.join("driver.json"))));
+    let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), config, NameServers::default());
+    let (requests, requests_rx) = mpsc::channel(1);
+    let driver = Driver::new(state, requests, Arc::clone(&attachments));
     let running = tokio::spawn(async move {
-        let _open = received;
+        let _open = requests_rx;
         attachments.run().await;
     });
     (driver, running)
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let told = watch::Sender::new(Told::Unknown);
-        let fake = Fake { told, given: Mutex::default(), count: Mutex::default(), is_away: AtomicBool::new(false) };
+        let config = watch::Sender::new(NetworkConfig::Unknown);
+        let fake = FakeManagers { config, allocated: Mutex::default(), count: Mutex::default(), is_down: AtomicBool::new(false) };
         let managers = Arc::new(fake);
         let link = watch::Sender::default();
-        let (driver, running) = start(dir.path(), &link, managers.told.subscribe());
-        driver.book().add_network("n", network()).expect("writes");
-        let bed = Self { managers, link, driver, running, dir };
-        bed.accept();
-        bed
+        let (driver, running) = start(dir.path(), &link, managers.config.subscribe());
+        driver.state().add_network("n", network()).expect("writes");
+        let fixture = Self { managers, link, driver, running, dir };
+        fixture.accept();
+        fixture
     }
 
     fn accept(&self) {
-        let managers = Arc::clone(&self.managers) as Arc<dyn Managers>;
-        self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), accepted: link.accepted + 1 });
+        let managers = Arc::clone(&self.managers) as Arc<dyn AttachmentApi>;
+        self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
     }
 
     /// The address that a start of the container gets.
-    async fn begin(&self, endpoint: &str, container: &str) -> Value {
-        let wish = json!({"container": container, "name": container}).to_string();
-        let call = json!({"NetworkID": "n", "EndpointID": endpoint, "Options": {"swarm.container": wish}});
+    async fn start_container(&self, endpoint: &str, container: &str) -> Value {
+        let request = json!({"container": container, "name": container}).to_string();
+        let call = json!({"NetworkID": "n", "EndpointID": endpoint, "Options": {"swarm.container": request}});
         self.driver
             .call("/NetworkDriver.CreateEndpoint", call.to_string().as_bytes())
             .await
             .map_or_else(|error| error.to_string().into(), |made| made["Interface"]["Address"].clone())
     }
 
-    async fn end(&self, endpoint: &str) {
+    async fn stop_container(&self, endpoint: &str) {
         self.driver.delete_endpoint(endpoint).await.expect("is forgotten");
     }
 
     async fn until(&self, expected: &[&str]) {
-        let mut told = self.managers.told.subscribe();
-        let there = told.wait_for(|_| self.managers.containers() == expected);
+        let mut config = self.managers.config.subscribe();
+        let there = config.wait_for(|_| self.managers.containers() == expected);
         timeout(Duration::from_secs(60), there).await.map(drop).unwrap_or_else(|_| panic!("{:?}", self.managers.containers()));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_container_has_an_address_as_long_as_it_runs() {
-    let bed = Bed::new();
-    assert_eq!((bed.begin("e1", "a").await, bed.begin("e2", "b").await), (json!("10.0.1.2/24"), json!("10.0.1.3/24")));
-    bed.end("e1").await;
-    bed.until(&["b 10.0.1.3/24"]).await;
-    assert_eq!(bed.begin("e3", "a").await, "10.0.1.4/24");
+    let fixture = Fixture::new();
+    assert_eq!(
+        (fixture.start_container("e1", "a").await, fixture.start_container("e2", "b").await),
+        (json!("10.0.1.2/24"), json!("10.0.1.3/24"))
+    );
+    fixture.stop_container("e1").await;
+    fixture.until(&["b 10.0.1.3/24"]).await;
+    assert_eq!(fixture.start_container("e3", "a").await, "10.0.1.4/24");
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_managers_a_container_starts_again_where_it_was() {
-    let bed = Bed::new();
-    bed.begin("e1", "a").await;
-    bed.managers.is_away.store(true, Ordering::Relaxed);
-    bed.end("e1").await;
+    let fixture = Fixture::new();
+    fixture.start_container("e1", "a").await;
+    fixture.managers.is_down.store(true, Ordering::Relaxed);
+    fixture.stop_container("e1").await;
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(bed.begin("e2", "a").await, "10.0.1.2/24");
-    assert_eq!(bed.begin("e3", "new").await, "no manager could be asked: away");
-    bed.managers.is_away.store(false, Ordering::Relaxed);
+    assert_eq!(fixture.start_container("e2", "a").await, "10.0.1.2/24");
+    assert_eq!(fixture.start_container("e3", "new").await, "no manager could be asked: away");
+    fixture.managers.is_down.store(false, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    bed.until(&["a 10.0.1.2/24"]).await;
+    fixture.until(&["a 10.0.1.2/24"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
-    let mut bed = Bed::new();
-    bed.begin("e1", "a").await;
+    let mut fixture = Fixture::new();
+    fixture.start_container("e1", "a").await;
     // The agent was killed after the managers gave an address, and before the book had it.
-    let lost = AttachRequest { container: "lost".into(), name: "lost".into(), network: "blue".into(), addresses: vec![], aliases: vec![] };
-    bed.managers.attach(lost).await.expect("an answer");
-    bed.running.abort();
-    (bed.driver, bed.running) = start(bed.dir.path(), &bed.link, bed.managers.told.subscribe());
-    bed.until(&["a 10.0.1.2/24"]).await;
+    let lost = swarm_protocol::AttachRequest {
+        container: "lost".into(),
+        name: "lost".into(),
+        network: "blue".into(),
+        addresses: vec![],
+        aliases: vec![],
+    };
+    fixture.managers.attach(lost).await.expect("an answer");
+    fixture.running.abort();
+    (fixture.driver, fixture.running) = start(fixture.dir.path(), &fixture.link, fixture.managers.config.subscribe());
+    fixture.until(&["a 10.0.1.2/24"]).await;
     // The cluster gave the node up, and has it again.
-    bed.managers.given.lock().expect("no panic").clear();
-    bed.accept();
-    bed.until(&["a 10.0.1.2/24"]).await;
-    bed.end("e1").await;
-    bed.until(&[]).await;
+    fixture.managers.allocated.lock().expect("no panic").clear();
+    fixture.accept();
+    fixture.until(&["a 10.0.1.2/24"]).await;
+    fixture.stop_container("e1").await;
+    fixture.until(&[]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_an_old_life_leaves_the_new_one_its_address() {
-    let bed = Bed::new();
+    let fixture = Fixture::new();
     // The engine was killed, so nobody said that the first life ended.
-    assert_eq!((bed.begin("old", "a").await, bed.begin("new", "a").await), (json!("10.0.1.2/24"), json!("10.0.1.2/24")));
-    bed.end("old").await;
-    assert_eq!(bed.driver.book().attached().len(), 1);
+    assert_eq!(
+        (fixture.start_container("old", "a").await, fixture.start_container("new", "a").await),
+        (json!("10.0.1.2/24"), json!("10.0.1.2/24"))
+    );
+    fixture.stop_container("old").await;
+    assert_eq!(fixture.driver.state().attachments().len(), 1);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    bed.until(&["a 10.0.1.2/24"]).await;
+    fixture.until(&["a 10.0.1.2/24"]).await;
 }

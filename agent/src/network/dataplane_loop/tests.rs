@@ -8,72 +8,76 @@ use swarm_dataplane::{Netns, Prefix};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-struct Loop {
-    told: Arc<watch::Sender<Told>>,
+struct Fixture {
+    config: Arc<watch::Sender<NetworkConfig>>,
     requests: mpsc::Sender<Request>,
-    plane: PlaneLoop,
+    dataplane_loop: DataplaneLoop,
 }
 
-fn plane() -> Loop {
+fn dataplane_loop() -> Fixture {
     let prefix = Prefix::of(&format!("plane-tests-{}", std::process::id()));
-    let (told, told_seen) = watch::channel(Told::Unknown);
-    let (requests, received) = mpsc::channel(4);
-    let names = Arc::new(Names::new(prefix, "/nowhere/resolv.conf".into(), NameServers::default()));
-    let dataplane = Dataplane::new(prefix, Netns::current().expect("a namespace"), super::super::sealer("/nowhere".as_ref()));
-    let tunnel = TunnelEnds { key: KeyFile::new("/nowhere".as_ref()), port: 1 };
-    let (applied, in_place) = (watch::Sender::default(), watch::Sender::default());
-    Loop { told: Arc::new(told), requests, plane: PlaneLoop::new(dataplane, told_seen, received, applied, in_place, names, tunnel) }
+    let (config, config_rx) = watch::channel(NetworkConfig::Unknown);
+    let (requests, requests_rx) = mpsc::channel(4);
+    let dns = Arc::new(DnsService::new(prefix, "/nowhere/resolv.conf".into(), NameServers::default()));
+    let dataplane = Dataplane::new(prefix, Netns::current().expect("a namespace"), super::super::userspace_tunnel("/nowhere".as_ref()));
+    let tunnel = TunnelSettings { key: KeyFile::new("/nowhere".as_ref()), port: 1 };
+    let (status, applied_generation) = (watch::Sender::default(), watch::Sender::default());
+    Fixture {
+        config: Arc::new(config),
+        requests,
+        dataplane_loop: DataplaneLoop::new(dataplane, config_rx, requests_rx, status, applied_generation, dns, tunnel),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn news_that_keep_coming_keep_no_container_waiting() {
-    let Loop { told, requests, plane } = plane();
-    let running = tokio::spawn(plane.run());
+    let Fixture { config, requests, dataplane_loop } = dataplane_loop();
+    let running = tokio::spawn(dataplane_loop.run());
     let stop = Arc::new(AtomicBool::new(false));
-    let teller = thread::spawn({
-        let (told, stop) = (Arc::clone(&told), Arc::clone(&stop));
+    let config_tx = thread::spawn({
+        let (config, stop) = (Arc::clone(&config), Arc::clone(&stop));
         move || {
             while !stop.load(Ordering::Relaxed) {
-                told.send_replace(Told::Unknown);
+                config.send_replace(NetworkConfig::Unknown);
             }
         }
     });
     let asked = async {
         for _ in 0..20 {
-            let (reply, answer) = oneshot::channel();
-            let unplug = Request::Unplug(NetworkId::from_random([1; 16]), Ipv4Addr::new(10, 0, 1, 3), reply);
-            requests.send(unplug).await.expect("a loop that runs");
-            assert_eq!(answer.await.expect("an answer"), Ok(()));
+            let (reply, reply_rx) = oneshot::channel();
+            let remove_link = Request::RemoveLink(NetworkId::from_random([1; 16]), Ipv4Addr::new(10, 0, 1, 3), reply);
+            requests.send(remove_link).await.expect("a loop that runs");
+            assert_eq!(reply_rx.await.expect("an answer"), Ok(()));
         }
     };
     let answered = tokio::time::timeout(LIMIT, asked).await;
     stop.store(true, Ordering::Relaxed);
-    teller.join().expect("a teller without complaint");
+    config_tx.join().expect("a teller without complaint");
     running.abort();
     answered.expect("links are served between two news");
 }
 
 #[tokio::test]
 async fn what_somebody_else_keeps_is_tried_ever_more_seldom() {
-    let mut plane = plane().plane;
-    plane.applied.send_modify(|applied| applied.limits = vec!["taken".into()]);
-    let pauses: Vec<_> = (0..6).map(|_| plane.pause_after(true).as_secs()).collect();
+    let mut dataplane_loop = dataplane_loop().dataplane_loop;
+    dataplane_loop.status.send_modify(|status| status.warnings = vec!["taken".into()]);
+    let pauses: Vec<_> = (0..6).map(|_| dataplane_loop.next_delay(true).as_secs()).collect();
     assert_eq!(pauses, [2, 4, 8, 16, 30, 30]);
-    assert_eq!(plane.pause_after(false), RETRY_AFTER, "what sends traffic to a leaving task is tried at once");
-    assert_eq!(plane.pause_after(true), RETRY_AFTER);
-    plane.applied.send_modify(|applied| applied.limits.clear());
-    assert_eq!(plane.pause_after(true), LOOK_EVERY);
+    assert_eq!(dataplane_loop.next_delay(false), RETRY_AFTER, "what sends traffic to a leaving task is tried at once");
+    assert_eq!(dataplane_loop.next_delay(true), RETRY_AFTER);
+    dataplane_loop.status.send_modify(|status| status.warnings.clear());
+    assert_eq!(dataplane_loop.next_delay(true), RECONCILE_INTERVAL);
 }
 
 #[tokio::test]
 async fn what_others_do_during_news_is_looked_for_soon() {
-    let mut plane = plane().plane;
-    plane.look_at_everything().await;
-    assert_eq!(plane.look_at, plane.looked_at + LOOK_EVERY);
-    plane.look_at_news().await;
-    let first = plane.look_at;
-    assert_eq!(first, plane.looked_at + LOOK_AFTER_OWN);
-    plane.look_at_news().await;
-    plane.forget();
-    assert_eq!(plane.look_at, first, "news that keep coming do not put it off");
+    let mut dataplane_loop = dataplane_loop().dataplane_loop;
+    dataplane_loop.full_pass().await;
+    assert_eq!(dataplane_loop.next_full_pass_at, dataplane_loop.last_pass_at + RECONCILE_INTERVAL);
+    dataplane_loop.incremental_pass().await;
+    let first = dataplane_loop.next_full_pass_at;
+    assert_eq!(first, dataplane_loop.last_pass_at + RECONCILE_AFTER_OWN_CHANGE);
+    dataplane_loop.incremental_pass().await;
+    dataplane_loop.after_own_change();
+    assert_eq!(dataplane_loop.next_full_pass_at, first, "news that keep coming do not put it off");
 }

@@ -63,9 +63,9 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
     table
 }
 
-fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> Member {
+fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfig {
     let tables = tables.into_iter().map(|table| (table.network.id, Arc::new(table))).collect();
-    Member {
+    MemberConfig {
         node: node(1),
         generation: Generation::of(1),
         view: NetworkView { tables, ..NetworkView::default() },
@@ -73,9 +73,9 @@ fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> Member {
     }
 }
 
-fn made(member: &Member) -> Tables {
+fn tables_of(member: &MemberConfig) -> Tables {
     let mut zones = Zones::new();
-    renew(&mut zones, &member.view);
+    refresh_zones(&mut zones, &member.view);
     tables(member, &zones, &BTreeMap::new())
 }
 
@@ -88,7 +88,7 @@ fn client(tables: &Tables, number: u8) -> Client {
 
 #[test]
 fn names_are_those_of_the_table_and_only_tasks_of_this_node_ask() {
-    let tables = made(&member(vec![table(1, "net", 3, |_| ())], &[]));
+    let tables = tables_of(&member(vec![table(1, "net", 3, |_| ())], &[]));
     let [zone] = tables.zones.values().collect::<Vec<_>>()[..] else { panic!("one zone") };
     let entries: Vec<_> = zone.entries().into_iter().map(|(name, addresses)| (name, addresses.len())).collect();
     let expected = [("tasks.web", 2), ("tasks.www", 2), ("web", 2), ("web.1.x", 1), ("web.2.x", 1), ("web.3.x", 0), ("www", 2)];
@@ -106,7 +106,7 @@ fn a_task_is_found_by_names_of_its_own_unless_a_service_has_them() {
         };
         table.endpoints = table.endpoints.iter().filter(|(_, old)| old.in_service).map(named).collect();
     };
-    let tables = made(&member(vec![table(1, "net", 3, named)], &[]));
+    let tables = tables_of(&member(vec![table(1, "net", 3, named)], &[]));
     let entries: BTreeMap<_, _> = tables.zones.values().flat_map(|zone| zone.entries()).collect();
     assert_eq!(entries["web-1-x"], [address("10.0.1.11")]);
     assert_eq!((entries["shared"].len(), entries["c0ffee"].len()), (2, 2));
@@ -115,7 +115,7 @@ fn a_task_is_found_by_names_of_its_own_unless_a_service_has_them() {
         named(table);
         table.services = table.services.iter().map(|(id, old)| (*id, NetworkService { vips: vec![vip], ..(**old).clone() })).collect();
     };
-    let tables = made(&member(vec![table(1, "net", 3, with_vip)], &[]));
+    let tables = tables_of(&member(vec![table(1, "net", 3, with_vip)], &[]));
     let entries: BTreeMap<_, _> = tables.zones.values().flat_map(|zone| zone.entries()).collect();
     assert_eq!(entries["web"], [vip]);
 }
@@ -127,7 +127,7 @@ fn a_virtual_address_stands_for_its_tasks() {
         let with_vip = |service: &NetworkService| NetworkService { mode: EndpointMode::Vip, vips: vips(), ..service.clone() };
         table.services = table.services.iter().map(|(id, service)| (*id, with_vip(service))).collect();
     };
-    let tables = made(&member(vec![table(1, "net", 3, with_vip)], &[]));
+    let tables = tables_of(&member(vec![table(1, "net", 3, with_vip)], &[]));
     let entries: BTreeMap<_, _> = tables.zones.values().flat_map(|zone| zone.entries()).collect();
     assert_eq!(entries["web"], [address("10.0.1.2")]);
     assert_eq!(entries["tasks.web"].len(), 2);
@@ -138,7 +138,7 @@ fn names_are_looked_for_on_the_ingress_network_last() {
     let ingress = table(1, "a", 2, |table| table.network.ingress = true);
     let (second, third) = (table(2, "c", 2, |_| ()), table(3, "b", 2, |_| ()));
     let order = [&third, &second, &ingress].map(|table| table.network.id.to_string());
-    let tables = made(&member(vec![ingress, second, third], &[]));
+    let tables = tables_of(&member(vec![ingress, second, third], &[]));
     assert_eq!(client(&tables, 2).networks, order);
     assert_eq!(client(&tables, 1), client(&tables, 3));
 }
@@ -146,7 +146,7 @@ fn names_are_looked_for_on_the_ingress_network_last() {
 #[test]
 fn other_questions_go_where_the_template_says_and_nowhere_from_inside() {
     let internal = |table: &mut NetworkTable| table.network.internal = true;
-    let forward = |tables, servers: &[(u8, &str)]| client(&made(&member(tables, servers)), 1).forward;
+    let forward = |tables, servers: &[(u8, &str)]| client(&tables_of(&member(tables, servers)), 1).forward;
     let given = Forward::Servers(vec!["192.0.2.1:53".parse().expect("an address")]);
     assert_eq!(forward(vec![table(1, "net", 2, |_| ())], &[]), Forward::Host);
     assert_eq!(forward(vec![table(1, "net", 2, |_| ())], &[(1, "192.0.2.1")]), given);
@@ -157,23 +157,23 @@ fn other_questions_go_where_the_template_says_and_nowhere_from_inside() {
 
 #[test]
 fn what_is_told_is_answered_and_zones_of_unchanged_tables_are_kept() {
-    let names = Names::new(Prefix::of("names"), PathBuf::from("/nonexistent"), NameServers::default());
-    let (teller, told) = watch::channel(Told::Unknown);
-    names.publish(&told);
-    assert!(names.server.tables().zones.is_empty());
+    let dns = DnsService::new(Prefix::of("names"), PathBuf::from("/nonexistent"), NameServers::default());
+    let (config_tx, config) = watch::channel(NetworkConfig::Unknown);
+    dns.publish(&config);
+    assert!(dns.server.tables().zones.is_empty());
     let mut member = member(vec![table(1, "one", 2, |_| ()), table(2, "two", 2, |_| ())], &[]);
-    teller.send_replace(Told::Member(member.clone()));
-    names.publish(&told);
-    let before = names.server.tables();
+    config_tx.send_replace(NetworkConfig::Member(member.clone()));
+    dns.publish(&config);
+    let before = dns.server.tables();
     let changed = table(1, "one", 3, |_| ());
     let (id, kept) = (changed.network.id, NetworkId::from_random([102; 16]).to_string());
     member.view.tables.insert(id, Arc::new(changed));
-    teller.send_replace(Told::Member(member));
-    names.publish(&told);
-    let after = names.server.tables();
+    config_tx.send_replace(NetworkConfig::Member(member));
+    dns.publish(&config);
+    let after = dns.server.tables();
     assert!(Arc::ptr_eq(&before.zones[&kept], &after.zones[&kept]));
     assert_ne!(before.zones[&id.to_string()], after.zones[&id.to_string()]);
-    teller.send_replace(Told::Outside);
-    names.publish(&told);
-    assert_eq!(*names.server.tables(), Tables::default());
+    config_tx.send_replace(NetworkConfig::NoCluster);
+    dns.publish(&config);
+    assert_eq!(*dns.server.tables(), Tables::default());
 }

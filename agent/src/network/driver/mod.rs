@@ -20,10 +20,10 @@ use http::{Request as HttpRequest, Response, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use protocol::{CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, MEDIA_TYPE, Refusal};
+use protocol::{CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, ErrorResponse, MEDIA_TYPE};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use state::Book;
+use state::DriverState;
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -50,7 +50,7 @@ const SOCKET_MODE: u32 = 0o600;
 pub(in crate::network) enum DriverError {
     /// A network that somebody else wants to make with this driver.
     #[error("networks of this driver are made by the swarm agent only")]
-    NotOurs,
+    ForeignNetwork,
     /// A network that the engine never told of.
     #[error("the swarm agent does not know network {0}")]
     NoNetwork(String),
@@ -71,13 +71,13 @@ pub(in crate::network) enum DriverError {
     Link(String),
     /// The book could not be written.
     #[error("could not write the network driver's book")]
-    Book(#[from] io::Error),
+    SaveState(#[from] io::Error),
     /// A body that is not what the call has.
     #[error("the call cannot be read")]
     Call(#[from] serde_json::Error),
     /// A call that this driver does not have.
     #[error("the swarm agent has no call {0}")]
-    NoCall(String),
+    UnknownCall(String),
     /// The agent is going down.
     #[error("the swarm agent is stopping")]
     Stopping,
@@ -86,44 +86,44 @@ pub(in crate::network) enum DriverError {
 /// The driver. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub(in crate::network) struct Driver {
-    book: Arc<Mutex<Book>>,
+    state: Arc<Mutex<DriverState>>,
     requests: mpsc::Sender<Request>,
     attachments: Arc<Attachments>,
     /// The endpoints that there were when the engine began to use the driver, as it does once in its life.
-    earlier: Arc<watch::Sender<BTreeSet<String>>>,
+    endpoints_at_activation: Arc<watch::Sender<BTreeSet<String>>>,
 }
 
-fn open(book: &Mutex<Book>) -> MutexGuard<'_, Book> {
-    book.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_state(state: &Mutex<DriverState>) -> MutexGuard<'_, DriverState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Driver {
     /// A driver with this book, whose links are made by who receives `requests`, and places of containers that are no tasks by
     /// `attachments`.
-    pub(in crate::network) fn new(book: Arc<Mutex<Book>>, requests: mpsc::Sender<Request>, attachments: Arc<Attachments>) -> Self {
-        Self { book, requests, attachments, earlier: Arc::default() }
+    pub(in crate::network) fn new(state: Arc<Mutex<DriverState>>, requests: mpsc::Sender<Request>, attachments: Arc<Attachments>) -> Self {
+        Self { state, requests, attachments, endpoints_at_activation: Arc::default() }
     }
 
     /// The book. Never held while waiting.
-    pub(in crate::network) fn book(&self) -> MutexGuard<'_, Book> {
-        open(&self.book)
+    pub(in crate::network) fn state(&self) -> MutexGuard<'_, DriverState> {
+        lock_state(&self.state)
     }
 
     /// The endpoints that an earlier engine made. None of them is just being made.
-    pub(in crate::network) fn earlier(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.earlier.subscribe()
+    pub(in crate::network) fn endpoints_at_activation(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.endpoints_at_activation.subscribe()
     }
 
     /// Serves the engine at `socket`: by `made`, if somebody made it already, else it is made as soon as that is possible. Dropping
     /// it cuts calls off.
-    pub(in crate::network) async fn serve(self, socket: PathBuf, mut made: Option<std::os::unix::net::UnixListener>) {
-        let mut told = false;
+    pub(in crate::network) async fn serve(self, socket: PathBuf, mut inherited: Option<std::os::unix::net::UnixListener>) {
+        let mut has_warned = false;
         let listener = loop {
-            match made.take().map_or_else(|| bind(&socket), take_over) {
+            match inherited.take().map_or_else(|| bind(&socket), adopt_listener) {
                 Ok(listener) => break listener,
-                Err(error) if told => tracing::debug!(%error, "the network driver's socket still cannot be made"),
+                Err(error) if has_warned => tracing::debug!(%error, "the network driver's socket still cannot be made"),
                 Err(error) => {
-                    told = true;
+                    has_warned = true;
                     let socket = socket.display();
                     tracing::warn!(%error, %socket, "the network driver's socket cannot be made: no container can be on a cluster network");
                 }
@@ -156,14 +156,14 @@ impl Driver {
         let path = request.uri().path().to_owned();
         let body = match Limited::new(request.into_body(), CALL_BYTES_MAX).collect().await {
             Ok(body) => body.to_bytes(),
-            Err(error) => return answer(&Refusal { err: &error.to_string() }),
+            Err(error) => return json_response(&ErrorResponse { err: &error.to_string() }),
         };
         match self.call(&path, &body).await {
-            Ok(value) => answer(&value),
+            Ok(value) => json_response(&value),
             Err(error) => {
                 let err = chain(&error);
                 tracing::warn!(path, error = err, "the engine is refused a call");
-                answer(&Refusal { err: &err })
+                json_response(&ErrorResponse { err: &err })
             }
         }
     }
@@ -171,8 +171,8 @@ impl Driver {
     pub(in crate::network) async fn call(&self, path: &str, body: &[u8]) -> Result<Value, DriverError> {
         let name = path.trim_start_matches('/');
         if name == "Plugin.Activate" {
-            let known = self.book().endpoints().keys().cloned().collect();
-            self.earlier.send_replace(known);
+            let known = self.state().endpoints().keys().cloned().collect();
+            self.endpoints_at_activation.send_replace(known);
             return Ok(json!({"Implements": ["NetworkDriver"]}));
         }
         let nothing = || json!({});
@@ -188,7 +188,7 @@ impl Driver {
             "EndpointOperInfo" => Ok(json!({"Value": {}})),
             // Ports are opened by the mesh or the engine's own bridge, and the managers tell of other nodes.
             "ProgramExternalConnectivity" | "RevokeExternalConnectivity" | "DiscoverNew" | "DiscoverDelete" => Ok(nothing()),
-            _ => Err(DriverError::NoCall(name.to_owned())),
+            _ => Err(DriverError::UnknownCall(name.to_owned())),
         }
     }
 }
@@ -197,22 +197,22 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DriverError> {
     Ok(serde_json::from_slice(body)?)
 }
 
-fn answer(body: &impl serde::Serialize) -> Response<Full<Bytes>> {
+fn json_response(body: &impl serde::Serialize) -> Response<Full<Bytes>> {
     let bytes = serde_json::to_vec(body).expect("answers are plain JSON");
     let mut response = Response::new(Full::new(bytes.into()));
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(MEDIA_TYPE));
     response
 }
 
-fn take_over(made: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
-    made.set_nonblocking(true)?;
-    UnixListener::from_std(made)
+fn adopt_listener(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
+    inherited.set_nonblocking(true)?;
+    UnixListener::from_std(inherited)
 }
 
 /// Listens at `socket`. What lies there is of an agent with the same state folder that was killed: no two run at a time.
 fn bind(socket: &Path) -> io::Result<UnixListener> {
-    if let Some(folder) = socket.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(dir) = socket.parent() {
+        fs::create_dir_all(dir)?;
     }
     match fs::remove_file(socket) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

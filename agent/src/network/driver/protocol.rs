@@ -74,7 +74,7 @@ pub(super) struct Interface {
 /// The answer to [`CreateEndpoint`]: what the engine had left open.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct EndpointCreated {
+pub(super) struct CreateEndpointResponse {
     pub(super) interface: Interface,
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Endpoint {
 /// The answer to `Join`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Joined {
+pub(super) struct JoinResponse {
     pub(super) interface_name: InterfaceName,
     /// The container's way out. Without one the engine makes its own, unless told not to.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -128,6 +128,6 @@ pub(super) struct InterfaceName {
 /// An answer that refuses.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Refusal<'a> {
+pub(super) struct ErrorResponse<'a> {
     pub(super) err: &'a str,
 }

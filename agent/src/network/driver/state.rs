@@ -4,7 +4,8 @@
 //! written anew by each change. Networks live as long as the engine's own records, over boots too; endpoints end with the
 //! host, and are compared with the engine's containers.
 
-use crate::network::attachments::Attached;
+use crate::network::options::AttachRequest;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeMap,
@@ -32,21 +33,32 @@ pub(in crate::network) struct Endpoint {
     pub(in crate::network) joined: Option<u64>,
     /// What the managers gave to a container that is no task.
     #[serde(default)]
-    pub(in crate::network) attached: Option<Attached>,
+    pub(in crate::network) attachment: Option<Attachment>,
+}
+
+/// What a container got.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::network) struct Attachment {
+    /// Stands for it in the cluster.
+    pub(in crate::network) task: TaskId,
+    /// Its addresses, with the length of the prefix.
+    pub(in crate::network) addresses: Vec<IpNet>,
+    /// What it asked for.
+    pub(in crate::network) request: AttachRequest,
 }
 
 /// The place of a container that ended, as long as the managers have not heard of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::network) struct Left {
+pub(in crate::network) struct PendingDetach {
     pub(in crate::network) network: NetworkId,
-    pub(in crate::network) attached: Attached,
+    pub(in crate::network) attachment: Attachment,
     /// They may have heard of it.
-    pub(in crate::network) is_doubtful: bool,
+    pub(in crate::network) may_have_applied: bool,
 }
 
 /// What outlives a boot. Written seldom, and waits for the disk.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Known {
+struct NetworksFile {
     /// The cluster networks behind the engine's networks.
     networks: BTreeMap<String, NetworkId>,
 }
@@ -54,45 +66,45 @@ struct Known {
 /// What ends with the host. Written by each start of a container, and waits for no disk: a file of its own, so that a power
 /// failure that tears it leaves the networks alone.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Content {
+struct EndpointsFile {
     /// Endpoints by the engine's ids.
     endpoints: BTreeMap<String, Endpoint>,
     joins: u64,
     #[serde(default)]
-    left: Vec<Left>,
+    pending_detaches: Vec<PendingDetach>,
 }
 
 /// The book, in memory and on disk.
 #[derive(Debug)]
-pub(in crate::network) struct Book {
+pub(in crate::network) struct DriverState {
     path: PathBuf,
-    known: Known,
-    content: Content,
+    durable: NetworksFile,
+    volatile: EndpointsFile,
 }
 
-impl Book {
+impl DriverState {
     /// Reads the book at `path` and beside it; what cannot be read is begun anew, and filled again from what the engine has.
     pub(in crate::network) fn open(path: &Path) -> Self {
-        Self { path: path.to_owned(), known: read(path), content: read(&endpoints_at(path)) }
+        Self { path: path.to_owned(), durable: read(path), volatile: read(&endpoints_path(path)) }
     }
 
     /// The cluster network behind one of the engine's.
     pub(in crate::network) fn network(&self, id: &str) -> Option<NetworkId> {
-        self.known.networks.get(id).copied()
+        self.durable.networks.get(id).copied()
     }
 
     /// Notes a network. It is on the disk when this returns: the engine keeps it over a boot, too.
     pub(in crate::network) fn add_network(&mut self, id: &str, network: NetworkId) -> io::Result<()> {
-        let before = self.known.networks.insert(id.to_owned(), network);
+        let before = self.durable.networks.insert(id.to_owned(), network);
         if before == Some(network) {
             return Ok(());
         }
-        let saved = save(&self.path, &self.known, true);
+        let saved = save(&self.path, &self.durable, true);
         if saved.is_err() {
             // The engine is told so, and what is asked again must be written again.
             match before {
-                Some(before) => self.known.networks.insert(id.to_owned(), before),
-                None => self.known.networks.remove(id),
+                Some(before) => self.durable.networks.insert(id.to_owned(), before),
+                None => self.durable.networks.remove(id),
             };
         }
         saved
@@ -100,28 +112,28 @@ impl Book {
 
     /// Forgets a network.
     pub(in crate::network) fn remove_network(&mut self, id: &str) -> io::Result<()> {
-        match self.known.networks.remove(id) {
-            Some(_) => save(&self.path, &self.known, true),
+        match self.durable.networks.remove(id) {
+            Some(_) => save(&self.path, &self.durable, true),
             None => Ok(()),
         }
     }
 
     /// All endpoints, by the engine's ids.
     pub(in crate::network) fn endpoints(&self) -> &BTreeMap<String, Endpoint> {
-        &self.content.endpoints
+        &self.volatile.endpoints
     }
 
     /// Notes an endpoint.
     pub(in crate::network) fn add_endpoint(&mut self, id: &str, endpoint: Endpoint) -> io::Result<()> {
-        self.content.endpoints.insert(id.to_owned(), endpoint);
+        self.volatile.endpoints.insert(id.to_owned(), endpoint);
         self.save()
     }
 
     /// Notes that an endpoint is about to get the link of its address.
     pub(in crate::network) fn join(&mut self, id: &str) -> io::Result<()> {
-        self.content.joins += 1;
-        let joins = self.content.joins;
-        if let Some(endpoint) = self.content.endpoints.get_mut(id) {
+        self.volatile.joins += 1;
+        let joins = self.volatile.joins;
+        if let Some(endpoint) = self.volatile.endpoints.get_mut(id) {
             endpoint.joined = Some(joins);
         }
         self.save()
@@ -129,7 +141,7 @@ impl Book {
 
     /// Notes that an endpoint has no link any more.
     pub(in crate::network) fn leave(&mut self, id: &str) -> io::Result<()> {
-        match self.content.endpoints.get_mut(id).and_then(|endpoint| endpoint.joined.take()) {
+        match self.volatile.endpoints.get_mut(id).and_then(|endpoint| endpoint.joined.take()) {
             Some(_) => self.save(),
             None => Ok(()),
         }
@@ -137,41 +149,45 @@ impl Book {
 
     /// Forgets an endpoint. Whether a container that is no task left its network.
     pub(in crate::network) fn remove_endpoint(&mut self, id: &str) -> io::Result<bool> {
-        let Some(endpoint) = self.content.endpoints.remove(id) else { return Ok(false) };
+        let Some(endpoint) = self.volatile.endpoints.remove(id) else { return Ok(false) };
         // After the engine was killed, a later life of the container may have the place.
-        let is_taken = |attached: &Attached| self.attached().iter().any(|(_, other)| other.task == attached.task);
-        let left = endpoint.attached.filter(|attached| !is_taken(attached));
-        let has_left = left.is_some();
-        self.content.left.extend(left.map(|attached| Left { network: endpoint.network, attached, is_doubtful: false }));
-        self.save().map(|()| has_left)
+        let is_taken = |attachment: &Attachment| self.attachments().iter().any(|(_, other)| other.task == attachment.task);
+        let detach = endpoint.attachment.filter(|attachment| !is_taken(attachment));
+        let is_detached = detach.is_some();
+        self.volatile.pending_detaches.extend(detach.map(|attachment| PendingDetach {
+            network: endpoint.network,
+            attachment,
+            may_have_applied: false,
+        }));
+        self.save().map(|()| is_detached)
     }
 
     /// The containers that are no tasks, with their networks.
-    pub(in crate::network) fn attached(&self) -> Vec<(NetworkId, Attached)> {
-        let endpoints = self.content.endpoints.values();
-        endpoints.filter_map(|endpoint| Some((endpoint.network, endpoint.attached.clone()?))).collect()
+    pub(in crate::network) fn attachments(&self) -> Vec<(NetworkId, Attachment)> {
+        let endpoints = self.volatile.endpoints.values();
+        endpoints.filter_map(|endpoint| Some((endpoint.network, endpoint.attachment.clone()?))).collect()
     }
 
     /// The place that a container had before, if the managers may still keep it for it.
-    pub(in crate::network) fn take_left(&mut self, network: NetworkId, container: &str) -> io::Result<Option<Left>> {
-        let is_its = |left: &Left| left.network == network && left.attached.wish.container == container;
-        let Some(at) = self.content.left.iter().position(is_its) else { return Ok(None) };
-        let left = self.content.left.remove(at);
-        self.save().map(|()| Some(left))
+    pub(in crate::network) fn take_pending_detach(&mut self, network: NetworkId, container: &str) -> io::Result<Option<PendingDetach>> {
+        let is_match = |detach: &PendingDetach| detach.network == network && detach.attachment.request.container == container;
+        let Some(at) = self.volatile.pending_detaches.iter().position(is_match) else { return Ok(None) };
+        let detach = self.volatile.pending_detaches.remove(at);
+        self.save().map(|()| Some(detach))
     }
 
     /// The managers may have heard which containers ended.
-    pub(in crate::network) fn doubt_left(&mut self) -> io::Result<()> {
-        let mut is_news = false;
-        for left in self.content.left.iter_mut().filter(|left| !left.is_doubtful) {
-            (left.is_doubtful, is_news) = (true, true);
+    pub(in crate::network) fn mark_detaches_sent(&mut self) -> io::Result<()> {
+        let mut changed = false;
+        for detach in self.volatile.pending_detaches.iter_mut().filter(|detach| !detach.may_have_applied) {
+            (detach.may_have_applied, changed) = (true, true);
         }
-        if is_news { self.save() } else { Ok(()) }
+        if changed { self.save() } else { Ok(()) }
     }
 
     /// The managers know which containers ended.
-    pub(in crate::network) fn forget_left(&mut self) -> io::Result<()> {
-        match std::mem::take(&mut self.content.left).is_empty() {
+    pub(in crate::network) fn clear_pending_detaches(&mut self) -> io::Result<()> {
+        match std::mem::take(&mut self.volatile.pending_detaches).is_empty() {
             true => Ok(()),
             false => self.save(),
         }
@@ -179,9 +195,9 @@ impl Book {
 
     /// Something else stands for a container in the cluster.
     pub(in crate::network) fn replace_task(&mut self, old: TaskId, new: TaskId) -> io::Result<()> {
-        for attached in self.content.endpoints.values_mut().filter_map(|endpoint| endpoint.attached.as_mut()) {
-            if attached.task == old {
-                attached.task = new;
+        for attachment in self.volatile.endpoints.values_mut().filter_map(|endpoint| endpoint.attachment.as_mut()) {
+            if attachment.task == old {
+                attachment.task = new;
             }
         }
         self.save()
@@ -189,18 +205,18 @@ impl Book {
 
     /// The endpoint whose link would go with that of `id`: itself, and only if no later one took the address over.
     pub(in crate::network) fn link_of(&self, id: &str) -> Option<&Endpoint> {
-        let endpoint = self.content.endpoints.get(id)?;
+        let endpoint = self.volatile.endpoints.get(id)?;
         let joined = endpoint.joined?;
-        let mut same = self.content.endpoints.values().filter(|o| (o.network, o.address) == (endpoint.network, endpoint.address));
+        let mut same = self.volatile.endpoints.values().filter(|o| (o.network, o.address) == (endpoint.network, endpoint.address));
         same.all(|other| other.joined.is_none_or(|at| at <= joined)).then_some(endpoint)
     }
 
     /// Forgets everything and leaves no file: the engine has nothing of a cluster that this host left.
     pub(in crate::network) fn clear(&mut self) -> io::Result<()> {
-        (self.known, self.content) = Default::default();
-        for path in [&self.path, &endpoints_at(&self.path)] {
+        (self.durable, self.volatile) = Default::default();
+        for path in [&self.path, &endpoints_path(&self.path)] {
             // A kill may have left what was being written.
-            for path in [path, &aside(path)] {
+            for path in [path, &temp_path(path)] {
                 match fs::remove_file(path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
@@ -211,12 +227,12 @@ impl Book {
     }
 
     fn save(&self) -> io::Result<()> {
-        save(&endpoints_at(&self.path), &self.content, false)
+        save(&endpoints_path(&self.path), &self.volatile, false)
     }
 }
 
 /// The file of the endpoints, beside that of the networks.
-fn endpoints_at(path: &Path) -> PathBuf {
+fn endpoints_path(path: &Path) -> PathBuf {
     path.with_extension("endpoints.json")
 }
 
@@ -233,21 +249,21 @@ fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
 }
 
 /// Where a file is written before it takes the place of the one at `path`.
-fn aside(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 
 /// Writes by rename, so that a kill leaves the old or the new book. `durable` waits for the disk.
 fn save(path: &Path, content: &impl Serialize, durable: bool) -> io::Result<()> {
-    let aside = aside(path);
-    let mut file = File::create(&aside)?;
+    let temp_path = temp_path(path);
+    let mut file = File::create(&temp_path)?;
     file.write_all(&serde_json::to_vec(content)?)?;
     if durable {
         file.sync_data()?;
     }
-    fs::rename(&aside, path)?;
+    fs::rename(&temp_path, path)?;
     match path.parent().filter(|_| durable) {
-        Some(folder) => File::open(folder)?.sync_data(),
+        Some(parent) => File::open(parent)?.sync_data(),
         None => Ok(()),
     }
 }
@@ -263,7 +279,7 @@ mod tests {
             ipv6: None,
             mac: [2, 0x42, 10, 0, 1, last],
             joined: None,
-            attached: None,
+            attachment: None,
         }
     }
 
@@ -271,46 +287,46 @@ mod tests {
     fn a_book_is_read_as_it_was_written() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("driver.json");
-        let mut book = Book::open(&path);
-        book.add_network("n", endpoint(3).network).expect("writes");
-        book.add_endpoint("e", endpoint(3)).expect("writes");
-        book.join("e").expect("writes");
-        let again = Book::open(&path);
-        assert_eq!((&again.known, &again.content), (&book.known, &book.content));
+        let mut state = DriverState::open(&path);
+        state.add_network("n", endpoint(3).network).expect("writes");
+        state.add_endpoint("e", endpoint(3)).expect("writes");
+        state.join("e").expect("writes");
+        let again = DriverState::open(&path);
+        assert_eq!((&again.durable, &again.volatile), (&state.durable, &state.volatile));
         assert_eq!(again.network("n"), Some(endpoint(3).network));
-        fs::write(endpoints_at(&path), "{").expect("writes");
-        let torn = Book::open(&path);
-        assert_eq!((torn.content, torn.known), (Content::default(), again.known));
+        fs::write(endpoints_path(&path), "{").expect("writes");
+        let torn = DriverState::open(&path);
+        assert_eq!((torn.volatile, torn.durable), (EndpointsFile::default(), again.durable));
         fs::write(&path, "{").expect("writes");
-        assert_eq!(Book::open(&path).known, Known::default());
+        assert_eq!(DriverState::open(&path).durable, NetworksFile::default());
     }
 
     #[test]
     fn a_network_that_could_not_be_written_is_not_known() {
         let dir = tempfile::tempdir().expect("a folder");
-        let folder = dir.path().join("later");
-        let mut book = Book::open(&folder.join("driver.json"));
+        let parent = dir.path().join("later");
+        let mut state = DriverState::open(&parent.join("driver.json"));
         let network = endpoint(3).network;
-        book.add_network("n", network).expect_err("there is no folder");
-        assert_eq!(book.network("n"), None);
-        fs::create_dir(&folder).expect("a folder");
-        book.add_network("n", network).expect("writes");
-        assert_eq!(Book::open(&folder.join("driver.json")).network("n"), Some(network));
+        state.add_network("n", network).expect_err("there is no folder");
+        assert_eq!(state.network("n"), None);
+        fs::create_dir(&parent).expect("a folder");
+        state.add_network("n", network).expect("writes");
+        assert_eq!(DriverState::open(&parent.join("driver.json")).network("n"), Some(network));
     }
 
     #[test]
     fn a_late_leave_does_not_take_the_link_of_who_has_the_address_now() {
         let dir = tempfile::tempdir().expect("a folder");
-        let mut book = Book::open(&dir.path().join("driver.json"));
+        let mut state = DriverState::open(&dir.path().join("driver.json"));
         for id in ["old", "new", "other"] {
-            book.add_endpoint(id, endpoint(if id == "other" { 4 } else { 3 })).expect("writes");
+            state.add_endpoint(id, endpoint(if id == "other" { 4 } else { 3 })).expect("writes");
         }
-        book.join("old").expect("writes");
-        assert!(book.link_of("old").is_some() && book.link_of("new").is_none());
-        book.join("new").expect("writes");
-        book.join("other").expect("writes");
-        assert!(book.link_of("old").is_none() && book.link_of("new").is_some());
-        book.leave("new").expect("writes");
-        assert!(book.link_of("new").is_none());
+        state.join("old").expect("writes");
+        assert!(state.link_of("old").is_some() && state.link_of("new").is_none());
+        state.join("new").expect("writes");
+        state.join("other").expect("writes");
+        assert!(state.link_of("old").is_none() && state.link_of("new").is_some());
+        state.leave("new").expect("writes");
+        assert!(state.link_of("new").is_none());
     }
 }

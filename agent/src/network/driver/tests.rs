@@ -3,17 +3,17 @@
 use super::*;
 use crate::network::{
     attachments::NameServers,
-    dataplane_loop::{Place, Plugged},
-    routes::{Way, Ways},
+    dataplane_loop::{ContainerLink, LinkSpec},
+    routes::{ContainerRoutes, Route},
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use swarm_types::NetworkId;
 use tokio::sync::watch;
 
-struct Bed {
+struct Fixture {
     driver: Driver,
     dir: tempfile::TempDir,
-    done: mpsc::Receiver<String>,
+    calls: mpsc::Receiver<String>,
 }
 
 fn network() -> NetworkId {
@@ -22,44 +22,45 @@ fn network() -> NetworkId {
 
 /// A driver on the book in `dir`; links of addresses that end with 9 fail.
 fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
-    let (requests, mut received) = mpsc::channel(4);
-    let (tell, done) = mpsc::channel(64);
+    let (requests, mut requests_rx) = mpsc::channel(4);
+    let (calls_tx, calls) = mpsc::channel(64);
     tokio::spawn(async move {
-        while let Some(request) = received.recv().await {
+        while let Some(request) = requests_rx.recv().await {
             match request {
-                Request::Plug(Place { address, ipv6, endpoint, .. }, reply) => {
-                    tell.try_send(format!("plug {address} for {endpoint}")).expect("room");
+                Request::CreateLink(LinkSpec { address, ipv6, endpoint, .. }, reply) => {
+                    calls_tx.try_send(format!("plug {address} for {endpoint}")).expect("room");
                     let gateway_ipv6 = ipv6.map(|_| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1));
-                    let router = |gateway: Ipv6Addr| Way { to: IpAddr::from(gateway).into(), hop: None };
-                    let behind = |gateway: Ipv6Addr| Way { to: "fd00::/65".parse().expect("a subnet"), hop: Some(gateway.into()) };
-                    let ways = gateway_ipv6.into_iter().flat_map(|gateway| [router(gateway), behind(gateway)]).collect();
-                    let plugged = Plugged {
-                        link: format!("sw{endpoint}"),
-                        ways: Ways { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6, ways },
+                    let router = |gateway: Ipv6Addr| Route { destination: IpAddr::from(gateway).into(), next_hop: None };
+                    let behind =
+                        |gateway: Ipv6Addr| Route { destination: "fd00::/65".parse().expect("a subnet"), next_hop: Some(gateway.into()) };
+                    let routes = gateway_ipv6.into_iter().flat_map(|gateway| [router(gateway), behind(gateway)]).collect();
+                    let link = ContainerLink {
+                        name: format!("sw{endpoint}"),
+                        routes: ContainerRoutes { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6, routes },
                         internal: address.octets()[3] == 5,
                         ingress: address.octets()[3] == 6,
                     };
-                    reply.send(if address.octets()[3] == 9 { Err("no room".into()) } else { Ok(plugged) }).ok();
+                    reply.send(if address.octets()[3] == 9 { Err("no room".into()) } else { Ok(link) }).ok();
                 }
                 Request::Compare(..) => unreachable!("the driver compares nothing"),
-                Request::Unplug(_, address, reply) => {
-                    tell.try_send(format!("unplug {address}")).expect("room");
+                Request::RemoveLink(_, address, reply) => {
+                    calls_tx.try_send(format!("unplug {address}")).expect("room");
                     reply.send(Ok(())).ok();
                 }
             }
         }
     });
-    let book = Arc::new(Mutex::new(Book::open(&dir.join("driver.json"))));
-    let (link, told) = (watch::Sender::default(), watch::Sender::default());
-    let attachments = Attachments::new(Arc::clone(&book), link.subscribe(), told.subscribe(), NameServers::default());
-    (Driver::new(book, requests, attachments), done)
+    let state = Arc::new(Mutex::new(DriverState::open(&dir.join("driver.json"))));
+    let (link, config) = (watch::Sender::default(), watch::Sender::default());
+    let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), config.subscribe(), NameServers::default());
+    (Driver::new(state, requests, attachments), calls)
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let (driver, done) = start(dir.path());
-        Self { driver, dir, done }
+        let (driver, calls) = start(dir.path());
+        Self { driver, dir, calls }
     }
 
     /// A call and its answer; a refusal is its text.
@@ -83,42 +84,42 @@ impl Bed {
         self.call(name, json!({"NetworkID": "n", "EndpointID": id, "SandboxKey": "/x", "Options": {}})).await
     }
 
-    fn done(&mut self) -> Vec<String> {
-        std::iter::from_fn(|| self.done.try_recv().ok()).collect()
+    fn calls(&mut self) -> Vec<String> {
+        std::iter::from_fn(|| self.calls.try_recv().ok()).collect()
     }
 }
 
 #[tokio::test]
 async fn a_container_gets_the_place_that_came_with_it() {
-    let mut bed = Bed::new();
-    bed.network().await;
-    let made = bed.endpoint("e", "10.0.1.3/24").await;
-    assert_eq!(made, json!({"Interface": {"Address": "10.0.1.3/24", "MacAddress": "02:42:0a:00:01:03"}}));
-    let joined = bed.on("Join", "e").await;
+    let mut fixture = Fixture::new();
+    fixture.network().await;
+    let created = fixture.endpoint("e", "10.0.1.3/24").await;
+    assert_eq!(created, json!({"Interface": {"Address": "10.0.1.3/24", "MacAddress": "02:42:0a:00:01:03"}}));
+    let joined = fixture.on("Join", "e").await;
     assert_eq!(joined, json!({"InterfaceName": {"SrcName": "swe", "DstPrefix": "eth"}, "DisableGatewayService": false}));
-    assert_eq!(bed.on("Leave", "e").await, json!({}));
-    assert_eq!(bed.on("DeleteEndpoint", "e").await, json!({}));
-    assert_eq!(bed.done(), ["plug 10.0.1.3 for e", "unplug 10.0.1.3"]);
+    assert_eq!(fixture.on("Leave", "e").await, json!({}));
+    assert_eq!(fixture.on("DeleteEndpoint", "e").await, json!({}));
+    assert_eq!(fixture.calls(), ["plug 10.0.1.3 for e", "unplug 10.0.1.3"]);
 }
 
 #[tokio::test]
 async fn the_way_out_depends_on_the_network() {
-    let bed = Bed::new();
-    bed.network().await;
-    bed.endpoint("internal", "10.0.1.5/24").await;
-    bed.endpoint("ingress", "10.0.1.6/24").await;
-    assert_eq!(bed.on("Join", "internal").await["DisableGatewayService"], true);
-    assert_eq!(bed.on("Join", "ingress").await["Gateway"], "10.0.1.1");
+    let fixture = Fixture::new();
+    fixture.network().await;
+    fixture.endpoint("internal", "10.0.1.5/24").await;
+    fixture.endpoint("ingress", "10.0.1.6/24").await;
+    assert_eq!(fixture.on("Join", "internal").await["DisableGatewayService"], true);
+    assert_eq!(fixture.on("Join", "ingress").await["Gateway"], "10.0.1.1");
 }
 
 #[tokio::test]
 async fn a_container_gets_both_its_addresses_and_the_ways_to_others() {
-    let bed = Bed::new();
-    bed.network().await;
+    let fixture = Fixture::new();
+    fixture.network().await;
     let options = json!({"swarm.address": "10.0.1.6/24", "swarm.address.ipv6": "fd00::6/64"});
-    let made = bed.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Options": options})).await;
-    assert_eq!(made["Interface"], json!({"Address": "10.0.1.6/24", "AddressIPv6": "fd00::6/64", "MacAddress": "02:42:0a:00:01:06"}));
-    let joined = bed.on("Join", "e").await;
+    let created = fixture.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Options": options})).await;
+    assert_eq!(created["Interface"], json!({"Address": "10.0.1.6/24", "AddressIPv6": "fd00::6/64", "MacAddress": "02:42:0a:00:01:06"}));
+    let joined = fixture.on("Join", "e").await;
     let routes =
         json!([{"Destination": "fd00::1/128", "RouteType": 1}, {"Destination": "fd00::/65", "RouteType": 0, "NextHop": "fd00::1"}]);
     assert_eq!((&joined["GatewayIPv6"], &joined["StaticRoutes"]), (&json!("fd00::1"), &routes));
@@ -126,52 +127,52 @@ async fn a_container_gets_both_its_addresses_and_the_ways_to_others() {
 
 #[tokio::test]
 async fn what_the_engine_decided_is_not_decided_again() {
-    let bed = Bed::new();
-    bed.network().await;
+    let fixture = Fixture::new();
+    fixture.network().await;
     let interface = json!({"Address": "10.0.1.7/24", "MacAddress": "02:00:00:00:00:01"});
-    let made = bed.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Interface": interface})).await;
-    assert_eq!(made, json!({"Interface": {}}));
+    let created = fixture.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e", "Interface": interface})).await;
+    assert_eq!(created, json!({"Interface": {}}));
 }
 
 #[tokio::test]
 async fn another_life_of_the_agent_goes_on_where_the_last_was_killed() {
-    let mut bed = Bed::new();
-    bed.network().await;
-    bed.endpoint("e", "10.0.1.3/24").await;
-    bed.on("Join", "e").await;
-    (bed.driver, bed.done) = start(bed.dir.path());
-    bed.endpoint("f", "10.0.1.4/24").await;
-    bed.on("Join", "f").await;
-    assert_eq!(bed.on("DeleteEndpoint", "e").await, json!({}));
-    assert_eq!(bed.on("DeleteEndpoint", "unknown").await, json!({}));
-    assert_eq!(bed.done(), ["plug 10.0.1.4 for f", "unplug 10.0.1.3"]);
+    let mut fixture = Fixture::new();
+    fixture.network().await;
+    fixture.endpoint("e", "10.0.1.3/24").await;
+    fixture.on("Join", "e").await;
+    (fixture.driver, fixture.calls) = start(fixture.dir.path());
+    fixture.endpoint("f", "10.0.1.4/24").await;
+    fixture.on("Join", "f").await;
+    assert_eq!(fixture.on("DeleteEndpoint", "e").await, json!({}));
+    assert_eq!(fixture.on("DeleteEndpoint", "unknown").await, json!({}));
+    assert_eq!(fixture.calls(), ["plug 10.0.1.4 for f", "unplug 10.0.1.3"]);
 }
 
 #[tokio::test]
 async fn a_link_that_was_taken_over_is_left_alone() {
-    let mut bed = Bed::new();
-    bed.network().await;
-    bed.endpoint("old", "10.0.1.3/24").await;
-    bed.on("Join", "old").await;
-    bed.endpoint("new", "10.0.1.3/24").await;
-    bed.on("Join", "new").await;
-    bed.on("DeleteEndpoint", "old").await;
-    assert_eq!(bed.done(), ["plug 10.0.1.3 for old", "plug 10.0.1.3 for new"]);
+    let mut fixture = Fixture::new();
+    fixture.network().await;
+    fixture.endpoint("old", "10.0.1.3/24").await;
+    fixture.on("Join", "old").await;
+    fixture.endpoint("new", "10.0.1.3/24").await;
+    fixture.on("Join", "new").await;
+    fixture.on("DeleteEndpoint", "old").await;
+    assert_eq!(fixture.calls(), ["plug 10.0.1.3 for old", "plug 10.0.1.3 for new"]);
 }
 
 #[tokio::test]
 async fn refusals_say_why() {
-    let bed = Bed::new();
-    assert_eq!(bed.endpoint("e", "10.0.1.3/24").await, "the swarm agent does not know network n");
-    let foreign = bed.call("CreateNetwork", json!({"NetworkID": "x", "Options": {}})).await;
+    let fixture = Fixture::new();
+    assert_eq!(fixture.endpoint("e", "10.0.1.3/24").await, "the swarm agent does not know network n");
+    let foreign = fixture.call("CreateNetwork", json!({"NetworkID": "x", "Options": {}})).await;
     assert_eq!(foreign, "networks of this driver are made by the swarm agent only");
-    bed.network().await;
-    let bare = bed.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e"})).await;
+    fixture.network().await;
+    let bare = fixture.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e"})).await;
     assert_eq!(bare, "the swarm has not given this container an address");
-    bed.endpoint("e", "10.0.1.9/24").await;
-    assert_eq!(bed.on("Join", "e").await, "no room");
-    assert_eq!(bed.on("Join", "nobody").await, "the swarm agent does not know endpoint nobody");
-    assert_eq!(bed.call("Dance", json!({})).await, "the swarm agent has no call NetworkDriver.Dance");
+    fixture.endpoint("e", "10.0.1.9/24").await;
+    assert_eq!(fixture.on("Join", "e").await, "no room");
+    assert_eq!(fixture.on("Join", "nobody").await, "the swarm agent does not know endpoint nobody");
+    assert_eq!(fixture.call("Dance", json!({})).await, "the swarm agent has no call NetworkDriver.Dance");
 }
 
 /// The service manager makes the socket before there is an agent that could name it.

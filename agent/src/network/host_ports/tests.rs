@@ -34,7 +34,7 @@ fn mesh() -> NetworkTable {
 }
 
 /// Puts a task with these ports on the node.
-fn place(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConfig>) {
+fn add_task(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConfig>) {
     let endpoint = NetworkEndpoint {
         network: mesh.network.id,
         task: task(address),
@@ -52,7 +52,7 @@ fn place(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConfig>
 }
 
 fn numbers(mesh: &NetworkTable, address: Ipv4Addr) -> Vec<u32> {
-    let ports = numbered(task(address), address, node(), mesh, [port(0), port(8080), port(0)]);
+    let ports = assign_host_ports(task(address), address, node(), mesh, [port(0), port(8080), port(0)]);
     ports.into_iter().map(|port| port.published_port).collect()
 }
 
@@ -60,26 +60,26 @@ fn numbers(mesh: &NetworkTable, address: Ipv4Addr) -> Vec<u32> {
 fn tasks_of_a_usual_network_have_numbers_of_their_own() {
     let all: Vec<_> = (1..=254).flat_map(|last| numbers(&mesh(), Ipv4Addr::new(10, 0, 0, last))).filter(|number| *number != 8080).collect();
     assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 2 * 254);
-    assert!(all.iter().all(|number| (FIRST..=65_535).contains(number)), "{all:?}");
+    assert!(all.iter().all(|number| (FIRST_PORT..=65_535).contains(number)), "{all:?}");
 }
 
 #[test]
 fn tasks_of_a_large_network_do_not_meet_whether_they_run_or_start_together() {
     // All would choose the same.
-    let addresses: Vec<_> = (1..=5).map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * TASKS)).collect();
+    let addresses: Vec<_> = (1..=5).map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * BLOCKS)).collect();
     let (mut running, mut starting) = (mesh(), mesh());
     for address in &addresses {
-        place(&mut starting, *address, vec![port(0), port(8080), port(0)]);
+        add_task(&mut starting, *address, vec![port(0), port(8080), port(0)]);
     }
     let mut seen = BTreeSet::new();
     for address in &addresses {
         let own = numbers(&running, *address);
         assert_eq!(numbers(&starting, *address), own);
         assert!(own[0] != own[2] && seen.insert(own[0]) && seen.insert(own[2]), "{own:?} of {seen:?}");
-        place(&mut running, *address, own.into_iter().map(port).collect());
+        add_task(&mut running, *address, own.into_iter().map(port).collect());
     }
     // Nor does anybody get what was named for another.
     let first = numbers(&mesh(), addresses[0])[0];
-    place(&mut running, Ipv4Addr::new(10, 1, 0, 1), vec![port(first)]);
+    add_task(&mut running, Ipv4Addr::new(10, 1, 0, 1), vec![port(first)]);
     assert_ne!(numbers(&running, addresses[0])[0], first);
 }

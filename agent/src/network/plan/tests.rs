@@ -67,13 +67,13 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
         .collect(),
     };
     edit(&mut table);
-    let place = |n: u8| {
+    let peer = |n: u8| {
         let tunnel = Some(TunnelEnd { public_key: [n; 32], port: 51_819 + u16::from(n) });
         DataPathNode { node: node(n), index: n.into(), vtep: address(&format!("192.0.2.{n}")), tunnel }
     };
     NetworkView {
         tables: BTreeMap::from([(id, Arc::new(table))]),
-        nodes: Arc::new([place(1), place(2)].map(|p| (p.node, p)).into()),
+        nodes: Arc::new([peer(1), peer(2)].map(|p| (p.node, p)).into()),
         data_path_port: 0,
     }
 }
@@ -86,8 +86,8 @@ fn only_in(networks: &BTreeMap<String, Network>) -> &Network {
     networks.values().next().expect("a network")
 }
 
-fn end() -> Result<OwnEnd, String> {
-    Ok(OwnEnd { key: PrivateKey::from_bytes([1; 32]), port: 51_820 })
+fn end() -> Result<LocalTunnel, String> {
+    Ok(LocalTunnel { key: PrivateKey::from_bytes([1; 32]), port: 51_820 })
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn the_ingress_network_publishes_ports() {
     let mesh = plan(node(1), &ingress, 1500, end()).expect("plans").desired.mesh.expect("a mesh");
     let published = &mesh.ports[&(Protocol::Tcp, 8080)];
     assert_eq!((published.target, published.backends.len()), (80, 1));
-    assert_eq!(mesh.seen_as, None, "clients keep their addresses");
+    assert_eq!(mesh.snat_address, None, "clients keep their addresses");
     let docker = view(|table| {
         table.network.ingress = true;
         table.network.options = [(OPTION_KEEP_CLIENT.to_owned(), "false".to_owned())].into();
     });
     let desired = plan(node(1), &docker, 1500, end()).expect("plans").desired;
-    assert_eq!(desired.mesh.expect("a mesh").seen_as, Some(desired.vtep));
+    assert_eq!(desired.mesh.expect("a mesh").snat_address, Some(desired.vtep));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn ports_of_one_task_are_open_on_its_node_alone() {
     });
     for (n, last) in [(1, 3), (2, 4)] {
         let mesh = plan(node(n), &ingress, 1500, end()).expect("plans").desired.mesh.expect("a mesh");
-        let own = Published { target: 81, backends: BTreeSet::from([address(&format!("10.0.1.{last}"))]) };
+        let own = PublishedPort { target: 81, backends: BTreeSet::from([address(&format!("10.0.1.{last}"))]) };
         assert_eq!(mesh.ports[&(Protocol::Tcp, 8081)], own);
         assert_eq!(mesh.ports[&(Protocol::Tcp, 8080)].backends.len(), 2);
     }
@@ -139,14 +139,14 @@ fn ports_of_one_task_are_open_on_its_node_alone() {
 
 #[test]
 fn what_cannot_be_kept_secret_is_not_carried() {
-    let sealed = view(|table| table.network.encrypted = true);
-    let without = plan(node(1), &sealed, 1500, Err("no key".into())).expect("plans");
-    assert_eq!((without.desired.tunnel, without.no_key), (None, Some("no key".into())));
+    let encrypted = view(|table| table.network.encrypted = true);
+    let without = plan(node(1), &encrypted, 1500, Err("no key".into())).expect("plans");
+    assert_eq!((without.desired.tunnel, without.key_error), (None, Some("no key".into())));
     assert!(only_in(&without.desired.networks).encrypted);
 
-    let with = plan(node(1), &sealed, 1500, end()).expect("plans");
+    let with = plan(node(1), &encrypted, 1500, end()).expect("plans");
     let tunnel = with.desired.tunnel.as_ref().expect("a tunnel");
-    assert_eq!((only(&with).mtu, tunnel.mtu, with.no_key.clone()), (1370, 1420, None));
+    assert_eq!((only(&with).mtu, tunnel.mtu, with.key_error.clone()), (1370, 1420, None));
     let peer = TunnelPeer { public_key: [2; 32], endpoint: "192.0.2.2:51821".parse().expect("an address") };
     assert_eq!(tunnel.peers, BTreeMap::from([(2, peer)]));
     // Who has no task on it is no peer, unless the network is for what comes in at any node.
@@ -170,7 +170,7 @@ fn the_operators_mtu_wins_over_the_device() {
 
 #[test]
 fn a_node_without_a_place_plans_nothing() {
-    assert_eq!(plan(node(7), &view(|_| ()), 1500, end()), Err(PlanError::NoPlace));
+    assert_eq!(plan(node(7), &view(|_| ()), 1500, end()), Err(PlanError::NotInDataPath));
 }
 
 /// A network of two kinds of addresses and three subnets; everybody has an IPv6 address, too.
@@ -217,17 +217,17 @@ fn a_network_whose_packets_are_too_small_for_ipv6_is_refused() {
 #[test]
 fn nodes_are_reached_by_addresses_of_the_same_kind_as_the_own() {
     let mut view = view(|_| ());
-    for place in Arc::make_mut(&mut view.nodes).values_mut() {
-        place.vtep = address(&format!("2001:db8::{}", place.index));
+    for peer in Arc::make_mut(&mut view.nodes).values_mut() {
+        peer.vtep = address(&format!("2001:db8::{}", peer.index));
     }
     let over_ipv6 = plan(node(1), &view, 1500, end()).expect("plans");
-    assert_eq!((only(&over_ipv6).mtu, over_ipv6.desired.nodes.len(), &over_ipv6.apart), (1430, 1, &None));
+    assert_eq!((only(&over_ipv6).mtu, over_ipv6.desired.nodes.len(), &over_ipv6.unreachable_warning), (1430, 1, &None));
     Arc::make_mut(&mut view.nodes).get_mut(&node(2)).expect("a node").vtep = address("192.0.2.2");
     let mixed = plan(node(1), &view, 1500, end()).expect("plans");
     assert!(mixed.desired.nodes.is_empty());
-    let why = mixed.apart.expect("a reason");
+    let reason = mixed.unreachable_warning.expect("a reason");
     assert_eq!(
-        why,
+        reason,
         "cluster networks lead from 2001:db8::1 to no node with an address like 192.0.2.2 (1 nodes): all need IPv4, or all IPv6"
     );
 }
@@ -243,6 +243,6 @@ fn tasks_of_another_agent_on_this_host_are_out_of_reach() {
     let plan = plan(node(1), &view, 1500, end()).expect("plans");
     assert!(plan.desired.nodes.is_empty());
     assert_eq!(only(&plan).services, BTreeMap::from([(address("10.0.1.2"), BTreeSet::from([address("10.0.1.3")]))]));
-    let why = plan.apart.clone().expect("a reason");
-    assert_eq!(why, format!("cluster networks do not lead to other agents on this host, at {own} (1 nodes)"));
+    let reason = plan.unreachable_warning.clone().expect("a reason");
+    assert_eq!(reason, format!("cluster networks do not lead to other agents on this host, at {own} (1 nodes)"));
 }

@@ -1,7 +1,7 @@
 //! Ends: of the actors, of all containers when the node leaves, of the worker itself.
 
 use super::Reconciler;
-use crate::network::Told;
+use crate::network::NetworkConfig;
 use crate::worker::{WorkerError, step::Observation};
 use std::time::Duration;
 use swarm_protocol::{AgentView, Generation, PayloadCache};
@@ -56,7 +56,7 @@ impl Reconciler {
         self.payloads.send_replace(PayloadCache::default());
         self.has_full_assignment = false;
         self.generation.send_replace(Generation::default());
-        self.networks.send_replace(Told::Outside);
+        self.networks.send_replace(NetworkConfig::NoCluster);
         self.publish_held_ports();
         self.schedule_flush(self.records.clear(self.context.node_id));
         Ok(())

@@ -39,9 +39,9 @@ pub(crate) enum Decision {
     /// Nobody may ask that from there: this is sent back.
     Refuse(Vec<u8>),
     /// The servers of the host are asked.
-    AskHost,
+    ForwardToHost,
     /// These servers are asked.
-    Ask(Vec<SocketAddr>),
+    ForwardTo(Vec<SocketAddr>),
 }
 
 /// Decides about a message that came in at the gateway of `network`. `seed` shuffles the addresses.
@@ -71,10 +71,10 @@ pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8
     }
     // A record takes sixteen bytes at least; one more than could fit shows that something was left out.
     let records_max = usize::from(bytes_max(&request, transport)) / 16 + 1;
-    match known(tables, client, query, records_max, seed) {
-        Some(Known::Records(records)) => Decision::Reply(reply(&request, ResponseCode::NoError, records, transport)),
-        Some(Known::Nobody) => Decision::Reply(reply(&request, ResponseCode::NXDomain, Vec::new(), transport)),
-        None => elsewhere(tables, client, &request, transport),
+    match resolve_locally(tables, client, query, records_max, seed) {
+        Some(LocalAnswer::Records(records)) => Decision::Reply(reply(&request, ResponseCode::NoError, records, transport)),
+        Some(LocalAnswer::NxDomain) => Decision::Reply(reply(&request, ResponseCode::NXDomain, Vec::new(), transport)),
+        None => decide_forward(tables, client, &request, transport),
     }
 }
 
@@ -112,13 +112,13 @@ pub(crate) fn question_end(message: &[u8]) -> Option<usize> {
     (end <= message.len() && end - HEADER_BYTES <= 255 + 4).then_some(end)
 }
 
-enum Known {
+enum LocalAnswer {
     Records(Vec<Record>),
-    Nobody,
+    NxDomain,
 }
 
 /// What the client's networks say, or `None` when the question is not about them.
-fn known(tables: &Tables, client: &Client, query: &Query, records_max: usize, seed: u64) -> Option<Known> {
+fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max: usize, seed: u64) -> Option<LocalAnswer> {
     if query.query_class() != DNSClass::IN {
         return None;
     }
@@ -127,7 +127,7 @@ fn known(tables: &Tables, client: &Client, query: &Query, records_max: usize, se
     {
         let zone = tables.zones_of(client).find(|zone| zone.contains(address))?;
         let owner = zone.owner(address).and_then(|owner| name(&owner));
-        return Some(owner.map_or(Known::Nobody, |owner| Known::Records(vec![record(query, RData::PTR(PTR(owner)))])));
+        return Some(owner.map_or(LocalAnswer::NxDomain, |owner| LocalAnswer::Records(vec![record(query, RData::PTR(PTR(owner)))])));
     }
     let name = text(query.name())?;
     let mut addresses = find(tables.zones_of(client), &name)?.to_vec();
@@ -136,30 +136,30 @@ fn known(tables: &Tables, client: &Client, query: &Query, records_max: usize, se
         IpAddr::V4(_) => matches!(kind, RecordType::A | RecordType::ANY),
         IpAddr::V6(_) => matches!(kind, RecordType::AAAA | RecordType::ANY),
     });
-    choose(&mut addresses, records_max, seed);
+    sample(&mut addresses, records_max, seed);
     let data = addresses.into_iter().map(|address| match address {
         IpAddr::V4(address) => RData::A(A(address)),
         IpAddr::V6(address) => RData::AAAA(AAAA(address)),
     });
-    Some(Known::Records(data.map(|data| record(query, data)).collect()))
+    Some(LocalAnswer::Records(data.map(|data| record(query, data)).collect()))
 }
 
 /// The whole name on each network first, then what is left of it on the network that it ends with.
 fn find<'a>(zones: impl Iterator<Item = &'a Zone> + Clone, name: &str) -> Option<&'a [IpAddr]> {
-    zones.clone().find_map(|zone| zone.find(name)).or_else(|| zones.clone().find_map(|zone| zone.find(zone.within(name)?)))
+    zones.clone().find_map(|zone| zone.find(name)).or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
 }
 
 /// About a name of nobody here.
-fn elsewhere(tables: &Tables, client: &Client, request: &Message, transport: Transport) -> Decision {
+fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport: Transport) -> Decision {
     let fail = |code| Decision::Reply(reply(request, code, Vec::new(), transport));
     match &client.forward {
-        Forward::Host => Decision::AskHost,
+        Forward::Host => Decision::ForwardToHost,
         Forward::Nowhere(false) => fail(ResponseCode::NXDomain),
         Forward::Nowhere(true) => fail(ResponseCode::ServFail),
         Forward::Servers(servers) => {
             let inside = |address| tables.zones_of(client).any(|zone| zone.contains(address));
             let servers: Vec<_> = servers.iter().filter(|server| !inside(server.ip())).copied().collect();
-            if servers.is_empty() { fail(ResponseCode::ServFail) } else { Decision::Ask(servers) }
+            if servers.is_empty() { fail(ResponseCode::ServFail) } else { Decision::ForwardTo(servers) }
         }
     }
 }
@@ -196,31 +196,31 @@ fn record(query: &Query, data: RData) -> Record {
 
 /// An answer that fits its transport: what does not is left out, and said to be.
 fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport: Transport) -> Vec<u8> {
-    let asked = &request.metadata;
-    let mut metadata = Metadata::new(asked.id, MessageType::Response, OpCode::Query);
+    let requested = &request.metadata;
+    let mut metadata = Metadata::new(requested.id, MessageType::Response, OpCode::Query);
     metadata.authoritative = matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
-    metadata.recursion_desired = asked.recursion_desired;
-    metadata.checking_disabled = asked.checking_disabled;
+    metadata.recursion_desired = requested.recursion_desired;
+    metadata.checking_disabled = requested.checking_disabled;
     metadata.recursion_available = true;
     metadata.response_code = code;
-    let mut message = Message::new(asked.id, MessageType::Response, OpCode::Query);
+    let mut message = Message::new(requested.id, MessageType::Response, OpCode::Query);
     message.metadata = metadata;
     message.queries.clone_from(&request.queries);
     message.answers = records;
-    let edns = request.edns.as_ref().map(|asked| {
+    let edns = request.edns.as_ref().map(|requested| {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_BYTES_MAX).set_version(0).set_dnssec_ok(asked.flags().dnssec_ok);
+        edns.set_max_payload(UDP_BYTES_MAX).set_version(0).set_dnssec_ok(requested.flags().dnssec_ok);
         edns
     });
     // The room for EDNS is kept free while the records are fitted in, which an encoder would not do.
-    let room = bytes_max(request, transport) - if edns.is_some() { EDNS_BYTES } else { 0 };
-    let fitting = fitting(&message, room);
+    let budget = bytes_max(request, transport) - if edns.is_some() { EDNS_BYTES } else { 0 };
+    let fitting = fitting(&message, budget);
     if fitting < message.answers.len() {
         message.answers.truncate(fitting);
         message.metadata.truncation = true;
     }
     message.edns = edns;
-    message.to_vec().unwrap_or_else(|_| failure_of(asked.id))
+    message.to_vec().unwrap_or_else(|_| failure_of(requested.id))
 }
 
 /// How long the answer may be.
@@ -250,7 +250,7 @@ fn failure_of(id: u16) -> Vec<u8> {
 
 /// Leaves so many addresses at most, any of them in any order: Fisher and Yates, on a generator that is
 /// good enough to spread load.
-fn choose(addresses: &mut Vec<IpAddr>, count_max: usize, seed: u64) {
+fn sample(addresses: &mut Vec<IpAddr>, count_max: usize, seed: u64) {
     // Zero is the one state from which the generator does not move.
     let mut state = seed | 1;
     for first in 0..addresses.len().min(count_max) {

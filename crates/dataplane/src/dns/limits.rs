@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Counts what is under way, by client.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
-    under_way: Arc<Mutex<HashMap<IpAddr, usize>>>,
+    in_flight: Arc<Mutex<HashMap<IpAddr, usize>>>,
     each_max: usize,
     all_max: usize,
 }
@@ -21,30 +21,30 @@ pub(crate) struct Permit {
 
 impl Limits {
     pub(crate) fn new(each_max: usize, all_max: usize) -> Self {
-        Self { under_way: Arc::default(), each_max, all_max }
+        Self { in_flight: Arc::default(), each_max, all_max }
     }
 
     /// Counts one more for a client, unless it or all together have enough. A client cannot take the last
     /// places of all for itself, since it gets half of those that are free at most.
     pub(crate) fn take(&self, client: IpAddr) -> Option<Permit> {
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        let all: usize = under_way.values().sum();
-        let own = under_way.get(&client).copied().unwrap_or(0);
+        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let all: usize = in_flight.values().sum();
+        let own = in_flight.get(&client).copied().unwrap_or(0);
         if own >= self.each_max || all >= self.all_max || (own > 0 && own >= self.all_max - all) {
             return None;
         }
-        under_way.insert(client, own + 1);
+        in_flight.insert(client, own + 1);
         Some(Permit { limits: self.clone(), client })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut under_way = self.limits.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = under_way.get_mut(&self.client) {
+        let mut in_flight = self.limits.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = in_flight.get_mut(&self.client) {
             *count -= 1;
             if *count == 0 {
-                under_way.remove(&self.client);
+                in_flight.remove(&self.client);
             }
         }
     }
@@ -64,6 +64,6 @@ mod tests {
         drop(taken);
         assert!(limits.take(greedy).is_some());
         drop(other);
-        assert!(limits.under_way.lock().expect("no panic").is_empty());
+        assert!(limits.in_flight.lock().expect("no panic").is_empty());
     }
 }

@@ -65,11 +65,11 @@ struct Shared {
     upstream: Upstream,
     forwards: Limits,
     streams: Limits,
-    counts: Counts,
+    counts: AtomicCounters,
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct AtomicCounters {
     answered: AtomicU64,
     forwarded: AtomicU64,
     failed: AtomicU64,
@@ -94,7 +94,7 @@ impl Server {
             upstream: Upstream::default(),
             forwards: Limits::new(FORWARDS_MAX.0, FORWARDS_MAX.1),
             streams: Limits::new(STREAMS_MAX.0, STREAMS_MAX.1),
-            counts: Counts::default(),
+            counts: AtomicCounters::default(),
         };
         Self { shared: Arc::new(shared), listeners: Mutex::default() }
     }
@@ -195,20 +195,20 @@ impl Shared {
     }
 
     /// What to do about a message: the answer, or whom to ask.
-    fn decide(&self, network: &str, source: IpAddr, bytes: &[u8], transport: Transport) -> Next {
+    fn decide(&self, network: &str, source: IpAddr, bytes: &[u8], transport: Transport) -> Action {
         let count = |count: &AtomicU64| count.fetch_add(1, Ordering::Relaxed);
         match decide(&self.tables(), network, source, bytes, transport, rand::random()) {
-            Decision::Ignore => Next::Ignore,
+            Decision::Ignore => Action::Ignore,
             Decision::Reply(reply) => {
                 count(&self.counts.answered);
-                Next::Reply(reply)
+                Action::Reply(reply)
             }
             Decision::Refuse(reply) => {
                 count(&self.counts.refused);
-                Next::Reply(reply)
+                Action::Reply(reply)
             }
-            Decision::Ask(servers) => self.forward(source, bytes, servers.into()),
-            Decision::AskHost => match self.host.servers() {
+            Decision::ForwardTo(servers) => self.forward(source, bytes, servers.into()),
+            Decision::ForwardToHost => match self.host.servers() {
                 Ok(servers) => self.forward(source, bytes, servers),
                 Err(error) => {
                     tracing::warn!(%error, "cannot read the host's resolv.conf");
@@ -218,22 +218,22 @@ impl Shared {
         }
     }
 
-    fn forward(&self, source: IpAddr, bytes: &[u8], servers: Arc<[SocketAddr]>) -> Next {
+    fn forward(&self, source: IpAddr, bytes: &[u8], servers: Arc<[SocketAddr]>) -> Action {
         self.counts.forwarded.fetch_add(1, Ordering::Relaxed);
         match self.forwards.take(source) {
-            Some(permit) => Next::Ask(servers, permit),
+            Some(permit) => Action::ForwardTo(servers, permit),
             None => self.fail(bytes),
         }
     }
 
-    fn fail(&self, bytes: &[u8]) -> Next {
+    fn fail(&self, bytes: &[u8]) -> Action {
         self.counts.failed.fetch_add(1, Ordering::Relaxed);
-        Next::Reply(failure(bytes, ResponseCode::ServFail))
+        Action::Reply(failure(bytes, ResponseCode::ServFail))
     }
 
     /// The answer of other servers, or that there is none.
-    async fn ask(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Vec<u8> {
-        if let Some(answer) = self.upstream.ask(servers, query, transport).await {
+    async fn query_upstream(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Vec<u8> {
+        if let Some(answer) = self.upstream.query(servers, query, transport).await {
             return answer;
         }
         self.counts.failed.fetch_add(1, Ordering::Relaxed);
@@ -241,19 +241,19 @@ impl Shared {
     }
 }
 
-enum Next {
+enum Action {
     Ignore,
     Reply(Vec<u8>),
-    Ask(Arc<[SocketAddr]>, Permit),
+    ForwardTo(Arc<[SocketAddr]>, Permit),
 }
 
 async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSocket) {
     let socket = Arc::new(socket);
     let mut buffer = vec![0; QUERY_BYTES_MAX];
-    let mut asking = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     loop {
         // What is done is taken out, so that the set does not grow.
-        while asking.try_join_next().is_some() {}
+        while in_flight.try_join_next().is_some() {}
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
@@ -264,13 +264,13 @@ async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSock
         };
         let query = &buffer[..length];
         match shared.decide(&network, from.ip(), query, Transport::Udp) {
-            Next::Ignore => {}
+            Action::Ignore => {}
             // An answer that is lost is asked for again.
-            Next::Reply(reply) => drop(socket.send_to(&reply, from).await),
-            Next::Ask(servers, permit) => {
+            Action::Reply(reply) => drop(socket.send_to(&reply, from).await),
+            Action::ForwardTo(servers, permit) => {
                 let (shared, socket, query) = (shared.clone(), socket.clone(), query.to_vec());
-                asking.spawn(async move {
-                    let answer = shared.ask(&servers, &query, Transport::Udp).await;
+                in_flight.spawn(async move {
+                    let answer = shared.query_upstream(&servers, &query, Transport::Udp).await;
                     drop(socket.send_to(&answer, from).await);
                     drop(permit);
                 });
@@ -308,9 +308,9 @@ async fn serve_stream(shared: &Shared, network: &str, mut stream: TcpStream, cli
     loop {
         time::timeout(IDLE_MAX, read_message(&mut stream, &mut query)).await??;
         let reply = match shared.decide(network, client, &query, Transport::Tcp) {
-            Next::Ignore => return Ok(()),
-            Next::Reply(reply) => reply,
-            Next::Ask(servers, _permit) => shared.ask(&servers, &query, Transport::Tcp).await,
+            Action::Ignore => return Ok(()),
+            Action::Reply(reply) => reply,
+            Action::ForwardTo(servers, _permit) => shared.query_upstream(&servers, &query, Transport::Tcp).await,
         };
         time::timeout(IDLE_MAX, write_message(&mut stream, &reply)).await??;
     }

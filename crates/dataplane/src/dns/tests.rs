@@ -58,7 +58,7 @@ fn ask(network: &str, from: &str, message: &Message, transport: Transport) -> De
 }
 
 /// What a client hears: the code and the data of the answers, sorted.
-fn hear(network: &str, from: &str, name: &str, kind: RecordType) -> String {
+fn resolve(network: &str, from: &str, name: &str, kind: RecordType) -> String {
     match ask(network, from, &question(name, kind), Transport::Udp) {
         Decision::Reply(bytes) | Decision::Refuse(bytes) => {
             let reply = Message::from_vec(&bytes).expect("a reply");
@@ -68,66 +68,66 @@ fn hear(network: &str, from: &str, name: &str, kind: RecordType) -> String {
             data.sort();
             format!("{:?} {}", reply.metadata.response_code, data.join(" "))
         }
-        Decision::Ask(servers) => format!("ask {}", servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")),
+        Decision::ForwardTo(servers) => format!("ask {}", servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")),
         other => format!("{other:?}"),
     }
 }
 
 #[test]
 fn names_lead_to_virtual_addresses_or_to_the_tasks_in_service() {
-    let hear = |name| hear("n1", "10.0.1.9", name, RecordType::A);
+    let resolve = |name| resolve("n1", "10.0.1.9", name, RecordType::A);
     for name in ["web", "WEB", "www", "web.front", "wWw.FRONT"] {
-        assert_eq!(hear(name), "NoError 10.0.1.2", "{name}");
+        assert_eq!(resolve(name), "NoError 10.0.1.2", "{name}");
     }
-    assert_eq!(hear("web.back.end"), "NoError 10.0.2.2");
-    assert_eq!(hear("tasks.web"), "NoError 10.0.1.3 10.0.1.4");
-    assert_eq!(hear("tasks.www.front"), "NoError 10.0.1.3 10.0.1.4");
-    assert_eq!(hear("db"), "NoError 10.0.2.3 10.0.2.4");
-    assert_eq!(hear("web.1.ABC"), "NoError 10.0.1.3");
+    assert_eq!(resolve("web.back.end"), "NoError 10.0.2.2");
+    assert_eq!(resolve("tasks.web"), "NoError 10.0.1.3 10.0.1.4");
+    assert_eq!(resolve("tasks.www.front"), "NoError 10.0.1.3 10.0.1.4");
+    assert_eq!(resolve("db"), "NoError 10.0.2.3 10.0.2.4");
+    assert_eq!(resolve("web.1.ABC"), "NoError 10.0.1.3");
     // Known, but not in service: nobody else is asked about it.
-    assert_eq!(hear("web.3.ghi"), "NoError ");
-    assert_eq!(hear("empty"), "NoError ");
+    assert_eq!(resolve("web.3.ghi"), "NoError ");
+    assert_eq!(resolve("empty"), "NoError ");
     for name in ["nobody", "web.nowhere", "db.front", "tasks", "example.com", "front", ""] {
-        assert_eq!(hear(name), "AskHost", "{name}");
+        assert_eq!(resolve(name), "ForwardToHost", "{name}");
     }
 }
 
 #[test]
 fn only_the_networks_of_the_client_are_seen() {
-    assert_eq!(hear("n2", "10.0.2.9", "www", RecordType::A), "NoError 10.0.1.2");
-    assert_eq!(hear("n2", "10.0.2.9", "web", RecordType::A), "NoError 10.0.1.2");
-    assert_eq!(hear("n2", "10.0.2.8", "web", RecordType::A), "NoError 10.0.2.2");
-    assert_eq!(hear("n2", "10.0.2.8", "www", RecordType::A), "ask 192.0.2.53:53");
+    assert_eq!(resolve("n2", "10.0.2.9", "www", RecordType::A), "NoError 10.0.1.2");
+    assert_eq!(resolve("n2", "10.0.2.9", "web", RecordType::A), "NoError 10.0.1.2");
+    assert_eq!(resolve("n2", "10.0.2.8", "web", RecordType::A), "NoError 10.0.2.2");
+    assert_eq!(resolve("n2", "10.0.2.8", "www", RecordType::A), "ask 192.0.2.53:53");
     // A server on a network of the client is asked by the client's own resolver alone.
-    assert_eq!(hear("n1", "10.0.1.8", "db", RecordType::A), "ask 192.0.2.53:53 10.0.2.77:53");
+    assert_eq!(resolve("n1", "10.0.1.8", "db", RecordType::A), "ask 192.0.2.53:53 10.0.2.77:53");
     for (network, from) in [("n1", "10.0.2.9"), ("n1", "10.0.1.77"), ("n3", "10.0.1.9")] {
-        assert_eq!(hear(network, from, "web", RecordType::A), "Refused ");
+        assert_eq!(resolve(network, from, "web", RecordType::A), "Refused ");
     }
 }
 
 #[test]
 fn other_kinds_of_kntask_aliases_are_empty() {
-    let hear = |name, kind| hear("n1", "10.0.1.9", name, kind);
-    assert_eq!(hear("web", RecordType::AAAA), "NoError ");
-    assert_eq!(hear("db", RecordType::AAAA), "NoError fd00:2::3");
-    assert_eq!(hear("db", RecordType::ANY), "NoError 10.0.2.3 10.0.2.4 fd00:2::3");
-    assert_eq!(hear("web", RecordType::MX), "NoError ");
-    assert_eq!(hear("web", RecordType::HTTPS), "NoError ");
-    assert_eq!(hear("example.com", RecordType::AAAA), "AskHost");
+    let resolve = |name, kind| resolve("n1", "10.0.1.9", name, kind);
+    assert_eq!(resolve("web", RecordType::AAAA), "NoError ");
+    assert_eq!(resolve("db", RecordType::AAAA), "NoError fd00:2::3");
+    assert_eq!(resolve("db", RecordType::ANY), "NoError 10.0.2.3 10.0.2.4 fd00:2::3");
+    assert_eq!(resolve("web", RecordType::MX), "NoError ");
+    assert_eq!(resolve("web", RecordType::HTTPS), "NoError ");
+    assert_eq!(resolve("example.com", RecordType::AAAA), "ForwardToHost");
 }
 
 #[test]
 fn addresses_lead_back_to_names() {
-    let hear = |name| hear("n1", "10.0.1.9", name, RecordType::PTR);
-    assert_eq!(hear("2.1.0.10.in-addr.arpa"), "NoError Web.front.");
-    assert_eq!(hear("3.1.0.10.IN-ADDR.arpa"), "NoError Web.1.abc.front.");
-    assert_eq!(hear("5.1.0.10.in-addr.arpa"), "NoError web.3.ghi.front.");
+    let resolve = |name| resolve("n1", "10.0.1.9", name, RecordType::PTR);
+    assert_eq!(resolve("2.1.0.10.in-addr.arpa"), "NoError Web.front.");
+    assert_eq!(resolve("3.1.0.10.IN-ADDR.arpa"), "NoError Web.1.abc.front.");
+    assert_eq!(resolve("5.1.0.10.in-addr.arpa"), "NoError web.3.ghi.front.");
     let ten = "3.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.2.0.0.0.0.0.d.f.ip6.arpa";
-    assert_eq!(hear(ten), "NoError db.1.jkl.back.end.");
+    assert_eq!(resolve(ten), "NoError db.1.jkl.back.end.");
     // An address of ours that nobody has is nobody else's business; others are.
-    assert_eq!(hear("200.1.0.10.in-addr.arpa"), "NXDomain ");
-    assert_eq!(hear("1.2.0.192.in-addr.arpa"), "AskHost");
-    assert_eq!(hear("1.0.10.in-addr.arpa"), "AskHost");
+    assert_eq!(resolve("200.1.0.10.in-addr.arpa"), "NXDomain ");
+    assert_eq!(resolve("1.2.0.192.in-addr.arpa"), "ForwardToHost");
+    assert_eq!(resolve("1.0.10.in-addr.arpa"), "ForwardToHost");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn what_is_no_question_gets_no_answer_or_a_reason() {
     assert_eq!(code(&|bytes| bytes.truncate(20)), "FormErr");
     let mut chaos = question("web", RecordType::A);
     chaos.queries[0].set_query_class(DNSClass::CH);
-    assert_eq!(ask("n1", "10.0.1.9", &chaos, Transport::Udp), Decision::AskHost);
+    assert_eq!(ask("n1", "10.0.1.9", &chaos, Transport::Udp), Decision::ForwardToHost);
     let mut future = question("web", RecordType::A);
     let mut edns = Edns::new();
     edns.set_version(1);
@@ -177,7 +177,7 @@ fn what_is_no_question_gets_no_answer_or_a_reason() {
 }
 
 /// Tables with one name of so many addresses.
-fn crowd(count: u32) -> Tables {
+fn large_tables(count: u32) -> Tables {
     let mut zone = Zone::new("crowd", vec!["10.0.0.0/8".parse().expect("a subnet")]);
     let addresses: Vec<_> = (1..=count).map(|n| IpAddr::V4((0x0a00_0000 + n).into())).collect();
     zone.add_service(["many"], &[], &addresses);
@@ -190,7 +190,7 @@ fn crowd(count: u32) -> Tables {
 
 #[test]
 fn large_answers_are_cut_to_what_the_client_takes() {
-    let tables = crowd(5000);
+    let tables = large_tables(5000);
     let answers = |payload: Option<u16>, transport| {
         let mut message = question("many", RecordType::A);
         if let Some(payload) = payload {
@@ -217,7 +217,7 @@ fn large_answers_are_cut_to_what_the_client_takes() {
 
 #[test]
 fn every_address_comes_first_now_and_then() {
-    let tables = crowd(5);
+    let tables = large_tables(5);
     let query = question("many", RecordType::A).to_vec().expect("a message");
     let mut first = BTreeMap::<String, u32>::new();
     for seed in 0..1000_u64 {
@@ -336,7 +336,7 @@ proptest! {
         // The first network that has the service at all answers.
         let first = (0..2).find(|network| tasks.iter().any(|task| task.0 == *network && task.1 == service));
         match first {
-            None => prop_assert_eq!(send(&format!("tasks.s{service}")), Decision::AskHost),
+            None => prop_assert_eq!(send(&format!("tasks.s{service}")), Decision::ForwardToHost),
             Some(network) => {
                 prop_assert_eq!(addresses_in(&send(&format!("tasks.s{service}"))), healthy(network));
                 if dnsrr {
@@ -359,7 +359,7 @@ proptest! {
         let client = Client { networks: vec!["n1".into()], forward: Forward::Servers(vec![inside, server]) };
         tables.clients.insert("n1".into(), HashMap::from([(ip("10.0.1.9"), Arc::new(client))]));
         let query = question("example.com", RecordType::A).to_vec().expect("a message");
-        if let Decision::Ask(servers) = decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0) {
+        if let Decision::ForwardTo(servers) = decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0) {
             prop_assert_eq!(servers, vec![server]);
         }
     }

@@ -21,7 +21,7 @@ const NEXT_AFTER: Duration = Duration::from_millis(1000);
 /// When nobody answers any more.
 const GIVE_UP_AFTER: Duration = Duration::from_millis(3700);
 /// A server that did not answer is asked after the others for so long.
-const SHUNNED_FOR: Duration = Duration::from_secs(30);
+const DEMOTED_FOR: Duration = Duration::from_secs(30);
 /// Silent servers to remember; with more, the record is begun anew.
 const SILENT_MAX: usize = 256;
 
@@ -32,13 +32,13 @@ pub(crate) struct Upstream {
 }
 
 /// What asking one server came to.
-enum Heard {
+enum QueryOutcome {
     /// An answer to the question.
     Answer(Vec<u8>),
     /// The server cannot tell; another may.
     Refusal(Vec<u8>),
     /// Nothing.
-    Nothing,
+    NoResponse,
 }
 
 impl Upstream {
@@ -46,30 +46,30 @@ impl Upstream {
     /// What a server says that cannot tell is returned when nobody can. `None` when nobody answers.
     ///
     /// Dropping the future leaves nothing behind.
-    pub(crate) async fn ask(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub(crate) async fn query(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut servers = self.order(servers).into_iter();
-        let mut asked = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut refusal = None;
         let give_up = time::sleep(GIVE_UP_AFTER);
         tokio::pin!(give_up);
         loop {
             let latest = servers.next();
             match latest {
-                Some(server) => asked.push(ask_one(server, query, transport)),
-                None if asked.is_empty() => return refusal,
+                Some(server) => in_flight.push(query_server(server, query, transport)),
+                None if in_flight.is_empty() => return refusal,
                 None => {}
             }
             let next = time::sleep(if latest.is_some() { NEXT_AFTER } else { GIVE_UP_AFTER });
             tokio::select! {
-                Some((server, heard)) = asked.next() => match heard {
-                    Heard::Answer(answer) => {
-                        self.note(server, false);
+                Some((server, outcome)) = in_flight.next() => match outcome {
+                    QueryOutcome::Answer(answer) => {
+                        self.set_silent(server, false);
                         return Some(answer);
                     }
-                    Heard::Refusal(answer) => refusal = Some(answer),
-                    Heard::Nothing => self.note(server, true),
+                    QueryOutcome::Refusal(answer) => refusal = Some(answer),
+                    QueryOutcome::NoResponse => self.set_silent(server, true),
                 },
-                () = next => latest.into_iter().for_each(|server| self.note(server, true)),
+                () = next => latest.into_iter().for_each(|server| self.set_silent(server, true)),
                 () = &mut give_up => return refusal,
             }
         }
@@ -79,12 +79,12 @@ impl Upstream {
     fn order(&self, servers: &[SocketAddr]) -> Vec<SocketAddr> {
         let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut servers: Vec<_> = servers.iter().copied().take(SERVERS_MAX).collect();
-        servers.sort_by_key(|server| silent.get(server).is_some_and(|since| since.elapsed() < SHUNNED_FOR));
+        servers.sort_by_key(|server| silent.get(server).is_some_and(|since| since.elapsed() < DEMOTED_FOR));
         servers
     }
 
     /// Remembers whether a server is silent.
-    fn note(&self, server: SocketAddr, is_silent: bool) {
+    fn set_silent(&self, server: SocketAddr, is_silent: bool) {
         let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_silent {
             silent.remove(&server);
@@ -97,23 +97,23 @@ impl Upstream {
     }
 }
 
-async fn ask_one(server: SocketAddr, query: &[u8], transport: Transport) -> (SocketAddr, Heard) {
+async fn query_server(server: SocketAddr, query: &[u8], transport: Transport) -> (SocketAddr, QueryOutcome) {
     let answer = match transport {
-        Transport::Udp => ask_udp(server, query).await,
-        Transport::Tcp => ask_tcp(server, query).await,
+        Transport::Udp => query_udp(server, query).await,
+        Transport::Tcp => query_tcp(server, query).await,
     };
-    let heard = match answer {
+    let outcome = match answer {
         // The codes by which a server says that it failed, does not do this, or not for us.
-        Ok(answer) if matches!(answer[3] & 0x0f, 2 | 4 | 5) => Heard::Refusal(answer),
-        Ok(answer) => Heard::Answer(answer),
-        Err(_) => Heard::Nothing,
+        Ok(answer) if matches!(answer[3] & 0x0f, 2 | 4 | 5) => QueryOutcome::Refusal(answer),
+        Ok(answer) => QueryOutcome::Answer(answer),
+        Err(_) => QueryOutcome::NoResponse,
     };
-    (server, heard)
+    (server, outcome)
 }
 
 /// Asks by one packet from a port of its own, which together with the id is what keeps others from
 /// answering in the server's place.
-async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
@@ -128,7 +128,7 @@ async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn ask_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     stream.set_nodelay(true)?;
     let (sent, id) = with_new_id(query);

@@ -32,7 +32,7 @@ impl Zone {
             self.add(name, if vips.is_empty() { tasks } else { vips });
             self.add(&format!("tasks.{name}"), tasks);
             if position == 0 {
-                self.own(name, vips);
+                self.add_reverse(name, vips);
             }
         }
     }
@@ -43,7 +43,7 @@ impl Zone {
         for (position, name) in names.into_iter().enumerate() {
             self.add(name, if in_service { addresses } else { &[] });
             if position == 0 {
-                self.own(name, addresses);
+                self.add_reverse(name, addresses);
             }
         }
     }
@@ -59,7 +59,7 @@ impl Zone {
         known.extend(new);
     }
 
-    fn own(&mut self, name: &str, addresses: &[IpAddr]) {
+    fn add_reverse(&mut self, name: &str, addresses: &[IpAddr]) {
         self.owners.extend(addresses.iter().map(|address| (*address, name.into())));
     }
 
@@ -84,7 +84,7 @@ impl Zone {
     }
 
     /// What is left of a name in lower case that ends with the network's name.
-    pub(crate) fn within<'a>(&self, name: &'a str) -> Option<&'a str> {
+    pub(crate) fn strip_zone<'a>(&self, name: &'a str) -> Option<&'a str> {
         name.strip_suffix(self.name.as_str())?.strip_suffix('.').filter(|rest| !rest.is_empty())
     }
 

@@ -21,8 +21,8 @@ use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::TunnelPeer;
 use super::key::PrivateKey;
+use crate::desired::TunnelPeer;
 use crate::names::tunnel_address;
 
 /// Bytes of the largest IP packet, and of the largest datagram.
@@ -36,7 +36,7 @@ const HANDSHAKES_PER_SECOND: u64 = 200;
 
 /// The threads of one tunnel; they end when it is dropped.
 #[derive(Debug)]
-pub(super) struct Wire {
+pub(super) struct Forwarder {
     shared: Arc<Shared>,
     /// Its other end becomes readable when this one is dropped.
     stop: Option<UnixStream>,
@@ -72,7 +72,7 @@ struct Peers {
 
 struct Peer {
     address: Ipv4Addr,
-    said: TunnelPeer,
+    config: TunnelPeer,
     index: u32,
     tunn: Mutex<Tunn>,
 }
@@ -83,7 +83,7 @@ impl Peer {
     }
 }
 
-impl Wire {
+impl Forwarder {
     /// Starts the threads between a device and a socket. Nobody is a peer yet.
     pub(super) fn start(key: &PrivateKey, own: Ipv4Addr, device: File, socket: UdpSocket) -> io::Result<Self> {
         let public = PublicKey::from(&key.secret());
@@ -100,54 +100,54 @@ impl Wire {
             is_broken: AtomicBool::new(false),
         });
         let (stop, stopped) = UnixStream::pair()?;
-        let mut wire = Self { shared, stop: Some(stop), threads: Vec::new() };
-        for (name, work) in [("seal", seal as fn(&Shared, &UnixStream)), ("unseal", unseal), ("tunnel-timer", keep_time)] {
-            let (shared, stopped) = (Arc::clone(&wire.shared), stopped.try_clone()?);
-            wire.threads.push(thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?);
+        let mut forwarder = Self { shared, stop: Some(stop), threads: Vec::new() };
+        for (name, work) in [("seal", encrypt as fn(&Shared, &UnixStream)), ("unseal", decrypt), ("tunnel-timer", run_timers)] {
+            let (shared, stopped) = (Arc::clone(&forwarder.shared), stopped.try_clone()?);
+            forwarder.threads.push(thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?);
         }
-        Ok(wire)
+        Ok(forwarder)
     }
 
     /// Whether packets still pass.
-    pub(super) fn is_well(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         !self.shared.is_broken.load(Ordering::Relaxed) && self.threads.iter().all(|thread| !thread.is_finished())
     }
 
     /// Makes exactly these the peers. Those that stay keep their sessions, to those that are new one is opened.
     /// Returns how many came, and how many went.
-    pub(super) fn set_peers(&self, wanted: &BTreeMap<u16, TunnelPeer>) -> (usize, usize) {
+    pub(super) fn set_peers(&self, desired: &BTreeMap<u16, TunnelPeer>) -> (usize, usize) {
         let shared = &self.shared;
-        let mut fresh = Vec::new();
+        let mut added = Vec::new();
         let mut peers = Peers::default();
         let mut known = shared.peers.write().unwrap_or_else(PoisonError::into_inner);
-        for (node, said) in wanted {
+        for (node, config) in desired {
             let address = tunnel_address(*node);
             let peer = match known.by_address.get(&address) {
-                Some(peer) if peer.said == *said => Arc::clone(peer),
+                Some(peer) if peer.config == *config => Arc::clone(peer),
                 _ => {
-                    let peer = Arc::new(shared.peer(address, *said));
-                    fresh.push(Arc::clone(&peer));
+                    let peer = Arc::new(shared.peer(address, *config));
+                    added.push(Arc::clone(&peer));
                     peer
                 }
             };
-            peers.by_key.insert(said.public_key, Arc::clone(&peer));
+            peers.by_key.insert(config.public_key, Arc::clone(&peer));
             peers.by_index.insert(peer.index, Arc::clone(&peer));
             peers.by_address.insert(address, peer);
         }
-        let gone = known.by_address.len() + fresh.len() - peers.by_address.len();
+        let removed = known.by_address.len() + added.len() - peers.by_address.len();
         *known = peers;
         drop(known);
         // After a restart the other side has sessions that this one knows nothing of; a new one replaces them at once.
         let mut out = vec![0; PACKET_MAX];
-        for peer in &fresh {
-            let opening = peer.tunn().format_handshake_initiation(&mut out, false);
-            shared.send(opening, peer);
+        for peer in &added {
+            let initiation = peer.tunn().format_handshake_initiation(&mut out, false);
+            shared.send(initiation, peer);
         }
-        (fresh.len(), gone)
+        (added.len(), removed)
     }
 }
 
-impl Drop for Wire {
+impl Drop for Forwarder {
     fn drop(&mut self) {
         drop(self.stop.take());
         for thread in self.threads.drain(..) {
@@ -158,12 +158,12 @@ impl Drop for Wire {
 }
 
 impl Shared {
-    fn peer(&self, address: Ipv4Addr, said: TunnelPeer) -> Peer {
+    fn peer(&self, address: Ipv4Addr, config: TunnelPeer) -> Peer {
         // 24 bits name a peer; so many never come before the process ends.
         let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff).expect("24 bits");
-        let (key, other) = (self.key.clone(), PublicKey::from(said.public_key));
+        let (key, other) = (self.key.clone(), PublicKey::from(config.public_key));
         let tunn = Tunn::new(key, other, None, None, index, Some(Arc::clone(&self.limiter)));
-        Peer { address, said, index, tunn: Mutex::new(tunn) }
+        Peer { address, config, index, tunn: Mutex::new(tunn) }
     }
 
     fn find(&self, find: impl FnOnce(&Peers) -> Option<&Arc<Peer>>) -> Option<Arc<Peer>> {
@@ -173,7 +173,7 @@ impl Shared {
     /// Sends what the protocol wants sent to a peer: always to where the managers say it is, wherever packets came from.
     fn send(&self, result: TunnResult<'_>, peer: &Peer) {
         if let TunnResult::WriteToNetwork(packet) = result {
-            self.send_to(packet, peer.said.endpoint);
+            self.send_to(packet, peer.config.endpoint);
         }
     }
 
@@ -187,18 +187,18 @@ impl Shared {
     }
 
     /// One packet from the device.
-    fn seal(&self, packet: &[u8], out: &mut [u8]) {
+    fn encrypt(&self, packet: &[u8], out: &mut [u8]) {
         let Some(IpAddr::V4(to)) = Tunn::dst_address(packet) else { return };
         let Some(peer) = self.find(|peers| peers.by_address.get(&to)) else { return };
-        let sealed = peer.tunn().encapsulate(packet, out);
-        self.send(sealed, &peer);
+        let encrypted = peer.tunn().encapsulate(packet, out);
+        self.send(encrypted, &peer);
     }
 
     /// One datagram from the socket.
-    fn unseal(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) {
+    fn decrypt(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) {
         let by_index = |index: u32| self.find(|peers| peers.by_index.get(&(index >> 8)));
         let peer = match Tunn::parse_incoming_packet(datagram) {
-            Ok(Packet::HandshakeInit(_)) => self.who_opens(datagram, from, out),
+            Ok(Packet::HandshakeInit(_)) => self.find_initiator(datagram, from, out),
             Ok(Packet::HandshakeResponse(it)) => by_index(it.receiver_idx),
             Ok(Packet::PacketCookieReply(it)) => by_index(it.receiver_idx),
             Ok(Packet::PacketData(it)) => by_index(it.receiver_idx),
@@ -207,7 +207,7 @@ impl Shared {
         let Some(peer) = peer else { return };
         let mut tunn = peer.tunn();
         match tunn.decapsulate(Some(from.ip()), datagram, out) {
-            answer @ TunnResult::WriteToNetwork(_) => self.send(answer, &peer),
+            response @ TunnResult::WriteToNetwork(_) => self.send(response, &peer),
             TunnResult::WriteToTunnelV4(packet, source) => {
                 if source == peer.address && Tunn::dst_address(packet) == Some(self.own.into()) {
                     drop(tunn);
@@ -225,7 +225,7 @@ impl Shared {
     }
 
     /// The peer that wants to open a session. Finding that out costs time, which strangers get little of.
-    fn who_opens(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) -> Option<Arc<Peer>> {
+    fn find_initiator(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) -> Option<Arc<Peer>> {
         match self.limiter.verify_packet(Some(from.ip()), datagram, out) {
             Ok(Packet::HandshakeInit(init)) => {
                 let half = parse_handshake_anon(&self.key, &self.public, &init).ok()?;
@@ -261,12 +261,12 @@ fn wait(readable: BorrowedFd<'_>, stopped: &UnixStream) -> bool {
     }
 }
 
-fn seal(shared: &Shared, stopped: &UnixStream) {
+fn encrypt(shared: &Shared, stopped: &UnixStream) {
     let (mut packet, mut out) = (vec![0; PACKET_MAX], vec![0; PACKET_MAX + 256]);
     while wait(shared.device.as_fd(), stopped) {
         for _ in 0..BURST {
             match (&shared.device).read(&mut packet) {
-                Ok(length) => shared.seal(&packet[..length], &mut out),
+                Ok(length) => shared.encrypt(&packet[..length], &mut out),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -279,12 +279,12 @@ fn seal(shared: &Shared, stopped: &UnixStream) {
     }
 }
 
-fn unseal(shared: &Shared, stopped: &UnixStream) {
+fn decrypt(shared: &Shared, stopped: &UnixStream) {
     let (mut datagram, mut out) = (vec![0; PACKET_MAX], vec![0; PACKET_MAX + 256]);
     while wait(shared.socket.as_fd(), stopped) {
         for _ in 0..BURST {
             match shared.socket.recv_from(&mut datagram) {
-                Ok((length, from)) => shared.unseal(&datagram[..length], from, &mut out),
+                Ok((length, from)) => shared.decrypt(&datagram[..length], from, &mut out),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // What a router or a host said of an earlier packet, such as that nobody listens there.
                 Err(error) => tracing::trace!(%error, "a sealed packet was not taken"),
@@ -293,7 +293,7 @@ fn unseal(shared: &Shared, stopped: &UnixStream) {
     }
 }
 
-fn keep_time(shared: &Shared, stopped: &UnixStream) {
+fn run_timers(shared: &Shared, stopped: &UnixStream) {
     let mut out = vec![0; PACKET_MAX];
     let tick = PollTimeout::try_from(TICK).expect("a short time");
     loop {

@@ -16,7 +16,8 @@ use netlink_packet_wireguard::{
 use netlink_sys::{Socket, protocols::NETLINK_GENERIC};
 use rtnetlink::LinkWireguard;
 
-use super::{Made, TunnelPeer};
+use super::identity::TunnelIdentity;
+use crate::desired::TunnelPeer;
 use crate::error::Error;
 use crate::kernel::Kernel;
 use crate::names::{TUNNEL, tunnel_address};
@@ -29,32 +30,32 @@ const DISCARD: u16 = 9;
 
 /// A device of the kernel's WireGuard.
 #[derive(Debug, Default)]
-pub(super) struct InKernel {
+pub(super) struct KernelTunnel {
     /// Where the managers last said the peers are. The kernel goes by where their packets come from.
-    said: BTreeMap<[u8; 32], SocketAddr>,
+    configured: BTreeMap<[u8; 32], SocketAddr>,
 }
 
 /// A device as the kernel shows it.
 #[derive(Debug, Default)]
-struct Shown {
+struct DeviceState {
     public_key: Option<[u8; 32]>,
     port: Option<u16>,
-    peers: BTreeMap<[u8; 32], ShownPeer>,
+    peers: BTreeMap<[u8; 32], PeerState>,
 }
 
 #[derive(Debug, Default)]
-struct ShownPeer {
+struct PeerState {
     endpoint: Option<SocketAddr>,
     /// Whose packets it may send, with their prefix.
     allowed: BTreeSet<(IpAddr, u8)>,
 }
 
-impl InKernel {
+impl KernelTunnel {
     /// Makes the device in `namespace`. Its socket is in that of the host, where the packets leave; they come to the port at
     /// every address. `None` if this kernel has no WireGuard.
-    pub(super) fn start(host: &Netns, namespace: &Netns, made_of: &Made) -> Result<Option<Self>, Error> {
-        let made = host.enter(|| {
-            Kernel::within(async |kernel| {
+    pub(super) fn start(host: &Netns, namespace: &Netns, identity: &TunnelIdentity) -> Result<Option<Self>, Error> {
+        let created = host.enter(|| {
+            Kernel::with_connection(async |kernel| {
                 let message = LinkWireguard::new(TUNNEL).setns_by_fd(namespace.fd()).build();
                 match kernel.handle.link().add(message).execute().await {
                     Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code().abs() == nix::libc::EOPNOTSUPP => Ok(false),
@@ -62,80 +63,76 @@ impl InKernel {
                 }
             })
         })?;
-        if !made {
+        if !created {
             return Ok(None);
         }
         let device = vec![
-            WireguardAttribute::PrivateKey(made_of.key.to_bytes()),
-            WireguardAttribute::ListenPort(made_of.port),
+            WireguardAttribute::PrivateKey(identity.key.to_bytes()),
+            WireguardAttribute::ListenPort(identity.port),
             WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers),
         ];
-        namespace.enter(|| Wireguard::open().and_then(|kernel| kernel.set(device)).map_err(failed("give the tunnel its key")))?;
+        namespace.enter(|| Wireguard::open().and_then(|kernel| kernel.set(device)).map_err(Error::tunnel("give the tunnel its key")))?;
         Ok(Some(Self::default()))
     }
 
     /// Whether the device has this key and port. Runs in the tunnel's namespace.
-    pub(super) fn is_made_of(made_of: &Made) -> Result<bool, Error> {
-        let shown = Wireguard::open().and_then(|kernel| kernel.show()).map_err(failed("look at the tunnel"))?;
-        Ok(shown.public_key == Some(made_of.key.public()) && shown.port == Some(made_of.port))
+    pub(super) fn has_identity(identity: &TunnelIdentity) -> Result<bool, Error> {
+        let observed = Wireguard::open().and_then(|kernel| kernel.get()).map_err(Error::tunnel("look at the tunnel"))?;
+        Ok(observed.public_key == Some(identity.key.public()) && observed.port == Some(identity.port))
     }
 
     /// Makes exactly these the peers, and opens a session to those that are new. Returns how many came or changed, and how many
     /// went. Runs in the tunnel's namespace, with the device up.
-    pub(super) fn set_peers(&mut self, own: Ipv4Addr, wanted: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
-        let (fresh, gone) = self.tell_peers(wanted).map_err(failed("tell the tunnel its peers"))?;
-        if !fresh.is_empty() {
+    pub(super) fn set_peers(&mut self, own: Ipv4Addr, desired: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
+        let (added, removed) = self.sync_peers(desired).map_err(Error::tunnel("tell the tunnel its peers"))?;
+        if !added.is_empty() {
             // The other side may have a session of before this device, and would go on with it for 15 seconds.
-            let socket = UdpSocket::bind((own, 0)).map_err(failed("open sessions"))?;
-            for peer in &fresh {
+            let socket = UdpSocket::bind((own, 0)).map_err(Error::tunnel("open sessions"))?;
+            for peer in &added {
                 if let Err(error) = socket.send_to(&[], (*peer, DISCARD)) {
                     tracing::debug!(%error, %peer, "a session is opened later, by the first packet");
                 }
             }
         }
-        Ok((fresh.len(), gone))
+        Ok((added.len(), removed))
     }
 
-    fn tell_peers(&mut self, wanted: &BTreeMap<u16, TunnelPeer>) -> io::Result<(Vec<Ipv4Addr>, usize)> {
+    fn sync_peers(&mut self, desired: &BTreeMap<u16, TunnelPeer>) -> io::Result<(Vec<Ipv4Addr>, usize)> {
         let kernel = Wireguard::open()?;
-        let shown = kernel.show()?;
-        let keys: BTreeSet<_> = wanted.values().map(|peer| peer.public_key).collect();
-        let gone: Vec<_> = shown.peers.keys().filter(|key| !keys.contains(*key)).copied().collect();
-        let mut fresh = Vec::new();
+        let observed = kernel.get()?;
+        let keys: BTreeSet<_> = desired.values().map(|peer| peer.public_key).collect();
+        let removed: Vec<_> = observed.peers.keys().filter(|key| !keys.contains(*key)).copied().collect();
+        let mut added = Vec::new();
         // Those that go are first: what they may send becomes free for others.
-        let mut changes: Vec<_> = gone.iter().map(|key| removed(*key)).collect();
-        for (node, said) in wanted {
+        let mut changes: Vec<_> = removed.iter().map(|key| peer_removal(*key)).collect();
+        for (node, config) in desired {
             let address = tunnel_address(*node);
-            let is_there = shown.peers.get(&said.public_key).is_some_and(|peer| {
-                let is_where_said = self.said.get(&said.public_key).copied().or(peer.endpoint) == Some(said.endpoint);
-                is_where_said && peer.allowed == BTreeSet::from([(address.into(), 32)])
+            let is_current = observed.peers.get(&config.public_key).is_some_and(|peer| {
+                let has_endpoint = self.configured.get(&config.public_key).copied().or(peer.endpoint) == Some(config.endpoint);
+                has_endpoint && peer.allowed == BTreeSet::from([(address.into(), 32)])
             });
-            if !is_there {
-                fresh.push(address);
-                changes.push(let_in(*said, address));
+            if !is_current {
+                added.push(address);
+                changes.push(peer_update(*config, address));
             }
         }
         for changes in changes.chunks(PEERS_PER_MESSAGE) {
             kernel.set(vec![WireguardAttribute::Peers(changes.to_vec())])?;
         }
-        self.said = wanted.values().map(|said| (said.public_key, said.endpoint)).collect();
-        Ok((fresh, gone.len()))
+        self.configured = desired.values().map(|config| (config.public_key, config.endpoint)).collect();
+        Ok((added, removed.len()))
     }
 }
 
-fn failed(what: &str) -> impl Fn(io::Error) -> Error {
-    move |source| Error::Tunnel { what: what.to_owned(), source }
-}
-
-fn removed(key: [u8; 32]) -> WireguardPeer {
+fn peer_removal(key: [u8; 32]) -> WireguardPeer {
     WireguardPeer(vec![WireguardPeerAttribute::PublicKey(key), WireguardPeerAttribute::Flags(WireguardPeerFlags::RemoveMe)])
 }
 
-fn let_in(said: TunnelPeer, address: Ipv4Addr) -> WireguardPeer {
+fn peer_update(config: TunnelPeer, address: Ipv4Addr) -> WireguardPeer {
     WireguardPeer(vec![
-        WireguardPeerAttribute::PublicKey(said.public_key),
+        WireguardPeerAttribute::PublicKey(config.public_key),
         WireguardPeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps),
-        WireguardPeerAttribute::Endpoint(said.endpoint),
+        WireguardPeerAttribute::Endpoint(config.endpoint),
         WireguardPeerAttribute::AllowedIps(vec![WireguardAllowedIp(vec![
             WireguardAllowedIpAttr::Family(WireguardAddressFamily::Ipv4),
             WireguardAllowedIpAttr::IpAddr(address.into()),
@@ -155,16 +152,16 @@ impl Wireguard {
         let mut socket = Socket::new(NETLINK_GENERIC)?;
         socket.bind_auto()?;
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().into());
-        let question = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
-        let answers = request(&socket, question, 0)?;
-        let family = answers.iter().flat_map(|answer| &answer.nlas).find_map(|attribute| match attribute {
+        let lookup = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
+        let responses = request(&socket, lookup, 0)?;
+        let family = responses.iter().flat_map(|response| &response.nlas).find_map(|attribute| match attribute {
             GenlCtrlAttrs::FamilyId(id) => Some(*id),
             _ => None,
         });
         Ok(Self { socket, family: family.ok_or(io::ErrorKind::Unsupported)? })
     }
 
-    fn ask(&self, cmd: WireguardCmd, mut attributes: Vec<WireguardAttribute>, flags: u16) -> io::Result<Vec<WireguardMessage>> {
+    fn call(&self, cmd: WireguardCmd, mut attributes: Vec<WireguardAttribute>, flags: u16) -> io::Result<Vec<WireguardMessage>> {
         attributes.insert(0, WireguardAttribute::IfName(TUNNEL.into()));
         let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
         message.set_resolved_family_id(self.family);
@@ -172,27 +169,27 @@ impl Wireguard {
     }
 
     fn set(&self, attributes: Vec<WireguardAttribute>) -> io::Result<()> {
-        self.ask(WireguardCmd::SetDevice, attributes, 0).map(drop)
+        self.call(WireguardCmd::SetDevice, attributes, 0).map(drop)
     }
 
-    fn show(&self) -> io::Result<Shown> {
-        let mut shown = Shown::default();
-        let answers = self.ask(WireguardCmd::GetDevice, Vec::new(), NLM_F_DUMP)?;
-        for attribute in answers.into_iter().flat_map(|answer| answer.attributes) {
+    fn get(&self) -> io::Result<DeviceState> {
+        let mut observed = DeviceState::default();
+        let responses = self.call(WireguardCmd::GetDevice, Vec::new(), NLM_F_DUMP)?;
+        for attribute in responses.into_iter().flat_map(|response| response.attributes) {
             match attribute {
-                WireguardAttribute::PublicKey(key) => shown.public_key = Some(key),
-                WireguardAttribute::ListenPort(port) => shown.port = Some(port),
-                WireguardAttribute::Peers(peers) => peers.iter().for_each(|peer| shown.take(peer)),
+                WireguardAttribute::PublicKey(key) => observed.public_key = Some(key),
+                WireguardAttribute::ListenPort(port) => observed.port = Some(port),
+                WireguardAttribute::Peers(peers) => peers.iter().for_each(|peer| observed.merge_peer(peer)),
                 _ => {}
             }
         }
-        Ok(shown)
+        Ok(observed)
     }
 }
 
-impl Shown {
+impl DeviceState {
     /// A peer that did not fit in one message goes on in the next.
-    fn take(&mut self, attributes: &[WireguardPeerAttribute]) {
+    fn merge_peer(&mut self, attributes: &[WireguardPeerAttribute]) {
         let key = attributes.iter().find_map(|attribute| match attribute {
             WireguardPeerAttribute::PublicKey(key) => Some(*key),
             _ => None,
@@ -232,7 +229,7 @@ where
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
     socket.send_to(&bytes, &netlink_sys::SocketAddr::new(0, 0), 0)?;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
         let (packet, _) = socket.recv_from_full()?;
         let mut rest = packet.as_slice();
@@ -240,10 +237,10 @@ where
             let message = NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
             let length = usize::try_from(message.header.length).map_err(io::Error::other)?;
             match message.payload {
-                NetlinkPayload::InnerMessage(answer) => answers.push(answer.payload),
-                NetlinkPayload::Done(_) => return Ok(answers),
+                NetlinkPayload::InnerMessage(response) => responses.push(response.payload),
+                NetlinkPayload::Done(_) => return Ok(responses),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
-                NetlinkPayload::Error(_) => return Ok(answers),
+                NetlinkPayload::Error(_) => return Ok(responses),
                 _ => {}
             }
             rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();

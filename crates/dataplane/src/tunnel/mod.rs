@@ -5,63 +5,39 @@
 //! a process; either speaks with either, and both go on without the agent.
 
 mod forwarder;
+mod identity;
 mod in_kernel;
 mod key;
 mod tun;
 mod userspace;
 
 pub use key::PrivateKey;
-pub use userspace::{Sealer, seal};
+pub use userspace::{UserspaceTunnel, run_userspace_tunnel};
 
-use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::IpAddr;
 
-use socket2::{Domain, Protocol, Socket, Type};
-
-use crate::dataplane::Report;
-use crate::desired::{Desired, TunnelPeer, TunnelPlan};
+use crate::desired::{DesiredState, TunnelConfig};
 use crate::error::{Error, chain};
 use crate::kernel::{Kernel, ensure_settings};
 use crate::names::{Prefix, TUNNEL, TUNNEL_BITS, VXLAN, tunnel_address};
 use crate::netns::Netns;
-use in_kernel::InKernel;
-
-/// Bytes that may wait in the socket in each direction.
-const SOCKET_BYTES: usize = 4 << 20;
+use crate::report::Report;
+use identity::TunnelIdentity;
+use in_kernel::KernelTunnel;
 
 /// A tunnel that runs.
 #[derive(Debug)]
 pub(crate) struct Tunnel {
     namespace: Netns,
-    way: Way,
-    made_of: Made,
+    backend: Backend,
+    identity: TunnelIdentity,
 }
 
 /// Who seals.
 #[derive(Debug)]
-enum Way {
-    Kernel(InKernel),
-    Process,
-}
-
-/// What a tunnel keeps for its life; with other values it is another tunnel.
-#[derive(Debug, PartialEq, Eq)]
-struct Made {
-    node: u16,
-    vtep: IpAddr,
-    key: PrivateKey,
-    port: u16,
-}
-
-impl Made {
-    fn of(desired: &Desired, plan: &TunnelPlan) -> Self {
-        Self { node: desired.node, vtep: desired.vtep, key: plan.key.clone(), port: plan.port }
-    }
-
-    /// Where sealed packets are taken.
-    fn at(&self) -> SocketAddr {
-        SocketAddr::from((self.vtep, self.port))
-    }
+enum Backend {
+    Kernel(KernelTunnel),
+    Userspace,
 }
 
 impl Tunnel {
@@ -73,34 +49,34 @@ impl Tunnel {
     /// The tunnel that is desired: the one that is there, be it an earlier agent's, if it is that, else a new one. `old` is what
     /// this agent knows of it.
     pub(crate) fn ensure(
-        (prefix, sealer): (Prefix, &Sealer),
+        (prefix, userspace_tunnel): (Prefix, &UserspaceTunnel),
         host: &Netns,
         old: Option<Self>,
-        (desired, plan): (&Desired, &TunnelPlan),
+        (desired, config): (&DesiredState, &TunnelConfig),
         report: &mut Report,
     ) -> Result<Self, Error> {
-        let (namespace, made) = Netns::ensure(&prefix.tunnel())?;
-        if made {
+        let (namespace, created) = Netns::ensure(&prefix.tunnel())?;
+        if created {
             report.added += 1;
             // Those that were made in an earlier one would go on in there, where no tunnel is.
-            forget_devices(prefix, host)?;
+            remove_stale_devices(prefix, host)?;
         }
         report.added += namespace.enter(|| ensure_settings(SETTINGS))?;
-        let made_of = Made::of(desired, plan);
+        let identity = TunnelIdentity::of(desired, config);
         let id = namespace.id()?;
-        let old = old.filter(|old| old.made_of == made_of && old.namespace.id().is_ok_and(|old| old == id));
-        let way = match Way::find(&namespace, old.map(|old| old.way), &made_of, sealer)? {
-            Some(way) => way,
+        let old = old.filter(|old| old.identity == identity && old.namespace.id().is_ok_and(|old| old == id));
+        let backend = match Backend::find(&namespace, old.map(|old| old.backend), &identity, userspace_tunnel)? {
+            Some(backend) => backend,
             None => {
                 report.added += 1;
-                Way::start((host, &namespace, &prefix.tunnel()), &made_of, plan.mtu, sealer)?
+                Backend::start((host, &namespace, &prefix.tunnel()), &identity, config.mtu, userspace_tunnel)?
             }
         };
-        let mut tunnel = Self { namespace, way, made_of };
-        report.added += ensure_device(&tunnel.namespace, desired.node, plan.mtu)?;
-        let (added, removed) = match &mut tunnel.way {
-            Way::Kernel(way) => tunnel.namespace.enter(|| way.set_peers(tunnel_address(desired.node), &plan.peers))?,
-            Way::Process => sealer.set_peers(&plan.peers)?,
+        let mut tunnel = Self { namespace, backend, identity };
+        report.added += ensure_device(&tunnel.namespace, desired.node, config.mtu)?;
+        let (added, removed) = match &mut tunnel.backend {
+            Backend::Kernel(backend) => tunnel.namespace.enter(|| backend.set_peers(tunnel_address(desired.node), &config.peers))?,
+            Backend::Userspace => userspace_tunnel.set_peers(&config.peers)?,
         };
         report.added += added;
         report.removed += removed;
@@ -108,77 +84,81 @@ impl Tunnel {
     }
 }
 
-impl Way {
+impl Backend {
     /// What is there and made of this; `old` is what this program knows of it. Anything else is taken away.
-    fn find(namespace: &Netns, old: Option<Self>, made_of: &Made, sealer: &Sealer) -> Result<Option<Self>, Error> {
+    fn find(
+        namespace: &Netns,
+        old: Option<Self>,
+        identity: &TunnelIdentity,
+        userspace_tunnel: &UserspaceTunnel,
+    ) -> Result<Option<Self>, Error> {
         let index = namespace.enter(|| {
-            Kernel::within(async |kernel| Ok(kernel.links().await?.get(TUNNEL).filter(|link| link.is_wireguard).map(|link| link.index)))
+            Kernel::with_connection(async |kernel| {
+                Ok(kernel.links().await?.get(TUNNEL).filter(|link| link.is_wireguard).map(|link| link.index))
+            })
         })?;
-        let Some(index) = index else { return Ok(sealer.find(namespace, made_of)?.then_some(Self::Process)) };
+        let Some(index) = index else { return Ok(userspace_tunnel.find(namespace, identity)?.then_some(Self::Userspace)) };
         namespace.enter(|| {
-            if InKernel::is_made_of(made_of)? {
-                let known = if let Some(Self::Kernel(way)) = old { way } else { InKernel::default() };
+            if KernelTunnel::has_identity(identity)? {
+                let known = if let Some(Self::Kernel(backend)) = old { backend } else { KernelTunnel::default() };
                 return Ok(Some(Self::Kernel(known)));
             }
-            Kernel::within(async |kernel| kernel.delete_link(index).await)?;
+            Kernel::with_connection(async |kernel| kernel.delete_link(index).await)?;
             Ok(None)
         })
     }
 
     /// A new device, of the kernel's WireGuard if possible.
-    fn start((host, namespace, name): (&Netns, &Netns, &str), made_of: &Made, mtu: u32, sealer: &Sealer) -> Result<Self, Error> {
-        let in_kernel = InKernel::start(host, namespace, made_of).and_then(|way| {
+    fn start(
+        (host, namespace, name): (&Netns, &Netns, &str),
+        identity: &TunnelIdentity,
+        mtu: u32,
+        userspace_tunnel: &UserspaceTunnel,
+    ) -> Result<Self, Error> {
+        let in_kernel = KernelTunnel::start(host, namespace, identity).and_then(|backend| {
             // The port is taken when the device comes up.
-            way.map(|way| ensure_device(namespace, made_of.node, mtu).map(|_| way)).transpose()
+            backend.map(|backend| ensure_device(namespace, identity.node, mtu).map(|_| backend)).transpose()
         });
-        let why = match in_kernel {
-            Ok(Some(way)) => {
-                tracing::info!(port = made_of.port, "the kernel's WireGuard seals encrypted networks");
-                return Ok(Self::Kernel(way));
+        let reason = match in_kernel {
+            Ok(Some(backend)) => {
+                tracing::info!(port = identity.port, "the kernel's WireGuard seals encrypted networks");
+                return Ok(Self::Kernel(backend));
             }
             Ok(None) => "this kernel has none".to_owned(),
             Err(error) => {
                 // Whatever was made of it has the device's name.
-                namespace.enter(|| Kernel::within(async |kernel| kernel.delete_link_named(TUNNEL).await))?;
+                namespace.enter(|| Kernel::with_connection(async |kernel| kernel.delete_link_named(TUNNEL).await))?;
                 chain("it cannot be used", &error)
             }
         };
-        sealer.start(host, name, made_of)?;
+        userspace_tunnel.start(host, name, identity)?;
         // Only now: what fails is tried again and again.
-        tracing::info!(port = made_of.port, why, "a process seals encrypted networks, not the kernel's WireGuard");
-        Ok(Self::Process)
+        tracing::info!(port = identity.port, reason, "a process seals encrypted networks, not the kernel's WireGuard");
+        Ok(Self::Userspace)
     }
 }
 
-fn listen(at: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(at), Type::DGRAM, Some(Protocol::UDP))?;
-    // More than the system's limit only with its leave; whatever it gives will do.
-    drop((socket.set_recv_buffer_size(SOCKET_BYTES), socket.set_send_buffer_size(SOCKET_BYTES)));
-    socket.bind(&at.into())?;
-    Ok(socket.into())
-}
-
 /// Takes away the VXLAN devices that were made in an earlier namespace of the tunnel.
-fn forget_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
-    let forget = |namespace: &Netns, device: &str| {
+fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
+    let remove = |namespace: &Netns, device: &str| {
         namespace.enter(|| {
-            Kernel::within(async |kernel| match kernel.links().await?.get(device) {
-                Some(link) if is_sealed(link) => kernel.delete_link(link.index).await,
+            Kernel::with_connection(async |kernel| match kernel.links().await?.get(device) {
+                Some(link) if uses_tunnel(link) => kernel.delete_link(link.index).await,
                 _ => Ok(()),
             })
         })
     };
-    forget(host, &prefix.entry())?;
+    remove(host, &prefix.mesh_device())?;
     for name in Netns::names(&format!("{prefix}-"))?.iter().filter(|name| **name != prefix.tunnel()) {
         if let Some(namespace) = Netns::find(name)? {
-            forget(&namespace, VXLAN)?;
+            remove(&namespace, VXLAN)?;
         }
     }
     Ok(())
 }
 
 /// Whether a VXLAN device was made in the tunnel's namespace.
-fn is_sealed(link: &crate::kernel::Link) -> bool {
+fn uses_tunnel(link: &crate::kernel::Link) -> bool {
     let local = link.vxlan.and_then(|vxlan| vxlan.local);
     local.is_some_and(|local| matches!(local, IpAddr::V4(local) if local.is_link_local()))
 }
@@ -210,5 +190,5 @@ fn ensure_device(namespace: &Netns, node: u16, mtu: u32) -> Result<usize, Error>
         }
         Ok(changed)
     };
-    namespace.enter(|| Kernel::within(ensure))
+    namespace.enter(|| Kernel::with_connection(ensure))
 }

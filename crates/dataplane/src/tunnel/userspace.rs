@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr};
+use std::net::{Shutdown, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -19,24 +19,28 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
+use socket2::{Domain, Protocol, Socket, Type};
 use zeroize::Zeroizing;
 
-use super::forwarder::Wire;
-use super::{Made, PrivateKey, TunnelPeer, listen, tun};
+use super::forwarder::Forwarder;
+use super::{identity::TunnelIdentity, key::PrivateKey, tun};
+use crate::desired::TunnelPeer;
 use crate::error::{Error, chain};
 use crate::names::{TUNNEL, tunnel_address};
 use crate::netns::Netns;
 
+/// Bytes that may wait in the socket in each direction.
+const SOCKET_BYTES: usize = 4 << 20;
 /// How long either side waits for what the other says.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the process looks whether its socket's name still leads to it.
-const LOOK: Duration = Duration::from_secs(1);
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a request at most; one with all the nodes there can be has a tenth.
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
 
 /// How the process that seals is started, and found again.
 #[derive(Debug, Clone)]
-pub struct Sealer {
+pub struct UserspaceTunnel {
     /// A program that calls [`seal`].
     pub program: PathBuf,
     /// What it is told on its command line.
@@ -51,40 +55,40 @@ pub struct Sealer {
 #[derive(Serialize, Deserialize)]
 enum Request {
     /// Begin to seal.
-    Begin(Begin),
+    Start(StartRequest),
     /// Say how it is.
-    Look,
+    Status,
     /// Have exactly these peers.
-    Peers(BTreeMap<u16, TunnelPeer>),
+    SetPeers(BTreeMap<u16, TunnelPeer>),
     /// Give device and port back, and end.
-    End,
+    Stop,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Begin {
+struct StartRequest {
     /// Name of the tunnel's namespace.
     namespace: String,
     node: u16,
-    at: SocketAddr,
+    address: SocketAddr,
     key: [u8; 32],
 }
 
 /// What a running tunnel is, as far as it may be told.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Sealing {
+struct TunnelStatus {
     /// Of the program; another one has mended what this one may lack.
     version: String,
     /// Which namespace the device is in.
     namespace: u64,
     node: u16,
-    at: SocketAddr,
+    address: SocketAddr,
     public_key: [u8; 32],
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Answer {
+enum Response {
     /// Packets pass.
-    Seals(Sealing),
+    Running(TunnelStatus),
     /// They do not, or not any more.
     Idle,
     /// How many peers came, and how many went.
@@ -93,36 +97,41 @@ enum Answer {
     Failed(String),
 }
 
-impl Sealer {
+impl UserspaceTunnel {
     /// Whether the process runs and seals what is wanted. One that seals something else is ended.
-    pub(super) fn find(&self, namespace: &Netns, made_of: &Made) -> Result<bool, Error> {
-        let wanted = Sealing {
+    pub(super) fn find(&self, namespace: &Netns, identity: &TunnelIdentity) -> Result<bool, Error> {
+        let desired = TunnelStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             namespace: namespace.id()?,
-            node: made_of.node,
-            at: made_of.at(),
-            public_key: made_of.key.public(),
+            node: identity.node,
+            address: identity.listen_address(),
+            public_key: identity.key.public(),
         };
-        match self.ask(&Request::Look) {
-            Ok(Answer::Seals(sealing)) if sealing == wanted => Ok(true),
-            _ => self.end().map(|()| false),
+        match self.call(&Request::Status) {
+            Ok(Response::Running(status)) if status == desired => Ok(true),
+            _ => self.stop().map(|()| false),
         }
     }
 
     /// Starts the process in the host's namespace and lets it begin.
-    pub(super) fn start(&self, host: &Netns, namespace: &str, made_of: &Made) -> Result<(), Error> {
-        let listener = UnixListener::bind(&self.socket).map_err(failed(&format!("make {}", self.socket.display())))?;
-        let spawned = host.enter(|| self.spawn(listener).map_err(failed(&format!("start {}", self.program.display()))));
-        let begin = Begin { namespace: namespace.into(), node: made_of.node, at: made_of.at(), key: made_of.key.to_bytes() };
-        match spawned.and_then(|()| self.ask(&Request::Begin(begin)).map_err(failed("start the tunnel of encrypted networks"))) {
-            Ok(Answer::Seals(_)) => Ok(()),
-            Ok(answer) => {
-                self.end()?;
-                let why = if let Answer::Failed(why) = answer { why } else { format!("{answer:?}") };
-                Err(Error::Sealer(why))
+    pub(super) fn start(&self, host: &Netns, namespace: &str, identity: &TunnelIdentity) -> Result<(), Error> {
+        let listener = UnixListener::bind(&self.socket).map_err(Error::tunnel(&format!("make {}", self.socket.display())))?;
+        let spawned = host.enter(|| self.spawn(listener).map_err(Error::tunnel(&format!("start {}", self.program.display()))));
+        let request = StartRequest {
+            namespace: namespace.into(),
+            node: identity.node,
+            address: identity.listen_address(),
+            key: identity.key.to_bytes(),
+        };
+        match spawned.and_then(|()| self.call(&Request::Start(request)).map_err(Error::tunnel("start the tunnel of encrypted networks"))) {
+            Ok(Response::Running(_)) => Ok(()),
+            Ok(response) => {
+                self.stop()?;
+                let reason = if let Response::Failed(reason) = response { reason } else { format!("{response:?}") };
+                Err(Error::UserspaceTunnel(reason))
             }
             Err(error) => {
-                self.end()?;
+                self.stop()?;
                 Err(error)
             }
         }
@@ -146,22 +155,24 @@ impl Sealer {
 
     /// Makes exactly these the peers. Returns how many came, and how many went.
     pub(super) fn set_peers(&self, peers: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
-        match self.ask(&Request::Peers(peers.clone())).map_err(failed("tell the tunnel its peers"))? {
-            Answer::Changed(added, removed) => Ok((added, removed)),
-            Answer::Failed(why) => Err(Error::Sealer(why)),
-            answer @ (Answer::Seals(_) | Answer::Idle) => Err(Error::Sealer(format!("{answer:?}"))),
+        match self.call(&Request::SetPeers(peers.clone())).map_err(Error::tunnel("tell the tunnel its peers"))? {
+            Response::Changed(added, removed) => Ok((added, removed)),
+            Response::Failed(reason) => Err(Error::UserspaceTunnel(reason)),
+            response @ (Response::Running(_) | Response::Idle) => Err(Error::UserspaceTunnel(format!("{response:?}"))),
         }
     }
 
     /// Ends the process, if there is one. Its port and its device are free then, unless it hangs: it ends without its socket.
-    pub(crate) fn end(&self) -> Result<(), Error> {
-        match self.ask(&Request::End) {
+    pub(crate) fn stop(&self) -> Result<(), Error> {
+        match self.call(&Request::Stop) {
             Ok(_) => {}
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
             Err(error) => tracing::warn!(%error, "the process that seals encrypted networks does not answer and is left alone"),
         }
         match fs::remove_file(&self.socket) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&format!("remove {}", self.socket.display()))(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(Error::tunnel(&format!("remove {}", self.socket.display()))(error))
+            }
             _ => Ok(()),
         }
     }
@@ -171,25 +182,21 @@ impl Sealer {
         self.socket.exists()
     }
 
-    fn ask(&self, request: &Request) -> io::Result<Answer> {
+    fn call(&self, request: &Request) -> io::Result<Response> {
         let mut stream = UnixStream::connect(&self.socket)?;
-        say(&mut stream, request)?;
-        hear(&stream)
+        send(&mut stream, request)?;
+        receive(&stream)
     }
 }
 
-fn failed(what: &str) -> impl Fn(io::Error) -> Error {
-    move |source| Error::Tunnel { what: what.to_owned(), source }
-}
-
-fn say(stream: &mut UnixStream, what: &impl Serialize) -> io::Result<()> {
-    stream.set_write_timeout(Some(PATIENCE))?;
+fn send(stream: &mut UnixStream, what: &impl Serialize) -> io::Result<()> {
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     stream.write_all(&Zeroizing::new(serde_json::to_vec(what)?))?;
     stream.shutdown(Shutdown::Write)
 }
 
-fn hear<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn receive<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
     let mut text = Zeroizing::new(Vec::new());
     stream.take(REQUEST_BYTES_MAX).read_to_end(&mut text)?;
     Ok(serde_json::from_slice(&text)?)
@@ -199,65 +206,65 @@ fn hear<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
 ///
 /// # Errors
 /// When standard input is no listening socket with a name.
-pub fn seal() -> io::Result<()> {
+pub fn run_userspace_tunnel() -> io::Result<()> {
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     let socket = listener.local_addr()?.as_pathname().map(Path::to_owned).ok_or(io::ErrorKind::InvalidInput)?;
-    let place = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
-    let own = place(&socket)?;
+    let inode = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
+    let own = inode(&socket)?;
     let mut tunnel = None;
-    let patience = PollTimeout::try_from(LOOK).expect("a short time");
+    let timeout = PollTimeout::try_from(SOCKET_CHECK_INTERVAL).expect("a short time");
     // Who removed the name, or gave it to another process, wants this one to end.
-    while place(&socket).is_ok_and(|found| found == own) {
+    while inode(&socket).is_ok_and(|found| found == own) {
         let mut fds = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut fds, patience) {
+        match poll(&mut fds, timeout) {
             Ok(0) | Err(nix::errno::Errno::EINTR) => continue,
             Ok(_) => {}
             Err(error) => return Err(error.into()),
         }
-        let heard = listener.accept().and_then(|(stream, _)| Ok((hear(&stream)?, stream)));
-        let (request, mut stream) = match heard {
-            Ok(heard) => heard,
+        let received = listener.accept().and_then(|(stream, _)| Ok((receive(&stream)?, stream)));
+        let (request, mut stream) = match received {
+            Ok(received) => received,
             Err(error) => {
                 tracing::warn!(%error, "a request could not be read");
                 continue;
             }
         };
-        let ends = matches!(request, Request::End);
-        let answer = answer(&mut tunnel, request);
-        if let Err(error) = say(&mut stream, &answer) {
+        let should_exit = matches!(request, Request::Stop);
+        let response = handle(&mut tunnel, request);
+        if let Err(error) = send(&mut stream, &response) {
             tracing::warn!(%error, "an answer was not taken");
         }
-        if ends {
+        if should_exit {
             break;
         }
     }
     Ok(())
 }
 
-fn answer(tunnel: &mut Option<(Sealing, Wire)>, request: Request) -> Answer {
+fn handle(tunnel: &mut Option<(TunnelStatus, Forwarder)>, request: Request) -> Response {
     match request {
-        Request::Begin(begin) => {
+        Request::Start(request) => {
             // It holds the port and the device's name.
             *tunnel = None;
-            match start(&begin) {
-                Ok(started) => Answer::Seals(tunnel.insert(started).0.clone()),
-                Err(error) => Answer::Failed(text(&error)),
+            match start(&request) {
+                Ok(started) => Response::Running(tunnel.insert(started).0.clone()),
+                Err(error) => Response::Failed(text(&error)),
             }
         }
-        Request::Look => match tunnel {
-            Some((sealing, wire)) if wire.is_well() => Answer::Seals(sealing.clone()),
-            _ => Answer::Idle,
+        Request::Status => match tunnel {
+            Some((status, forwarder)) if forwarder.is_healthy() => Response::Running(status.clone()),
+            _ => Response::Idle,
         },
-        Request::Peers(peers) => match tunnel {
-            Some((_, wire)) => {
-                let (added, removed) = wire.set_peers(&peers);
-                Answer::Changed(added, removed)
+        Request::SetPeers(peers) => match tunnel {
+            Some((_, forwarder)) => {
+                let (added, removed) = forwarder.set_peers(&peers);
+                Response::Changed(added, removed)
             }
-            None => Answer::Idle,
+            None => Response::Idle,
         },
-        Request::End => {
+        Request::Stop => {
             *tunnel = None;
-            Answer::Idle
+            Response::Idle
         }
     }
 }
@@ -267,13 +274,21 @@ fn text(error: &Error) -> String {
     chain(what, error).trim_start_matches(what).trim_start_matches(": ").to_owned()
 }
 
-fn start(begin: &Begin) -> Result<(Sealing, Wire), Error> {
-    let (key, at) = (PrivateKey::from_bytes(begin.key), begin.at);
-    let namespace = Netns::find(&begin.namespace)?.ok_or_else(|| Error::NoNetwork(begin.namespace.clone()))?;
-    let device = namespace.enter(|| tun::open(TUNNEL).map_err(failed("make a device for encrypted networks")))?;
-    let socket = listen(at).map_err(failed(&format!("take packets of encrypted networks at UDP {at}")))?;
-    let wire = Wire::start(&key, tunnel_address(begin.node), device, socket);
-    let wire = wire.map_err(failed("start the tunnel of encrypted networks"))?;
+fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
+    let (key, address) = (PrivateKey::from_bytes(request.key), request.address);
+    let namespace = Netns::find(&request.namespace)?.ok_or_else(|| Error::NoNetwork(request.namespace.clone()))?;
+    let device = namespace.enter(|| tun::open(TUNNEL).map_err(Error::tunnel("make a device for encrypted networks")))?;
+    let socket = listen(address).map_err(Error::tunnel(&format!("take packets of encrypted networks at UDP {address}")))?;
+    let forwarder = Forwarder::start(&key, tunnel_address(request.node), device, socket);
+    let forwarder = forwarder.map_err(Error::tunnel("start the tunnel of encrypted networks"))?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    Ok((Sealing { version, namespace: namespace.id()?, node: begin.node, at, public_key: key.public() }, wire))
+    Ok((TunnelStatus { version, namespace: namespace.id()?, node: request.node, address, public_key: key.public() }, forwarder))
+}
+
+fn listen(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    // More than the system's limit only with its leave; whatever it gives will do.
+    drop((socket.set_recv_buffer_size(SOCKET_BYTES), socket.set_send_buffer_size(SOCKET_BYTES)));
+    socket.bind(&address.into())?;
+    Ok(socket.into())
 }

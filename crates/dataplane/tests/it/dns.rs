@@ -1,7 +1,5 @@
 //! The server of names on the gateway of a network that two hosts carry, asked from containers.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -11,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::testbed::{Bed, NET, desired};
+use crate::testbed::{NET, Testbed, desired};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use swarm_dataplane::Netns;
@@ -20,30 +18,30 @@ use swarm_dataplane::dns::{Client, Forward, Server, Tables, Zone};
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 1);
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One host with one network and one container, whose names are served.
-struct Names {
-    bed: Bed,
+struct DnsFixture {
+    bed: Testbed,
     server: Server,
     one: Netns,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     _entered: tokio::runtime::EnterGuard<'static>,
 }
 
-impl Names {
+impl DnsFixture {
     fn new() -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
         // Lives as long as the test's process.
         let entered = Box::leak(Box::new(runtime)).enter();
-        let mut bed = Bed::new();
-        let folder = tempfile::tempdir().expect("a folder");
-        let server = Server::new(folder.path().join("resolv.conf"));
-        assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, ONE)], &[])).faults, Vec::<String>::new());
+        let mut bed = Testbed::new();
+        let dir = tempfile::tempdir().expect("a folder");
+        let server = Server::new(dir.path().join("resolv.conf"));
+        assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, ONE)], &[])).errors, Vec::<String>::new());
         let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
         server.listen(NET, &namespace, &[GATEWAY.into()]).expect("a free port");
         let one = bed.container(1, ONE);
-        Self { bed, server, one, folder, _entered: entered }
+        Self { bed, server, one, dir, _entered: entered }
     }
 
     /// Makes `web` lead to so many tasks besides its virtual address, and lets the container ask.
@@ -58,8 +56,8 @@ impl Names {
         });
     }
 
-    fn ask(&self, name: &str) -> Message {
-        ask_in(&self.one, &question(name, None))
+    fn query(&self, name: &str) -> Message {
+        query_in(&self.one, &question(name, None))
     }
 }
 
@@ -75,7 +73,7 @@ fn question(name: &str, payload: Option<u16>) -> Message {
     message
 }
 
-fn ask_in(namespace: &Netns, message: &Message) -> Message {
+fn query_in(namespace: &Netns, message: &Message) -> Message {
     let result = namespace.enter(|| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("a socket");
         socket.connect((GATEWAY, 53)).expect("a route");
@@ -85,7 +83,7 @@ fn ask_in(namespace: &Netns, message: &Message) -> Message {
 }
 
 fn exchange(socket: &UdpSocket, message: &Message) -> Message {
-    socket.set_read_timeout(Some(LIMIT)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
     socket.send(&message.to_vec().expect("a message")).expect("a question sent");
     let mut buffer = [0; 65_535];
     let length = socket.recv(&mut buffer).expect("an answer");
@@ -94,10 +92,10 @@ fn exchange(socket: &UdpSocket, message: &Message) -> Message {
     answer
 }
 
-fn ask_by_tcp(namespace: &Netns, message: &Message) -> Message {
+fn query_by_tcp(namespace: &Netns, message: &Message) -> Message {
     let result = namespace.enter(|| {
-        let mut stream = TcpStream::connect_timeout(&SocketAddr::from((GATEWAY, 53)), LIMIT).expect("a connection");
-        stream.set_read_timeout(Some(LIMIT)).expect("a limit");
+        let mut stream = TcpStream::connect_timeout(&SocketAddr::from((GATEWAY, 53)), TIMEOUT).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
         let bytes = message.to_vec().expect("a message");
         stream.write_all(&u16::try_from(bytes.len()).expect("short").to_be_bytes()).expect("a length sent");
         stream.write_all(&bytes).expect("a question sent");
@@ -182,72 +180,72 @@ fn is_long(message: &mut Message, is_udp: bool) {
 
 #[test]
 fn containers_ask_by_udp_and_tcp_and_changes_count_at_once() {
-    let names = Names::new();
-    names.publish(600, Forward::Host);
-    assert_eq!(addresses(&names.ask("WEB")), ["10.0.1.2"]);
-    let cut = names.ask("tasks.web");
+    let fixture = DnsFixture::new();
+    fixture.publish(600, Forward::Host);
+    assert_eq!(addresses(&fixture.query("WEB")), ["10.0.1.2"]);
+    let cut = fixture.query("tasks.web");
     assert!(cut.metadata.truncation && cut.answers.len() >= 29, "{} answers", cut.answers.len());
-    let more = ask_in(&names.one, &question("tasks.web", Some(1232)));
+    let more = query_in(&fixture.one, &question("tasks.web", Some(1232)));
     assert!(more.metadata.truncation && more.answers.len() >= 74, "{} answers", more.answers.len());
-    let whole = ask_by_tcp(&names.one, &question("tasks.web", None));
+    let whole = query_by_tcp(&fixture.one, &question("tasks.web", None));
     assert_eq!((whole.metadata.truncation, whole.answers.len()), (false, 600));
-    names.publish(1, Forward::Host);
-    assert_eq!(addresses(&names.ask("tasks.web.front")), ["10.0.1.3"]);
+    fixture.publish(1, Forward::Host);
+    assert_eq!(addresses(&fixture.query("tasks.web.front")), ["10.0.1.3"]);
 }
 
 #[test]
 fn nobody_but_the_tasks_is_answered() {
-    let mut names = Names::new();
-    names.publish(1, Forward::Host);
+    let mut fixture = DnsFixture::new();
+    fixture.publish(1, Forward::Host);
     let two = Ipv4Addr::new(10, 0, 1, 4);
-    assert_eq!(names.bed.planes[0].ensure(&desired(1, &[(1, ONE), (1, two)], &[])).faults, Vec::<String>::new());
-    let stranger = names.bed.container(1, two);
-    let answer = ask_in(&stranger, &question("web", None));
+    assert_eq!(fixture.bed.planes[0].ensure(&desired(1, &[(1, ONE), (1, two)], &[])).errors, Vec::<String>::new());
+    let stranger = fixture.bed.container(1, two);
+    let answer = query_in(&stranger, &question("web", None));
     assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::Refused, 0));
-    let answer = ask_by_tcp(&stranger, &question("example.com", None));
+    let answer = query_by_tcp(&stranger, &question("example.com", None));
     assert_eq!(answer.metadata.response_code, ResponseCode::Refused);
-    assert_eq!(names.server.counters().refused, 2);
+    assert_eq!(fixture.server.counters().refused, 2);
 }
 
 #[test]
 fn other_names_are_asked_of_others_until_one_knows() {
-    let names = Names::new();
+    let fixture = DnsFixture::new();
     let (knowing, asked) = upstream(1, Some(knows));
     let (failing, failed) = upstream(2, Some(fails));
     let (silent, waited_for) = upstream(3, None);
     let closed = SocketAddr::from(([127, 0, 77, 4], 9));
-    names.publish(1, Forward::Servers(vec![failing, closed, knowing]));
-    assert_eq!(addresses(&names.ask("example.com")), ["192.0.2.80"]);
+    fixture.publish(1, Forward::Servers(vec![failing, closed, knowing]));
+    assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
     assert_eq!((failed.load(Ordering::Relaxed), asked.load(Ordering::Relaxed)), (1, 1));
     // A silent server is waited for once, and asked last from then on.
-    names.publish(1, Forward::Servers(vec![silent, knowing]));
-    assert_eq!(addresses(&names.ask("example.com")), ["192.0.2.80"]);
-    assert_eq!(addresses(&ask_by_tcp(&names.one, &question("example.com", None))), ["192.0.2.80"]);
+    fixture.publish(1, Forward::Servers(vec![silent, knowing]));
+    assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
+    assert_eq!(addresses(&query_by_tcp(&fixture.one, &question("example.com", None))), ["192.0.2.80"]);
     assert_eq!(waited_for.load(Ordering::Relaxed), 1);
     // When nobody knows, the client hears so before its resolver gives up after four seconds.
-    names.publish(1, Forward::Servers(vec![failing]));
-    assert_eq!(names.ask("example.com").metadata.response_code, ResponseCode::ServFail);
-    names.publish(1, Forward::Servers(vec![silent]));
-    assert_eq!(names.ask("example.com").metadata.response_code, ResponseCode::ServFail);
-    let counters = names.server.counters();
+    fixture.publish(1, Forward::Servers(vec![failing]));
+    assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
+    fixture.publish(1, Forward::Servers(vec![silent]));
+    assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
+    let counters = fixture.server.counters();
     assert_eq!((counters.forwarded, counters.failed), (5, 1));
 }
 
 #[test]
 fn long_answers_of_others_come_by_tcp() {
-    let names = Names::new();
+    let fixture = DnsFixture::new();
     let (server, _) = upstream(5, Some(is_long));
-    names.publish(1, Forward::Servers(vec![server]));
-    assert!(names.ask("example.com").metadata.truncation);
-    let whole = ask_by_tcp(&names.one, &question("example.com", None));
+    fixture.publish(1, Forward::Servers(vec![server]));
+    assert!(fixture.query("example.com").metadata.truncation);
+    let whole = query_by_tcp(&fixture.one, &question("example.com", None));
     assert_eq!((whole.metadata.truncation, whole.answers.len()), (false, 200));
 }
 
 #[test]
 fn the_servers_of_the_host_are_asked_as_its_file_says_now() {
-    let names = Names::new();
-    names.publish(1, Forward::Host);
-    assert_eq!(names.ask("example.com").metadata.response_code, ResponseCode::ServFail);
+    let fixture = DnsFixture::new();
+    fixture.publish(1, Forward::Host);
+    assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
     // Port 53 of a loopback address that nobody else would use.
     let socket = UdpSocket::bind("127.0.78.1:53").expect("a free port");
     thread::spawn(move || {
@@ -258,36 +256,36 @@ fn the_servers_of_the_host_are_asked_as_its_file_says_now() {
             socket.send_to(&message.to_vec().expect("a message"), from).expect("an answer sent");
         }
     });
-    std::fs::write(names.folder.path().join("resolv.conf"), "nameserver 127.0.78.1\n").expect("a file");
-    assert_eq!(addresses(&names.ask("example.com")), ["192.0.2.80"]);
+    std::fs::write(fixture.dir.path().join("resolv.conf"), "nameserver 127.0.78.1\n").expect("a file");
+    assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
 }
 
 #[test]
 fn it_listens_again_in_a_new_namespace() {
-    let mut names = Names::new();
-    names.publish(1, Forward::Host);
+    let mut fixture = DnsFixture::new();
+    fixture.publish(1, Forward::Host);
     let mut empty = desired(1, &[], &[]);
     empty.networks.clear();
-    let wanted = desired(1, &[(1, ONE)], &[]);
-    for desired in [&empty, &wanted] {
-        assert_eq!(names.bed.planes[0].ensure(desired).faults, Vec::<String>::new());
+    let state = desired(1, &[(1, ONE)], &[]);
+    for desired in [&empty, &state] {
+        assert_eq!(fixture.bed.planes[0].ensure(desired).errors, Vec::<String>::new());
     }
-    let namespace = names.bed.planes[0].namespace(NET).expect("the network's namespace");
-    names.server.listen(NET, &namespace, &[GATEWAY.into()]).expect("a free port");
-    let (host, container) = (names.bed.full("h1"), names.bed.full("c3"));
+    let namespace = fixture.bed.planes[0].namespace(NET).expect("the network's namespace");
+    fixture.server.listen(NET, &namespace, &[GATEWAY.into()]).expect("a free port");
+    let (host, container) = (fixture.bed.full_name("h1"), fixture.bed.full_name("c3"));
     // The old link goes with the old namespace, which lives as long as its last socket. Until then questions go there.
     let is_there = || Command::new("ip").args(["-n", &container, "link", "show", "eth0"]).output().expect("ip").status.success();
-    let begun = Instant::now();
+    let started = Instant::now();
     while is_there() {
-        assert!(begun.elapsed() < LIMIT, "the old link stays");
+        assert!(started.elapsed() < TIMEOUT, "the old link stays");
         thread::sleep(Duration::from_millis(5));
     }
-    let link = names.bed.planes[0].plug(NET, ONE, "again", None, 1450).expect("a link");
+    let link = fixture.bed.planes[0].create_link(NET, ONE, "again", None, 1450).expect("a link");
     crate::testbed::ip(&format!("-n {host} link set {link} netns {container}"));
     for command in ["link set LINK name eth1", "addr add 10.0.1.3/24 dev eth1", "link set eth1 up"] {
         crate::testbed::ip(&format!("-n {container} {}", command.replace("LINK", &link)));
     }
-    assert_eq!(addresses(&names.ask("web")), ["10.0.1.2"]);
-    names.server.close(NET);
-    assert!(names.server.listening().is_empty());
+    assert_eq!(addresses(&fixture.query("web")), ["10.0.1.2"]);
+    fixture.server.close(NET);
+    assert!(fixture.server.listening().is_empty());
 }

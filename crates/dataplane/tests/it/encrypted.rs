@@ -1,7 +1,5 @@
 //! Two hosts made of namespaces carry an encrypted network: what passes between them, and what somebody on the wire sees.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -10,18 +8,18 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::testbed::{Bed, NET, ask, desired, ip, serve};
+use crate::testbed::{NET, Testbed, desired, ip, query, serve};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
 use nix::unistd::Pid;
-use swarm_dataplane::{Dataplane, Desired, Netns, Prefix, PrivateKey, Report, TunnelPeer, TunnelPlan};
+use swarm_dataplane::{Dataplane, DesiredState, Netns, Prefix, PrivateKey, Report, TunnelConfig, TunnelPeer};
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 const PORT: u16 = 51_820;
 /// What the server in a container calls itself; nobody on the wire may read it.
 const SECRET: &str = "what-nobody-may-read";
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Everything that crosses the devices of a host.
 struct Capture(OwnedFd);
@@ -47,7 +45,7 @@ impl Capture {
     }
 
     /// How many sealed packets passed since it was asked last. Fails if anything of the network passed in clear.
-    fn sealed(&self) -> usize {
+    fn count_encrypted(&self) -> usize {
         let frames = self.frames();
         for frame in &frames {
             assert!(!contains(frame, SECRET.as_bytes()), "the payload is on the wire: {frame:02x?}");
@@ -74,14 +72,14 @@ fn vtep(node: u16) -> Ipv4Addr {
 }
 
 /// What a node shall hold, with the key of each.
-fn sealed(node: u16, keys: [&PrivateKey; 2]) -> Desired {
+fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
     let mut desired = desired(node, &[(1, ONE), (2, TWO)], &[]);
     let network = desired.networks.get_mut(NET).expect("the network");
     (network.encrypted, network.mtu) = (true, 1370);
     let other = 3 - node;
     let peer = TunnelPeer { public_key: keys[usize::from(other) - 1].public(), endpoint: (vtep(other), PORT).into() };
     let key = keys[usize::from(node) - 1].clone();
-    desired.tunnel = Some(TunnelPlan { key, port: PORT, mtu: 1420, peers: BTreeMap::from([(other, peer)]) });
+    desired.tunnel = Some(TunnelConfig { key, port: PORT, mtu: 1420, peers: BTreeMap::from([(other, peer)]) });
     desired
 }
 
@@ -93,12 +91,12 @@ fn connects(from: &Netns, to: (Ipv4Addr, u16)) -> bool {
 
 /// What tells the tunnel's device from another one of the same name.
 fn device_index(prefix: Prefix) -> String {
-    let shown = Command::new("ip").args(["-n", &format!("{prefix}-tunnel"), "-o", "link", "show", "sealed0"]).output().expect("ip");
-    String::from_utf8_lossy(&shown.stdout).split(':').next().unwrap_or_default().to_owned()
+    let listing = Command::new("ip").args(["-n", &format!("{prefix}-tunnel"), "-o", "link", "show", "sealed0"]).output().expect("ip");
+    String::from_utf8_lossy(&listing.stdout).split(':').next().unwrap_or_default().to_owned()
 }
 
 /// Kills the process that seals for a host and waits for its end; false if there is none, since the kernel seals.
-fn kill_sealer(prefix: Prefix) -> bool {
+fn kill_userspace_tunnel(prefix: Prefix) -> bool {
     let is_its = |pid: i32| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&format!("\0{prefix}\0")));
     let pids = fs::read_dir("/proc").expect("processes").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     let Some(pid) = pids.into_iter().find(|pid| is_its(*pid)) else { return false };
@@ -108,41 +106,41 @@ fn kill_sealer(prefix: Prefix) -> bool {
 }
 
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + LIMIT;
+    let end = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < end, "{what}");
     }
 }
 
-fn ensure(plane: &mut Dataplane, desired: &Desired) {
+fn ensure(plane: &mut Dataplane, desired: &DesiredState) {
     let report = plane.ensure(desired);
-    assert_eq!((&report.faults, &report.no_tunnel), (&Vec::new(), &None));
+    assert_eq!((&report.errors, &report.tunnel_error), (&Vec::new(), &None));
     assert_eq!(plane.ensure(desired), Report::default(), "a second pass changed something");
 }
 
 #[test]
 fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let wire = Capture::new(&host);
     let (key_one, key_two) = (PrivateKey::random(), PrivateKey::random());
     let keys = [&key_one, &key_two];
 
     // One node alone: what it sends before the other one is there is lost.
-    ensure(&mut bed.planes[0], &sealed(1, keys));
+    ensure(&mut bed.planes[0], &encrypted(1, keys));
     let one = bed.container(1, ONE);
     assert!(!connects(&one, (TWO, 80)));
-    wire.sealed();
+    wire.count_encrypted();
 
-    ensure(&mut bed.planes[1], &sealed(2, keys));
+    ensure(&mut bed.planes[1], &encrypted(2, keys));
     let two = bed.container(2, TWO);
     let server = serve(&two, SECRET, 80, 5);
-    assert_eq!(ask(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
-    assert!(wire.sealed() >= 4, "the answer came another way");
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    assert!(wire.count_encrypted() >= 4, "the answer came another way");
     // Nobody listens for clear packets.
     let stranger = host.enter(|| Ok(UdpSocket::bind((vtep(1), 0)).expect("a port"))).expect("a namespace");
     stranger.connect((vtep(2), 4789)).expect("an address");
-    stranger.set_read_timeout(Some(LIMIT)).expect("a limit");
+    stranger.set_read_timeout(Some(TIMEOUT)).expect("a limit");
     stranger.send(b"?").expect("a packet");
     let refused = stranger.recv(&mut [0; 8]).expect_err("a refusal");
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
@@ -151,62 +149,62 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     // The agent of one node dies and comes back: the tunnel goes on, and the next agent takes it over.
     let prefix = bed.prefix(1);
     bed.planes[0] = bed.plane(1, host.clone());
-    assert_eq!(ask(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     let index = device_index(prefix);
-    ensure(&mut bed.planes[0], &sealed(1, keys));
+    ensure(&mut bed.planes[0], &encrypted(1, keys));
     assert_eq!(device_index(prefix), index, "the tunnel was made anew");
-    assert_eq!(ask(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
 
     // Who seals dies, if it is not the kernel: nothing passes, and then it does again, at once.
-    if kill_sealer(prefix) {
+    if kill_userspace_tunnel(prefix) {
         assert!(!connects(&one, (TWO, 80)), "packets pass while nobody seals them");
         // The other node may still end the earlier connection, sealed.
-        wire.sealed();
+        wire.count_encrypted();
     }
     let back = Instant::now();
-    ensure(&mut bed.planes[0], &sealed(1, keys));
-    assert_eq!(ask(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    ensure(&mut bed.planes[0], &encrypted(1, keys));
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     println!("{:?} until the tunnel was back", back.elapsed());
 
     // Somebody breaks it: the next pass puts it right.
     ip(&format!("-n {prefix}-tunnel link del sealed0"));
     assert!(!connects(&one, (TWO, 80)), "packets pass without the tunnel");
-    until("the loss is noticed", || bed.planes[0].ensure(&sealed(1, keys)).added > 0);
-    ensure(&mut bed.planes[0], &sealed(1, keys));
-    assert_eq!(ask(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    until("the loss is noticed", || bed.planes[0].ensure(&encrypted(1, keys)).added > 0);
+    ensure(&mut bed.planes[0], &encrypted(1, keys));
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     server.join().expect("a server without complaint");
-    assert!(wire.sealed() > 0);
+    assert!(wire.count_encrypted() > 0);
 }
 
 #[test]
 fn only_keys_that_the_managers_told_are_let_in() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let (own, other, stranger) = (PrivateKey::random(), PrivateKey::random(), PrivateKey::random());
-    ensure(&mut bed.planes[0], &sealed(1, [&own, &other]));
-    ensure(&mut bed.planes[1], &sealed(2, [&own, &stranger]));
+    ensure(&mut bed.planes[0], &encrypted(1, [&own, &other]));
+    ensure(&mut bed.planes[1], &encrypted(2, [&own, &stranger]));
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     let listener = one.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a port"))).expect("a namespace");
     assert!(!connects(&two, (ONE, 80)), "a stranger was let in");
-    ensure(&mut bed.planes[1], &sealed(2, [&own, &other]));
+    ensure(&mut bed.planes[1], &encrypted(2, [&own, &other]));
     until("who has the right key is let in", || connects(&two, (ONE, 80)));
     drop(listener);
 }
 
 #[test]
 fn a_port_that_another_has_is_named_and_nothing_leaves() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let taken = host.enter(|| Ok(UdpSocket::bind((vtep(1), PORT)).expect("a port"))).expect("a namespace");
     let wire = Capture::new(&host);
     let keys = [&PrivateKey::random(), &PrivateKey::random()];
-    let report = bed.planes[0].ensure(&sealed(1, keys));
-    let why = report.no_tunnel.expect("a reason");
+    let report = bed.planes[0].ensure(&encrypted(1, keys));
+    let why = report.tunnel_error.expect("a reason");
     assert!(why.contains("192.0.2.1:51820") && why.contains("in use"), "{why}");
     let one = bed.container(1, ONE);
     assert!(!connects(&one, (TWO, 80)));
-    assert_eq!(wire.sealed(), 0);
+    assert_eq!(wire.count_encrypted(), 0);
     drop(taken);
-    ensure(&mut bed.planes[0], &sealed(1, keys));
+    ensure(&mut bed.planes[0], &encrypted(1, keys));
 }
 
 /// Not run by itself: `scripts/wireguard.sh` does, in a machine whose kernel finds WireGuard only when a file is gone.
@@ -215,33 +213,33 @@ fn a_port_that_another_has_is_named_and_nothing_leaves() {
 fn the_kernel_and_a_process_understand_each_other() {
     let hidden = Path::new("/run/no-wireguard");
     fs::write(hidden, "").expect("a file");
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let wire = Capture::new(&host);
     let (key_one, key_two) = (PrivateKey::random(), PrivateKey::random());
     let keys = [&key_one, &key_two];
-    ensure(&mut bed.planes[1], &sealed(2, keys));
+    ensure(&mut bed.planes[1], &encrypted(2, keys));
     fs::remove_file(hidden).expect("a file");
-    ensure(&mut bed.planes[0], &sealed(1, keys));
+    ensure(&mut bed.planes[0], &encrypted(1, keys));
     let kinds = [1, 2].map(|host| {
-        let shown = Command::new("ip").args(["-n", &format!("{}-tunnel", bed.prefix(host)), "-d", "link", "show", "sealed0"]).output();
-        String::from_utf8_lossy(&shown.expect("ip").stdout).into_owned()
+        let listing = Command::new("ip").args(["-n", &format!("{}-tunnel", bed.prefix(host)), "-d", "link", "show", "sealed0"]).output();
+        String::from_utf8_lossy(&listing.expect("ip").stdout).into_owned()
     });
     assert!(kinds[0].contains("wireguard") && kinds[1].contains("tun"), "{kinds:?}");
 
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     let servers = [serve(&one, SECRET, 80, 2), serve(&two, SECRET, 80, 2)];
     for _ in 0..2 {
-        assert_eq!(ask(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
-        assert_eq!(ask(&two, (ONE, 80)), format!("{SECRET} 10.0.1.4"));
+        assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+        assert_eq!(query(&two, (ONE, 80)), format!("{SECRET} 10.0.1.4"));
         // The next agent finds everything as it is.
         bed.planes[0] = bed.plane(1, host.clone());
-        ensure(&mut bed.planes[0], &sealed(1, keys));
+        ensure(&mut bed.planes[0], &encrypted(1, keys));
     }
     servers.into_iter().for_each(|server| server.join().expect("a server without complaint"));
-    let sealed = wire.sealed();
-    assert!(sealed >= 16, "the answers came another way");
-    println!("{sealed} sealed packets between the kernel and a process, none in clear");
+    let encrypted = wire.count_encrypted();
+    assert!(encrypted >= 16, "the answers came another way");
+    println!("{encrypted} sealed packets between the kernel and a process, none in clear");
 }
 
 /// Not run by itself: it takes the machine for seconds. Prints what one stream carries.
@@ -249,16 +247,16 @@ fn the_kernel_and_a_process_understand_each_other() {
 #[ignore = "a measurement"]
 fn throughput() {
     use std::io::{Read as _, Write as _};
-    for is_sealed in [false, true] {
-        let mut bed = Bed::new();
+    for is_encrypted in [false, true] {
+        let mut bed = Testbed::new();
         let keys = [&PrivateKey::random(), &PrivateKey::random()];
         for node in [1, 2] {
-            let mut wanted = sealed(node, keys);
-            if !is_sealed {
-                wanted.networks.get_mut(NET).expect("the network").encrypted = false;
-                wanted.tunnel = None;
+            let mut state = encrypted(node, keys);
+            if !is_encrypted {
+                state.networks.get_mut(NET).expect("the network").encrypted = false;
+                state.tunnel = None;
             }
-            ensure(&mut bed.planes[usize::from(node) - 1], &wanted);
+            ensure(&mut bed.planes[usize::from(node) - 1], &state);
         }
         let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
         let listener = two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a port"))).expect("a namespace");
@@ -277,6 +275,6 @@ fn throughput() {
         }
         let megabits = total * 8 / u64::try_from(begin.elapsed().as_micros()).expect("a short time");
         sender.join().expect("a sender without complaint");
-        eprintln!("{}: {megabits} Mbit/s", if is_sealed { "sealed" } else { "plain" });
+        eprintln!("{}: {megabits} Mbit/s", if is_encrypted { "sealed" } else { "plain" });
     }
 }

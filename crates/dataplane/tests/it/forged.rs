@@ -1,14 +1,12 @@
 //! Packets that somebody makes up for the routing mesh reach nothing of a host, nor of what is behind it.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::testbed::{Bed, NET, desired, ip};
-use swarm_dataplane::{ENTRY_VNI, Mesh, Netns};
+use crate::testbed::{NET, Testbed, desired, ip};
+use swarm_dataplane::{MESH_VNI, Mesh, Netns};
 
 const TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 /// An address of the host that clients from elsewhere do not reach, and one behind it.
@@ -16,8 +14,8 @@ const INNER: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
 const BEHIND: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 17);
 
 /// The forger, one per network number, on the second host: a VXLAN device that leads to a MAC of the first one's.
-fn forger(bed: &Bed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
-    let name = bed.full("h2");
+fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
+    let name = bed.full_name("h2");
     ip(&format!("-n {name} link add {device} type vxlan id {vni} local 192.0.2.2 remote 192.0.2.1 dstport 4789"));
     ip(&format!("-n {name} link set {device} up"));
     for address in to {
@@ -41,18 +39,18 @@ fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr
 
 #[test]
 fn packets_that_somebody_makes_up_reach_nothing() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let prefix = bed.prefix(1).to_string();
     let (host, other, behind) = (bed.pin("h1"), bed.pin("h2"), bed.pin("behind"));
-    let (host_name, other_name, behind_name) = (bed.full("h1"), bed.full("h2"), bed.full("behind"));
+    let (host_name, other_name, behind_name) = (bed.full_name("h1"), bed.full_name("h2"), bed.full_name("behind"));
     // It is the rules that keep them out, and not that a host may also look for the way back.
     for setting in ["all", "default"] {
         let path = format!("/proc/sys/net/ipv4/conf/{setting}/rp_filter");
         host.enter(|| Ok(std::fs::write(path, "0"))).expect("a namespace").expect("a setting");
     }
-    let mut wanted = desired(1, &[(2, TASK)], &[]);
-    wanted.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), seen_as: None });
-    assert_eq!(bed.planes[0].ensure(&wanted).faults, Vec::<String>::new());
+    let mut state = desired(1, &[(2, TASK)], &[]);
+    state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
+    assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
     ip(&format!("-n {host_name} addr add {INNER}/32 dev lo"));
     ip(&format!("-n {host_name} link add inside type veth peer name inside netns {behind_name}"));
     for (name, address) in [(&host_name, "203.0.113.18/30"), (&behind_name, "203.0.113.17/30")] {
@@ -61,24 +59,24 @@ fn packets_that_somebody_makes_up_reach_nothing() {
     }
     ip(&format!("-n {behind_name} route add default via 203.0.113.18"));
     ip(&format!("-n {other_name} addr add {TASK}/32 dev lo"));
-    forger(&bed, "entry", ENTRY_VNI, "02:ff:00:00:00:01", &[INNER, BEHIND]);
+    forger(&bed, "entry", MESH_VNI, "02:ff:00:00:00:01", &[INNER, BEHIND]);
     forger(&bed, "ingress", 4100, "02:fe:00:00:00:01", &[Ipv4Addr::new(203, 0, 113, 10)]);
     ip(&format!("-n {host_name} addr add 203.0.113.10/32 dev lo"));
 
     let foreign = IpAddr::from([192, 0, 2, 2]);
-    let way_in = |sender: IpAddr, to: Ipv4Addr, port: u16| {
+    let gets_in = |sender: IpAddr, to: Ipv4Addr, port: u16| {
         let receiver = if to == BEHIND { &behind } else { &host };
         reaches((&other, sender), (receiver, (to, port).into()))
     };
-    let ways = [
+    let paths = [
         ("by the entry", foreign, INNER, 80),
         ("by the entry, as a task", TASK.into(), INNER, 80),
         // These are not tracked when they come from elsewhere.
         ("by the entry, as a packet between hosts", TASK.into(), BEHIND, 4789),
         ("by the ingress network", foreign, Ipv4Addr::new(203, 0, 113, 10), 80),
     ];
-    for (way, sender, to, port) in ways {
-        assert!(!way_in(sender, to, port), "{way}");
+    for (path, sender, to, port) in paths {
+        assert!(!gets_in(sender, to, port), "{path}");
     }
     // Without IPv6 on the ingress network nobody could be asked who is there, or be told of routers.
     let is_off = host.enter(|| Ok(std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{prefix}in/disable_ipv6"))));
@@ -89,7 +87,7 @@ fn packets_that_somebody_makes_up_reach_nothing() {
         let removed = namespace.enter(|| Ok(std::process::Command::new("nft").args(["delete", "table", "ip", table]).status()));
         assert!(removed.expect("a namespace").expect("nft").success());
     }
-    for (way, sender, to, port) in ways {
-        assert!(way_in(sender, to, port), "{way}, with no rules");
+    for (path, sender, to, port) in paths {
+        assert!(gets_in(sender, to, port), "{path}, with no rules");
     }
 }

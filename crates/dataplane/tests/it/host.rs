@@ -1,16 +1,14 @@
 //! The routing mesh beside what else a host has: listeners, connections, an operator's rules.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::testbed::{Bed, NET, ask, desired, ip, serve, serve_at};
+use crate::testbed::{NET, Testbed, desired, ip, query, serve, serve_at};
 use socket2::{Domain, Socket, Type};
-use swarm_dataplane::{Desired, Mesh, Netns, Protocol, Published, Report};
+use swarm_dataplane::{DesiredState, Mesh, Netns, Protocol, PublishedPort, Report};
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 /// Host 1, on the wire and to who is outside.
@@ -18,44 +16,44 @@ const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const ENTRY: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 
 /// Node 1 with a task behind port 8080.
-fn published() -> Desired {
-    let mut wanted = desired(1, &[(1, ONE)], &[]);
-    let ports = BTreeMap::from([((Protocol::Tcp, 8080), Published { target: 80, backends: BTreeSet::from([ONE.into()]) })]);
-    wanted.mesh = Some(Mesh { network: NET.into(), ports, seen_as: None });
-    wanted
+fn published() -> DesiredState {
+    let mut state = desired(1, &[(1, ONE)], &[]);
+    let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort { target: 80, backends: BTreeSet::from([ONE.into()]) })]);
+    state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
+    state
 }
 
-fn task(bed: &mut Bed) -> Netns {
+fn task(bed: &mut Testbed) -> Netns {
     let task = bed.container(1, ONE);
-    ip(&format!("-n {} route add default via 10.0.1.1", bed.full("c3")));
+    ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name("c3")));
     task
 }
 
 #[test]
 fn a_port_that_somebody_has_on_loopback_alone_is_open_to_all_others() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let loopback = Ipv4Addr::new(127, 0, 0, 53);
     let own = serve_at(&host, loopback.into(), "own", 8080, 1);
     let report = bed.planes[0].ensure(&published());
-    assert_eq!((report.faults.len(), report.limits.len()), (0, 1), "{report:?}");
-    assert!(report.limits[0].starts_with("published port 8080/tcp is not open on loopback addresses"), "{report:?}");
+    assert_eq!((report.errors.len(), report.warnings.len()), (0, 1), "{report:?}");
+    assert!(report.warnings[0].starts_with("published port 8080/tcp is not open on loopback addresses"), "{report:?}");
     let task = task(&mut bed);
     let server = serve(&task, "one", 80, 2);
-    assert_eq!(ask(&host, (HOST, 8080)), "one 192.0.2.1");
-    assert_eq!(ask(&host, (loopback, 8080)), "own 127.0.0.1");
+    assert_eq!(query(&host, (HOST, 8080)), "one 192.0.2.1");
+    assert_eq!(query(&host, (loopback, 8080)), "own 127.0.0.1");
     own.join().expect("a server without complaint");
     // It is gone now.
     let report = bed.planes[0].ensure(&published());
-    assert!(report.faults.is_empty() && report.limits.is_empty() && report.added > 0, "{report:?}");
-    assert!(ask(&host, (loopback, 8080)).starts_with("one "));
+    assert!(report.errors.is_empty() && report.warnings.is_empty() && report.added > 0, "{report:?}");
+    assert!(query(&host, (loopback, 8080)).starts_with("one "));
     server.join().expect("a server without complaint");
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
 }
 
 #[test]
 fn a_connection_from_a_published_port_does_not_close_it() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let (host, other) = (bed.pin("h1"), bed.pin("h2"));
     let listener = other.enter(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)).expect("a free port"))).expect("a namespace");
     let connect = || {
@@ -67,18 +65,18 @@ fn a_connection_from_a_published_port_does_not_close_it() {
     let connection = host.enter(|| Ok(connect())).expect("a namespace").expect("a connection");
     // An agent that begins anew finds it there.
     let report = bed.planes[0].ensure(&published());
-    assert_eq!((report.faults, report.limits), (vec![], vec![]));
+    assert_eq!((report.errors, report.warnings), (vec![], vec![]));
     let task = task(&mut bed);
     let server = serve(&task, "one", 80, 1);
-    assert_eq!(ask(&host, (HOST, 8080)), "one 192.0.2.1");
+    assert_eq!(query(&host, (HOST, 8080)), "one 192.0.2.1");
     server.join().expect("a server without complaint");
     drop((connection, listener));
 }
 
 #[test]
 fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
-    let mut bed = Bed::new();
-    let (client, host) = (bed.outside(), bed.pin("h1"));
+    let mut bed = Testbed::new();
+    let (client, host) = (bed.external_client(), bed.pin("h1"));
     let iptables = |arguments: &str| {
         let output = host.enter(|| Ok(Command::new("iptables").arg("-w").args(arguments.split_whitespace()).output()));
         let output = output.expect("a namespace").expect("iptables");
@@ -99,7 +97,7 @@ fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
     ] {
         iptables(rule);
     }
-    assert_eq!(bed.planes[0].ensure(&published()).faults, Vec::<String>::new());
+    assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
     let forward = iptables("-S FORWARD");
     let forward: Vec<_> = forward.lines().filter_map(|line| line.strip_prefix("-A FORWARD ")).collect();
@@ -110,7 +108,7 @@ fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
 
     let task = task(&mut bed);
     let server = serve(&task, "one", 80, 2);
-    assert_eq!(ask(&client, (ENTRY, 8080)), "one 198.51.100.2");
+    assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
     iptables(&format!("-I DOCKER-USER {from_outside} -p tcp -m conntrack --ctorigdstport 8080 -j REJECT --reject-with tcp-reset"));
     let refused = client.enter(|| Ok(TcpStream::connect_timeout(&(ENTRY, 8080).into(), Duration::from_secs(10))));
     assert_eq!(refused.expect("a namespace").map_err(|error| error.kind()).err(), Some(ErrorKind::ConnectionRefused));
@@ -122,7 +120,7 @@ fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
     assert_eq!((report.added, report.repaired), (4, 4), "{report:?}");
     iptables("-D FORWARD -j REJECT");
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
-    assert_eq!(ask(&client, (ENTRY, 8080)), "one 198.51.100.2");
+    assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
     server.join().expect("a server without complaint");
     bed.planes[0].clear().expect("an empty host");
     assert!(!iptables("-S").contains(&up));

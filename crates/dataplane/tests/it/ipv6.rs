@@ -1,13 +1,11 @@
 //! Two hosts made of namespaces, which know each other by IPv6 alone, carry a network of both kinds of addresses and of two
 //! IPv4 subnets.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::testbed::{Bed, NET, ask, desired, ip, serve_at};
-use swarm_dataplane::{Desired, Mesh, Netns, Peer, Protocol, Published, Report, Subnet};
+use crate::testbed::{NET, Testbed, desired, ip, query, serve_at};
+use swarm_dataplane::{DesiredState, Mesh, Netns, Peer, Protocol, PublishedPort, Report, Subnet};
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 9, 4);
@@ -22,7 +20,7 @@ fn wire(node: u16) -> IpAddr {
 }
 
 /// What a node shall hold: a task on each, behind the virtual address `fd00::2` and a published port.
-fn dual(node: u16) -> Desired {
+fn dual(node: u16) -> DesiredState {
     let mut desired = desired(node, &[(1, ONE), (2, TWO)], &[]);
     (desired.vtep, desired.nodes) = (wire(node), BTreeMap::from([(3 - node, Peer { vtep: wire(3 - node) })]));
     let network = desired.networks.get_mut(NET).expect("the network");
@@ -39,22 +37,22 @@ fn dual(node: u16) -> Desired {
     let tasks = BTreeSet::from([v6(3).into(), v6(4).into()]);
     network.services.insert(v6(2).into(), tasks.clone());
     let backends = tasks.into_iter().chain([ONE.into(), TWO.into()]).collect();
-    let ports = BTreeMap::from([((Protocol::Tcp, 8080), Published { target: 80, backends })]);
-    desired.mesh = Some(Mesh { network: NET.into(), ports, seen_as: None });
+    let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort { target: 80, backends })]);
+    desired.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
     desired
 }
 
-fn ensure(bed: &mut Bed) -> Vec<Report> {
+fn ensure(bed: &mut Testbed) -> Vec<Report> {
     (1..).zip(&mut bed.planes).map(|(node, plane)| plane.ensure(&dual(node))).collect()
 }
 
-fn carried() -> (Bed, Netns, Netns) {
-    let mut bed = Bed::new();
+fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
+    let mut bed = Testbed::new();
     for node in [1, 2] {
-        ip(&format!("-n {} addr add {}/64 dev wire nodad", bed.full(&format!("h{node}")), wire(node)));
+        ip(&format!("-n {} addr add {}/64 dev wire nodad", bed.full_name(&format!("h{node}")), wire(node)));
     }
     for report in ensure(&mut bed) {
-        assert_eq!((report.faults, report.limits), (vec![], vec![]));
+        assert_eq!((report.errors, report.warnings), (vec![], vec![]));
     }
     let (one, two) = (bed.dual_container(1, ONE, v6(3)), bed.dual_container(2, TWO, v6(4)));
     (bed, one, two)
@@ -62,13 +60,13 @@ fn carried() -> (Bed, Netns, Netns) {
 
 #[test]
 fn tasks_reach_each_other_by_both_kinds_and_between_subnets() {
-    let (mut bed, one, two) = carried();
+    let (mut bed, one, two) = dual_stack_testbed();
     let servers = [serve_at(&one, ANY, "one", 80, 4), serve_at(&two, ANY, "two", 80, 6)];
-    assert_eq!(ask(&one, (TWO, 80)), "two 10.0.1.3");
-    assert_eq!(ask(&two, (ONE, 80)), "one 10.0.9.4");
-    assert_eq!(ask(&one, (v6(4), 80)), "two fd00::3");
-    assert_eq!(ask(&two, (v6(3), 80)), "one fd00::4");
-    let mut answers: Vec<_> = (0..4).map(|_| ask(&one, (v6(2), 80))).collect();
+    assert_eq!(query(&one, (TWO, 80)), "two 10.0.1.3");
+    assert_eq!(query(&two, (ONE, 80)), "one 10.0.9.4");
+    assert_eq!(query(&one, (v6(4), 80)), "two fd00::3");
+    assert_eq!(query(&two, (v6(3), 80)), "one fd00::4");
+    let mut answers: Vec<_> = (0..4).map(|_| query(&one, (v6(2), 80))).collect();
     answers.sort();
     // A client that is its own backend is seen as the router.
     assert_eq!(answers, ["one fd00::1", "one fd00::1", "two fd00::3", "two fd00::3"]);
@@ -76,8 +74,8 @@ fn tasks_reach_each_other_by_both_kinds_and_between_subnets() {
     let mut fewer = dual(1);
     fewer.networks.get_mut(NET).expect("the network").services.insert(v6(2).into(), BTreeSet::from([v6(4).into()]));
     let report = bed.planes[0].ensure(&fewer);
-    assert_eq!((report.added, report.faults), (1, vec![]));
-    assert_eq!([ask(&one, (v6(2), 80)), ask(&one, (v6(2), 80))], ["two fd00::3", "two fd00::3"]);
+    assert_eq!((report.added, report.errors), (1, vec![]));
+    assert_eq!([query(&one, (v6(2), 80)), query(&one, (v6(2), 80))], ["two fd00::3", "two fd00::3"]);
     for server in servers {
         server.join().expect("a server without complaint");
     }
@@ -85,7 +83,7 @@ fn tasks_reach_each_other_by_both_kinds_and_between_subnets() {
 
 #[test]
 fn what_others_break_is_repaired() {
-    let (mut bed, ..) = carried();
+    let (mut bed, ..) = dual_stack_testbed();
     assert_eq!(ensure(&mut bed), vec![Report::default(); 2]);
     let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
     let run = |command: &str| {
@@ -110,22 +108,22 @@ fn what_others_break_is_repaired() {
 
 #[test]
 fn a_published_port_shows_the_client_by_ipv6() {
-    let (mut bed, one, two) = carried();
+    let (mut bed, one, two) = dual_stack_testbed();
     let client = bed.pin("client");
-    let (entry, outside) = (bed.full("h1"), bed.full("client"));
-    ip(&format!("-n {outside} link add eth0 type veth peer name out netns {entry}"));
-    for (host, device, last) in [(&outside, "eth0", 2), (&entry, "out", 1)] {
+    let (entry, external_client) = (bed.full_name("h1"), bed.full_name("client"));
+    ip(&format!("-n {external_client} link add eth0 type veth peer name out netns {entry}"));
+    for (host, device, last) in [(&external_client, "eth0", 2), (&entry, "out", 1)] {
         ip(&format!("-n {host} addr add 2001:db8:1::{last}/64 dev {device} nodad"));
         ip(&format!("-n {host} link set {device} up"));
     }
     let servers = [serve_at(&one, ANY, "one", 80, 3), serve_at(&two, ANY, "two", 80, 3)];
     let at: Ipv6Addr = "2001:db8:1::1".parse().expect("an address");
-    let mut answers: Vec<_> = (0..4).map(|_| ask(&client, (at, 8080))).collect();
+    let mut answers: Vec<_> = (0..4).map(|_| query(&client, (at, 8080))).collect();
     answers.sort();
     assert_eq!(answers, ["one 2001:db8:1::2", "one 2001:db8:1::2", "two 2001:db8:1::2", "two 2001:db8:1::2"]);
     // The host itself, where nothing listens.
     let host = bed.pin("h1");
-    let mut answers: Vec<_> = (0..2).map(|_| ask(&host, (Ipv6Addr::LOCALHOST, 8080))).collect();
+    let mut answers: Vec<_> = (0..2).map(|_| query(&host, (Ipv6Addr::LOCALHOST, 8080))).collect();
     answers.sort();
     assert!(answers[0].starts_with("one fdfe:7377:72") && answers[1].starts_with("two fdfe:7377:72"), "{answers:?}");
     for server in servers {

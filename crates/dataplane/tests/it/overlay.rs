@@ -1,44 +1,42 @@
 //! Two hosts made of namespaces carry one network.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use crate::testbed::{Bed, NET, ask, desired, ip, serve};
+use crate::testbed::{NET, Testbed, desired, ip, query, serve};
 use socket2::{Domain, Socket, Type};
-use swarm_dataplane::{Mesh, Netns, Protocol, Published, Report};
+use swarm_dataplane::{Mesh, Netns, Protocol, PublishedPort, Report};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 5);
 
-fn ensure(bed: &mut Bed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> Vec<Report> {
+fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> Vec<Report> {
     let reports: Vec<_> = (1..).zip(&mut bed.planes).map(|(node, plane)| plane.ensure(&desired(node, tasks, services))).collect();
     for report in &reports {
-        assert_eq!(report.faults, Vec::<String>::new());
+        assert_eq!(report.errors, Vec::<String>::new());
     }
     reports
 }
 
 #[test]
 fn tasks_reach_each_other_and_a_virtual_address_spreads() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
     ensure(&mut bed, &tasks, &services);
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
 
     let servers = [serve(&one, "one", 80, 6), serve(&two, "two", 80, 6)];
-    assert_eq!(ask(&one, (TWO, 80)), "two 10.0.1.3");
-    assert_eq!(ask(&two, (ONE, 80)), "one 10.0.1.4");
+    assert_eq!(query(&one, (TWO, 80)), "two 10.0.1.3");
+    assert_eq!(query(&two, (ONE, 80)), "one 10.0.1.4");
     // Each backend gets every other connection; a client that is its own backend is seen as the router.
-    let answers: Vec<_> = (0..10).map(|_| ask(&one, (VIP, 80))).collect();
-    let count = |wanted: &str| answers.iter().filter(|answer| *answer == wanted).count();
+    let answers: Vec<_> = (0..10).map(|_| query(&one, (VIP, 80))).collect();
+    let count = |state: &str| answers.iter().filter(|answer| *answer == state).count();
     assert_eq!((count("one 10.0.1.1"), count("two 10.0.1.3")), (5, 5), "{answers:?}");
     for server in servers {
         server.join().expect("a server without complaint");
@@ -47,7 +45,7 @@ fn tasks_reach_each_other_and_a_virtual_address_spreads() {
 
 #[test]
 fn ensuring_twice_changes_nothing_and_what_others_break_is_repaired() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
     ensure(&mut bed, &tasks, &services);
@@ -63,8 +61,8 @@ fn ensuring_twice_changes_nothing_and_what_others_break_is_repaired() {
     run("ip route add local 10.0.1.77/32 dev lo table main");
     run("ip neigh flush dev vx0 nud permanent");
     run("nft flush chain ip swarm vip_0a000102");
-    let wanted = desired(1, &tasks, &services);
-    let compared = bed.planes[0].compare(&wanted).remove(NET).expect("the network").expect("a kernel that can be looked at");
+    let state = desired(1, &tasks, &services);
+    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("a kernel that can be looked at");
     let wrong = |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
     let text = |missing: &str, unexpected: &str| (missing.to_owned(), unexpected.to_owned());
     assert_eq!(wrong("routes"), text("10.0.1.4/32 via 169.254.0.2 dev vx0", "10.0.1.77/32 dev lo"));
@@ -74,14 +72,14 @@ fn ensuring_twice_changes_nothing_and_what_others_break_is_repaired() {
     let report = ensure(&mut bed, &tasks, &services).remove(0);
     assert_eq!((report.added, report.removed, report.repaired), (3, 1, 4), "{report:?}");
     assert_eq!(ensure(&mut bed, &tasks, &services), vec![Report::default(); 2]);
-    let compared = bed.planes[0].compare(&wanted).remove(NET).expect("the network").expect("a kernel that can be looked at");
+    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("a kernel that can be looked at");
     assert!(compared.values().all(|it| it.desired == it.actual && it.missing.is_empty() && it.unexpected.is_empty()), "{compared:?}");
     assert_eq!((compared["addresses"].desired, compared["routes"].desired), (2, 2));
 }
 
 #[test]
 fn an_update_looks_only_at_networks_with_news() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
     ensure(&mut bed, &tasks, &services);
@@ -92,20 +90,20 @@ fn an_update_looks_only_at_networks_with_news() {
     let report = plane.update(&one_less);
     assert_eq!((report.added, report.removed, report.repaired), (2, 0, 0), "the route and the table: {report:?}");
     assert_eq!(plane.ensure(&one_less), Report::default());
-    let gone = swarm_dataplane::Desired { networks: BTreeMap::new(), ..one_less };
+    let gone = swarm_dataplane::DesiredState { networks: BTreeMap::new(), ..one_less };
     assert_eq!(plane.update(&gone).removed, 1);
 }
 
 #[test]
 fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE, TWO])]);
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     ensure(&mut bed, &tasks, &[(VIP, &[TWO])]);
     let server = serve(&two, "two", 80, 4);
     for _ in 0..4 {
-        assert_eq!(ask(&one, (VIP, 80)), "two 10.0.1.3");
+        assert_eq!(query(&one, (VIP, 80)), "two 10.0.1.3");
     }
     server.join().expect("a server without complaint");
     // The flows to a task that is gone are forgotten, so that their clients find another.
@@ -114,13 +112,13 @@ fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
 
     let mut empty = desired(1, &[], &[]);
     empty.networks.clear();
-    assert_eq!(bed.planes[0].ensure(&empty).faults, Vec::<String>::new());
+    assert_eq!(bed.planes[0].ensure(&empty).errors, Vec::<String>::new());
     assert!(bed.planes[0].namespace(NET).is_err(), "the namespace is still there");
 }
 
 #[test]
 fn a_connection_lasts_as_long_as_its_backend() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
     ensure(&mut bed, &tasks, &[(VIP, &[TWO])]);
     let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
@@ -140,7 +138,7 @@ fn a_connection_lasts_as_long_as_its_backend() {
     // It is about to stop: others are asked for what is new, and what was begun goes on.
     ensure(&mut bed, &tasks, &[(VIP, &[ONE])]);
     let server = serve(&one, "one", 80, 1);
-    assert_eq!(ask(&client, (VIP, 80)), "one 10.0.1.5");
+    assert_eq!(query(&client, (VIP, 80)), "one 10.0.1.5");
     server.join().expect("a server without complaint");
     talk().expect("a connection that lives on");
     // Its client hears at once that it is gone.
@@ -151,19 +149,19 @@ fn a_connection_lasts_as_long_as_its_backend() {
 
 #[test]
 fn a_published_port_that_somebody_has_is_named_and_had_as_soon_as_it_is_free() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let holder = host.enter(|| Ok(std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a listener");
-    let mut wanted = desired(1, &[(1, ONE)], &[]);
-    let published = |port| ((Protocol::Tcp, port), Published { target: 80, backends: BTreeSet::from([ONE.into()]) });
-    wanted.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::from([published(8080), published(8081)]), seen_as: None });
-    let report = bed.planes[0].ensure(&wanted);
-    assert_eq!((report.faults.len(), report.limits.len()), (0, 1), "{report:?}");
-    assert!(report.limits[0].starts_with("published port 8080/tcp cannot be opened"), "{report:?}");
+    let mut state = desired(1, &[(1, ONE)], &[]);
+    let published = |port| ((Protocol::Tcp, port), PublishedPort { target: 80, backends: BTreeSet::from([ONE.into()]) });
+    state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::from([published(8080), published(8081)]), snat_address: None });
+    let report = bed.planes[0].ensure(&state);
+    assert_eq!((report.errors.len(), report.warnings.len()), (0, 1), "{report:?}");
+    assert!(report.warnings[0].starts_with("published port 8080/tcp cannot be opened"), "{report:?}");
     drop(holder);
-    let report = bed.planes[0].ensure(&wanted);
-    assert!(report.limits.is_empty() && report.added > 0 && report.repaired == 0, "{report:?}");
-    assert_eq!(bed.planes[0].ensure(&wanted), Report::default());
+    let report = bed.planes[0].ensure(&state);
+    assert!(report.warnings.is_empty() && report.added > 0 && report.repaired == 0, "{report:?}");
+    assert_eq!(bed.planes[0].ensure(&state), Report::default());
 }
 
 #[test]
@@ -186,55 +184,55 @@ fn a_namespace_can_go_after_ip_netns_was_used() {
 
 #[test]
 fn a_published_port_shows_the_client_to_tasks_of_either_node() {
-    let mut bed = Bed::new();
-    let client = bed.outside();
-    let outside = bed.full("client");
+    let mut bed = Testbed::new();
+    let client = bed.external_client();
+    let external_client = bed.full_name("client");
 
     let tasks = [(1, ONE), (2, TWO)];
-    let wanted = |node: u16| {
-        let mut wanted = desired(node, &tasks, &[(VIP, &[ONE, TWO])]);
-        let published = Published { target: 80, backends: BTreeSet::from([ONE.into(), TWO.into()]) };
+    let state = |node: u16| {
+        let mut state = desired(node, &tasks, &[(VIP, &[ONE, TWO])]);
+        let published = PublishedPort { target: 80, backends: BTreeSet::from([ONE.into(), TWO.into()]) };
         let ports = BTreeMap::from([((Protocol::Tcp, 8080), published)]);
-        wanted.mesh = Some(Mesh { network: NET.into(), ports, seen_as: None });
-        wanted
+        state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
+        state
     };
     for (node, plane) in (1..).zip(&mut bed.planes) {
-        let wanted = wanted(node);
-        assert_eq!(plane.ensure(&wanted).faults, Vec::<String>::new());
-        assert_eq!(plane.ensure(&wanted), Report::default(), "a second pass changed something");
+        let state = state(node);
+        assert_eq!(plane.ensure(&state).errors, Vec::<String>::new());
+        assert_eq!(plane.ensure(&state), Report::default(), "a second pass changed something");
     }
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     for name in ["c3", "c4"] {
-        ip(&format!("-n {} route add default via 10.0.1.1", bed.full(name)));
+        ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name(name)));
     }
     let servers = [serve(&one, "one", 80, 9), serve(&two, "two", 80, 9)];
     let answers = || {
-        let mut answers: Vec<_> = (0..4).map(|_| ask(&client, (Ipv4Addr::new(198, 51, 100, 1), 8080))).collect();
+        let mut answers: Vec<_> = (0..4).map(|_| query(&client, (Ipv4Addr::new(198, 51, 100, 1), 8080))).collect();
         answers.sort();
         answers
     };
     assert_eq!(answers(), ["one 198.51.100.2", "one 198.51.100.2", "two 198.51.100.2", "two 198.51.100.2"]);
     // The host itself may use a virtual address as well, whatever it asked before from the same port, and so may who goes by way of it.
     let host = bed.pin("h1");
-    let both = |ask: &dyn Fn() -> String| {
-        let mut spread: Vec<_> = (0..2).map(|_| ask().split(' ').next().map(str::to_owned)).collect();
+    let both = |query: &dyn Fn() -> String| {
+        let mut spread: Vec<_> = (0..2).map(|_| query().split(' ').next().map(str::to_owned)).collect();
         spread.sort();
         assert_eq!(spread, ["one", "two"].map(|name| Some(name.to_owned())));
     };
-    both(&|| ask(&host, (VIP, 80)));
+    both(&|| query(&host, (VIP, 80)));
     for port in [40_001, 40_002] {
-        ask_from(&host, port, (Ipv4Addr::LOCALHOST, 8080));
+        query_from(&host, port, (Ipv4Addr::LOCALHOST, 8080));
     }
     for port in [40_001, 40_002] {
-        both(&|| ask_from(&host, port, (VIP, 80)));
+        both(&|| query_from(&host, port, (VIP, 80)));
     }
-    ip(&format!("-n {outside} route add 10.0.1.0/24 via 198.51.100.1"));
-    both(&|| ask(&client, (VIP, 80)));
+    ip(&format!("-n {external_client} route add 10.0.1.0/24 via 198.51.100.1"));
+    both(&|| query(&client, (VIP, 80)));
     // Docker's way: the node stands for its clients.
     for (node, plane) in (1..).zip(&mut bed.planes) {
-        let mut wanted = wanted(node);
-        wanted.mesh.as_mut().expect("a mesh").seen_as = Some(wanted.vtep);
-        assert_eq!(plane.ensure(&wanted).faults, Vec::<String>::new());
+        let mut state = state(node);
+        state.mesh.as_mut().expect("a mesh").snat_address = Some(state.vtep);
+        assert_eq!(plane.ensure(&state).errors, Vec::<String>::new());
     }
     assert_eq!(answers(), ["one 192.0.2.1", "one 192.0.2.1", "two 192.0.2.1", "two 192.0.2.1"]);
     for server in servers {
@@ -243,53 +241,53 @@ fn a_published_port_shows_the_client_to_tasks_of_either_node() {
 }
 
 /// What a server says to a client that has this port.
-fn ask_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
+fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
     let asked = namespace.enter(|| {
-        let ask = || {
+        let query = || {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
             socket.set_reuse_address(true)?;
             socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)).into())?;
-            socket.connect_timeout(&SocketAddr::from(to).into(), LIMIT)?;
+            socket.connect_timeout(&SocketAddr::from(to).into(), TIMEOUT)?;
             let mut stream = TcpStream::from(socket);
-            stream.set_read_timeout(Some(LIMIT))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             std::io::read_to_string(&mut stream)
         };
-        Ok(ask())
+        Ok(query())
     });
     asked.expect("a namespace").unwrap_or_else(|error| panic!("no answer from {to:?} at port {port}: {error}"))
 }
 
 #[test]
 fn a_client_with_one_port_towards_two_nodes_is_two_clients_of_a_task() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let client = bed.pin("client");
-    let outside = bed.full("client");
+    let external_client = bed.full_name("client");
     let own = Ipv4Addr::new(198, 51, 100, 1);
-    ip(&format!("-n {outside} addr add {own}/32 dev lo"));
+    ip(&format!("-n {external_client} addr add {own}/32 dev lo"));
     let entries = [(1, Ipv4Addr::new(203, 0, 113, 1)), (2, Ipv4Addr::new(203, 0, 113, 2))];
     for (host, entry) in entries {
-        let name = bed.full(&format!("h{host}"));
-        ip(&format!("-n {outside} link add out{host} type veth peer name out netns {name}"));
-        ip(&format!("-n {outside} link set out{host} up"));
-        ip(&format!("-n {outside} route add {entry} dev out{host}"));
+        let name = bed.full_name(&format!("h{host}"));
+        ip(&format!("-n {external_client} link add out{host} type veth peer name out netns {name}"));
+        ip(&format!("-n {external_client} link set out{host} up"));
+        ip(&format!("-n {external_client} route add {entry} dev out{host}"));
         ip(&format!("-n {name} addr add {entry}/32 dev out"));
         ip(&format!("-n {name} link set out up"));
         ip(&format!("-n {name} route add {own} dev out"));
     }
     for (node, plane) in (1..).zip(&mut bed.planes) {
-        let mut wanted = desired(node, &[(1, ONE)], &[]);
-        let ports = BTreeMap::from([((Protocol::Tcp, 8080), Published { target: 80, backends: BTreeSet::from([ONE.into()]) })]);
-        wanted.mesh = Some(Mesh { network: NET.into(), ports, seen_as: None });
-        assert_eq!(plane.ensure(&wanted).faults, Vec::<String>::new());
+        let mut state = desired(node, &[(1, ONE)], &[]);
+        let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort { target: 80, backends: BTreeSet::from([ONE.into()]) })]);
+        state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
+        assert_eq!(plane.ensure(&state).errors, Vec::<String>::new());
     }
     let task = bed.container(1, ONE);
-    ip(&format!("-n {} route add default via 10.0.1.1", bed.full("c3")));
+    ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name("c3")));
     let listener = task.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a free port"))).expect("a namespace");
     let connect = |to: Ipv4Addr| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.bind(&SocketAddr::from((own, 40_000)).into())?;
-        socket.connect_timeout(&SocketAddr::from((to, 8080)).into(), LIMIT)?;
+        socket.connect_timeout(&SocketAddr::from((to, 8080)).into(), TIMEOUT)?;
         Ok::<_, std::io::Error>(TcpStream::from(socket))
     };
     let mut ports = BTreeSet::new();
@@ -305,7 +303,7 @@ fn a_client_with_one_port_towards_two_nodes_is_two_clients_of_a_task() {
     assert!(ports.len() == 2 && ports.contains(&40_000), "{ports:?}");
     for (ours, theirs) in &talks {
         for (mut from, mut to) in [(ours, theirs), (theirs, ours)] {
-            to.set_read_timeout(Some(LIMIT)).expect("a limit");
+            to.set_read_timeout(Some(TIMEOUT)).expect("a limit");
             from.write_all(b"?").expect("a way");
             to.read_exact(&mut [0]).expect("what was said");
         }
@@ -314,14 +312,14 @@ fn a_client_with_one_port_towards_two_nodes_is_two_clients_of_a_task() {
 
 #[test]
 fn the_mesh_leads_to_others_where_packets_are_too_small_for_ipv6() {
-    let mut bed = Bed::new();
-    let mut wanted = desired(1, &[(2, TWO)], &[]);
-    wanted.networks.get_mut(NET).expect("the network").mtu = 1200;
-    wanted.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), seen_as: None });
-    assert_eq!(bed.planes[0].ensure(&wanted).faults, Vec::<String>::new());
-    assert_eq!(bed.planes[0].ensure(&wanted), Report::default());
+    let mut bed = Testbed::new();
+    let mut state = desired(1, &[(2, TWO)], &[]);
+    state.networks.get_mut(NET).expect("the network").mtu = 1200;
+    state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
+    assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
+    assert_eq!(bed.planes[0].ensure(&state), Report::default());
     let (host, entry) = (bed.pin("h1"), format!("{}in", bed.prefix(1)));
-    let way = host.enter(|| Ok(std::process::Command::new("ip").args(["route", "get", &TWO.to_string()]).output()));
-    let way = String::from_utf8(way.expect("a namespace").expect("ip").stdout).expect("text");
-    assert!(way.contains(&entry), "{way}");
+    let path = host.enter(|| Ok(std::process::Command::new("ip").args(["route", "get", &TWO.to_string()]).output()));
+    let path = String::from_utf8(path.expect("a namespace").expect("ip").stdout).expect("text");
+    assert!(path.contains(&entry), "{path}");
 }

@@ -1,16 +1,14 @@
 //! What is no TCP: virtual addresses and published ports of UDP, whose flows have no end, and of SCTP.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "this file needs a part of it")]
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::FromRawFd as _;
 use std::time::Duration;
 
-use crate::testbed::{Bed, NET, desired, ip};
-use swarm_dataplane::{Dataplane, Mesh, Netns, Protocol, Published};
+use crate::testbed::{NET, Testbed, desired, ip};
+use swarm_dataplane::{Dataplane, Mesh, Netns, Protocol, PublishedPort};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
@@ -18,20 +16,20 @@ const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 5);
 /// `IPPROTO_SCTP`
 const SCTP: i32 = 132;
 
-fn ensure(bed: &mut Bed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) {
+fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) {
     for (node, plane) in (1..).zip(&mut bed.planes) {
-        let mut wanted = desired(node, tasks, services);
+        let mut state = desired(node, tasks, services);
         let backends: BTreeSet<IpAddr> = services.iter().flat_map(|(_, tasks)| tasks.iter().map(|task| IpAddr::V4(*task))).collect();
-        let ports = BTreeMap::from([((Protocol::Udp, 5353), Published { target: 53, backends })]);
-        wanted.mesh = Some(Mesh { network: NET.into(), ports, seen_as: None });
-        let report = plane.ensure(&wanted);
-        assert_eq!((report.faults, report.limits), (vec![], vec![]));
+        let ports = BTreeMap::from([((Protocol::Udp, 5353), PublishedPort { target: 53, backends })]);
+        state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
+        let report = plane.ensure(&state);
+        assert_eq!((report.errors, report.warnings), (vec![], vec![]));
     }
 }
 
 fn socket_in(namespace: &Netns, port: u16) -> UdpSocket {
     let socket = namespace.enter(|| Ok(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a free port"))).expect("a namespace");
-    socket.set_read_timeout(Some(LIMIT)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
     socket
 }
 
@@ -46,7 +44,7 @@ fn echo(namespace: &Netns, name: &'static str) {
     });
 }
 
-fn ask(socket: &UdpSocket, to: impl Into<SocketAddr>) -> String {
+fn query(socket: &UdpSocket, to: impl Into<SocketAddr>) -> String {
     socket.send_to(b"?", to.into()).expect("a way");
     let mut answer = [0; 64];
     let (length, _) = socket.recv_from(&mut answer).expect("an answer");
@@ -55,28 +53,28 @@ fn ask(socket: &UdpSocket, to: impl Into<SocketAddr>) -> String {
 
 #[test]
 fn datagrams_are_spread_and_leave_a_backend_that_is_gone() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE, TWO])]);
     let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
     echo(&one, "one");
     echo(&two, "two");
-    let answers: BTreeSet<_> = (0..4).map(|_| ask(&socket_in(&client, 0), (VIP, 53))).collect();
+    let answers: BTreeSet<_> = (0..4).map(|_| query(&socket_in(&client, 0), (VIP, 53))).collect();
     assert_eq!(answers, BTreeSet::from(["one 10.0.1.5".to_owned(), "two 10.0.1.5".to_owned()]));
 
     // A client that keeps its port stays where it is, and has another backend as soon as that one is gone.
     let socket = socket_in(&client, 4000);
-    let first = ask(&socket, (VIP, 53));
-    assert_eq!(ask(&socket, (VIP, 53)), first);
+    let first = query(&socket, (VIP, 53));
+    assert_eq!(query(&socket, (VIP, 53)), first);
     let (left, other) = if first.starts_with("one") { ((2, TWO), "two 10.0.1.5") } else { ((1, ONE), "one 10.0.1.5") };
     ensure(&mut bed, &[left, (1, CLIENT)], &[(VIP, &[left.1])]);
-    assert_eq!(ask(&socket, (VIP, 53)), other);
+    assert_eq!(query(&socket, (VIP, 53)), other);
 }
 
 #[test]
 fn who_kept_sending_datagrams_while_there_was_no_backend_is_heard_by_the_first() {
-    let mut bed = Bed::new();
-    let client = bed.outside();
+    let mut bed = Testbed::new();
+    let client = bed.external_client();
     ensure(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[])]);
     let task = bed.container(1, CLIENT);
     let senders = [(socket_in(&task, 4000), VIP, 53), (socket_in(&client, 4000), Ipv4Addr::new(198, 51, 100, 1), 5353)];
@@ -85,44 +83,44 @@ fn who_kept_sending_datagrams_while_there_was_no_backend_is_heard_by_the_first()
     }
     ensure(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[TWO])]);
     let two = bed.container(2, TWO);
-    ip(&format!("-n {} route replace default via 10.0.1.1", bed.full("c4")));
+    ip(&format!("-n {} route replace default via 10.0.1.1", bed.full_name("c4")));
     echo(&two, "two");
-    let answers = senders.map(|(socket, address, port)| ask(&socket, (address, port)));
+    let answers = senders.map(|(socket, address, port)| query(&socket, (address, port)));
     assert_eq!(answers, ["two 10.0.1.5", "two 198.51.100.2"]);
 }
 
 #[test]
 fn vxlan_packets_of_others_are_translated_on_their_way() {
-    let mut bed = Bed::new();
-    let client = bed.outside();
+    let mut bed = Testbed::new();
+    let client = bed.external_client();
     // The other host has no VXLAN device, so that its port is free.
-    let mut wanted = desired(1, &[(1, ONE)], &[]);
-    wanted.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), seen_as: None });
-    assert_eq!(bed.planes[0].ensure(&wanted).faults, Vec::<String>::new());
+    let mut state = desired(1, &[(1, ONE)], &[]);
+    state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
+    assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
     let (inside, other) = (bed.pin("h1"), bed.pin("h2"));
     let rules = "add table ip other; add chain ip other post { type nat hook postrouting priority 100; }; \
                  add rule ip other post oifname wire masquerade";
     let loaded = inside.enter(|| Ok(std::process::Command::new("nft").arg(rules).status()));
     assert!(loaded.expect("a namespace").expect("nft").success());
-    ip(&format!("-n {} route add 192.0.2.0/24 via 198.51.100.1", bed.full("client")));
-    let taker = socket_in(&other, 4789);
+    ip(&format!("-n {} route add 192.0.2.0/24 via 198.51.100.1", bed.full_name("client")));
+    let receiver = socket_in(&other, 4789);
     socket_in(&client, 0).send_to(b"?", (Ipv4Addr::new(192, 0, 2, 2), 4789)).expect("a way");
-    let (_, from) = taker.recv_from(&mut [0; 64]).expect("a packet");
+    let (_, from) = receiver.recv_from(&mut [0; 64]).expect("a packet");
     assert_eq!(from.ip(), Ipv4Addr::new(192, 0, 2, 1));
 }
 
 #[test]
 fn a_published_port_of_udp_shows_the_client() {
-    let mut bed = Bed::new();
-    let client = bed.outside();
+    let mut bed = Testbed::new();
+    let client = bed.external_client();
     ensure(&mut bed, &[(1, ONE), (2, TWO)], &[(VIP, &[ONE, TWO])]);
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     for name in ["c3", "c4"] {
-        ip(&format!("-n {} route replace default via 10.0.1.1", bed.full(name)));
+        ip(&format!("-n {} route replace default via 10.0.1.1", bed.full_name(name)));
     }
     echo(&one, "one");
     echo(&two, "two");
-    let answers: BTreeSet<_> = (0..4).map(|_| ask(&socket_in(&client, 0), (Ipv4Addr::new(198, 51, 100, 1), 5353))).collect();
+    let answers: BTreeSet<_> = (0..4).map(|_| query(&socket_in(&client, 0), (Ipv4Addr::new(198, 51, 100, 1), 5353))).collect();
     assert_eq!(answers, BTreeSet::from(["one 198.51.100.2".to_owned(), "two 198.51.100.2".to_owned()]));
 }
 
@@ -136,7 +134,7 @@ fn sctp_in(namespace: &Netns) -> UdpSocket {
         Ok(unsafe { UdpSocket::from_raw_fd(descriptor) })
     });
     let socket = made.expect("a namespace");
-    socket.set_read_timeout(Some(LIMIT)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
     socket
 }
 
@@ -156,7 +154,7 @@ fn init(port: u16) -> Vec<u8> {
 
 #[test]
 fn associations_of_sctp_are_spread() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO])]);
     let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
     let (client, backends) = (sctp_in(&client), [(sctp_in(&one), ONE), (sctp_in(&two), TWO)]);
@@ -171,7 +169,7 @@ fn associations_of_sctp_are_spread() {
 }
 
 /// The table of the network as `nft` shows it, in no order.
-fn shown(plane: &Dataplane) -> Vec<String> {
+fn listing(plane: &Dataplane) -> Vec<String> {
     let namespace = plane.namespace(NET).expect("the network's namespace");
     let list = || Ok(std::process::Command::new("nft").args(["--stateless", "list", "table", "ip", "swarm"]).output().expect("nft"));
     let output = namespace.enter(list).expect("a namespace");
@@ -184,28 +182,28 @@ fn shown(plane: &Dataplane) -> Vec<String> {
 
 #[test]
 fn a_table_that_was_changed_is_the_same_as_one_that_was_loaded() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let third = Ipv4Addr::new(10, 0, 1, 9);
     let tasks = [(1, ONE), (2, TWO)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE]), (third, &[TWO])]);
     let other = Ipv4Addr::new(10, 0, 1, 10);
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])]);
-    let changed = shown(&bed.planes[0]);
+    let changed = listing(&bed.planes[0]);
     assert!(!changed.contains(&"typeof".to_owned()), "nft 0.9.3 of Ubuntu 20.04 cannot read that");
     // An agent that begins anew loads everything.
     let host = bed.pin("h1");
     bed.planes[0] = bed.plane(1, host);
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])]);
-    assert_eq!(changed, shown(&bed.planes[0]));
+    assert_eq!(changed, listing(&bed.planes[0]));
 }
 
 #[test]
 fn a_change_among_many_services_is_small() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let address = |number: u32| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 0, 0, 0)) + number);
-    let wanted = |changed: bool| {
-        let mut wanted = desired(1, &[], &[]);
-        let network = wanted.networks.get_mut(NET).expect("the network");
+    let state = |changed: bool| {
+        let mut state = desired(1, &[], &[]);
+        let network = state.networks.get_mut(NET).expect("the network");
         network.subnets[0].range = "10.0.0.0/16".parse().expect("a subnet");
         for service in 0..500 {
             let tasks = [1000 + 2 * service, 1001 + 2 * service].map(|task| IpAddr::V4(address(task)));
@@ -213,15 +211,15 @@ fn a_change_among_many_services_is_small() {
             let count = if changed && service == 250 { 1 } else { 2 };
             network.services.insert(address(300 + service).into(), tasks.into_iter().take(count).collect());
         }
-        wanted
+        state
     };
-    assert_eq!(bed.planes[0].ensure(&wanted(false)).faults, Vec::<String>::new());
-    let mut quickest = LIMIT;
+    assert_eq!(bed.planes[0].ensure(&state(false)).errors, Vec::<String>::new());
+    let mut quickest = TIMEOUT;
     for round in 0..10 {
-        let begun = std::time::Instant::now();
-        let report = bed.planes[0].ensure(&wanted(round % 2 == 0));
-        quickest = quickest.min(begun.elapsed());
-        assert_eq!((report.added, report.removed, report.repaired, report.faults), (1, 0, 0, vec![]));
+        let started = std::time::Instant::now();
+        let report = bed.planes[0].ensure(&state(round % 2 == 0));
+        quickest = quickest.min(started.elapsed());
+        assert_eq!((report.added, report.removed, report.repaired, report.errors), (1, 0, 0, vec![]));
     }
     println!("{quickest:?} for a change");
 }

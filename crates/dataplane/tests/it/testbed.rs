@@ -8,39 +8,39 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use swarm_dataplane::{Dataplane, Desired, Netns, Network, Peer, Prefix, Sealer, Subnet, TaskAddresses};
+use swarm_dataplane::{Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, TaskAddresses, UserspaceTunnel};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Id of the one network.
 pub(crate) const NET: &str = "net0123456789";
 
-static BEDS: AtomicU32 = AtomicU32::new(0);
+static TESTBEDS: AtomicU32 = AtomicU32::new(0);
 
 /// Two hosts on one wire, and the containers in them. Everything vanishes with it.
-pub(crate) struct Bed {
+pub(crate) struct Testbed {
     name: String,
     pub(crate) planes: Vec<Dataplane>,
     pinned: Vec<String>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// Not a test, but the process that seals for the others.
 #[test]
 #[ignore = "the others start it"]
-fn sealer() {
-    swarm_dataplane::seal().expect("a socket");
+fn userspace_tunnel() {
+    swarm_dataplane::run_userspace_tunnel().expect("a socket");
 }
 
-impl Bed {
+impl Testbed {
     pub(crate) fn new() -> Self {
-        let name = format!("dp{}x{}", std::process::id(), BEDS.fetch_add(1, Ordering::Relaxed));
-        let mut bed = Self { name, planes: Vec::new(), pinned: Vec::new(), folder: tempfile::tempdir().expect("a folder") };
+        let name = format!("dp{}x{}", std::process::id(), TESTBEDS.fetch_add(1, Ordering::Relaxed));
+        let mut bed = Self { name, planes: Vec::new(), pinned: Vec::new(), dir: tempfile::tempdir().expect("a folder") };
         for host in [1, 2] {
             let namespace = bed.pin(&format!("h{host}"));
             bed.planes.push(bed.plane(host, namespace));
         }
-        let (one, two) = (bed.full("h1"), bed.full("h2"));
+        let (one, two) = (bed.full_name("h1"), bed.full_name("h2"));
         ip(&format!("-n {one} link add wire type veth peer name wire netns {two}"));
         for (host, address) in [(&one, "192.0.2.1/24"), (&two, "192.0.2.2/24")] {
             ip(&format!("-n {host} addr add {address} dev wire"));
@@ -51,14 +51,16 @@ impl Bed {
 
     /// The networks of host 1 or 2, for an agent that has just begun.
     pub(crate) fn plane(&self, host: u8, namespace: Netns) -> Dataplane {
-        let sealer = Sealer {
+        let userspace_tunnel = UserspaceTunnel {
             program: std::env::current_exe().expect("this program"),
             // The last word tells it from those of other hosts.
-            args: ["--exact", "--ignored", "--nocapture", "testbed::sealer", &self.prefix(host).to_string()].map(OsString::from).to_vec(),
-            socket: self.folder.path().join(format!("{host}.sock")),
-            log: self.folder.path().join(format!("{host}.log")),
+            args: ["--exact", "--ignored", "--nocapture", "testbed::userspace_tunnel", &self.prefix(host).to_string()]
+                .map(OsString::from)
+                .to_vec(),
+            socket: self.dir.path().join(format!("{host}.sock")),
+            log: self.dir.path().join(format!("{host}.log")),
         };
-        Dataplane::new(self.prefix(host), namespace, sealer)
+        Dataplane::new(self.prefix(host), namespace, userspace_tunnel)
     }
 
     /// What the names of host 1 or 2 begin with.
@@ -67,13 +69,13 @@ impl Bed {
     }
 
     /// Full name of a namespace of the bed.
-    pub(crate) fn full(&self, name: &str) -> String {
+    pub(crate) fn full_name(&self, name: &str) -> String {
         format!("{}-{name}", self.name)
     }
 
     /// A namespace of that name, made if need be.
     pub(crate) fn pin(&mut self, name: &str) -> Netns {
-        let full = self.full(name);
+        let full = self.full_name(name);
         let (namespace, _) = Netns::ensure(&full).expect("a namespace (these tests need root)");
         ip(&format!("-n {full} link set lo up"));
         self.pinned.push(full);
@@ -81,12 +83,12 @@ impl Bed {
     }
 
     /// Who is no host of the cluster: 198.51.100.2, to whom host 1 is 198.51.100.1.
-    pub(crate) fn outside(&mut self) -> Netns {
+    pub(crate) fn external_client(&mut self) -> Netns {
         let client = self.pin("client");
-        let (entry, outside) = (self.full("h1"), self.full("client"));
-        ip(&format!("-n {outside} link add eth0 type veth peer name out netns {entry}"));
-        ip(&format!("-n {outside} addr add 198.51.100.2/24 dev eth0"));
-        ip(&format!("-n {outside} link set eth0 up"));
+        let (entry, external_client) = (self.full_name("h1"), self.full_name("client"));
+        ip(&format!("-n {external_client} link add eth0 type veth peer name out netns {entry}"));
+        ip(&format!("-n {external_client} addr add 198.51.100.2/24 dev eth0"));
+        ip(&format!("-n {external_client} link set eth0 up"));
         ip(&format!("-n {entry} addr add 198.51.100.1/24 dev out"));
         ip(&format!("-n {entry} link set out up"));
         client
@@ -96,8 +98,8 @@ impl Bed {
     pub(crate) fn container(&mut self, host: usize, address: Ipv4Addr) -> Netns {
         let name = format!("c{}", address.octets()[3]);
         let namespace = self.pin(&name);
-        let (host_name, full) = (self.full(&format!("h{host}")), self.full(&name));
-        let link = self.planes[host - 1].plug(NET, address, &full, None, 1450).expect("a link");
+        let (host_name, full) = (self.full_name(&format!("h{host}")), self.full_name(&name));
+        let link = self.planes[host - 1].create_link(NET, address, &full, None, 1450).expect("a link");
         ip(&format!("-n {host_name} link set {link} netns {full}"));
         ip(&format!("-n {full} link set {link} name eth0"));
         ip(&format!("-n {full} addr add {address}/24 dev eth0"));
@@ -109,10 +111,10 @@ impl Bed {
     pub(crate) fn dual_container(&mut self, host: usize, address: Ipv4Addr, ipv6: Ipv6Addr) -> Netns {
         let name = format!("c{}", address.octets()[3]);
         let namespace = self.pin(&name);
-        let (host_name, full) = (self.full(&format!("h{host}")), self.full(&name));
+        let (host_name, full) = (self.full_name(&format!("h{host}")), self.full_name(&name));
         let router = "fd00::1".parse().expect("an address");
         let task = TaskAddresses { ipv4: address, ipv6: Some((ipv6, router)) };
-        let link = self.planes[host - 1].plug(NET, task, &full, None, 1430).expect("a link");
+        let link = self.planes[host - 1].create_link(NET, task, &full, None, 1430).expect("a link");
         ip(&format!("-n {host_name} link set {link} netns {full}"));
         ip(&format!("-n {full} link set {link} name eth0"));
         ip(&format!("-n {full} addr add {address}/24 dev eth0"));
@@ -129,7 +131,7 @@ impl Bed {
     }
 }
 
-impl Drop for Bed {
+impl Drop for Testbed {
     fn drop(&mut self) {
         for plane in &mut self.planes {
             plane.clear().expect("an empty host");
@@ -147,7 +149,7 @@ pub(crate) fn ip(arguments: &str) {
 }
 
 /// What node 1 or 2 shall hold when `tasks` says which node has which address.
-pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> Desired {
+pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> DesiredState {
     let vtep = |node: u16| Ipv4Addr::from(u32::from(Ipv4Addr::new(192, 0, 2, 0)) + u32::from(node));
     let other = 3 - node;
     let network = Network {
@@ -162,7 +164,7 @@ pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Add
             .map(|(vip, tasks)| (IpAddr::V4(*vip), tasks.iter().map(|task| IpAddr::V4(*task)).collect::<BTreeSet<_>>()))
             .collect(),
     };
-    Desired {
+    DesiredState {
         node,
         vtep: vtep(node).into(),
         data_port: 4789,
@@ -190,12 +192,12 @@ pub(crate) fn serve_at(namespace: &Netns, at: IpAddr, name: &'static str, port: 
 }
 
 /// What the server at `to` says to a client in `namespace`.
-pub(crate) fn ask(namespace: &Netns, to: (impl Into<IpAddr>, u16)) -> String {
+pub(crate) fn query(namespace: &Netns, to: (impl Into<IpAddr>, u16)) -> String {
     let to = SocketAddr::new(to.0.into(), to.1);
     let result = namespace.enter(|| {
         let mut answer = String::new();
-        let mut stream = TcpStream::connect_timeout(&to, LIMIT).expect("a connection");
-        stream.set_read_timeout(Some(LIMIT)).expect("a limit");
+        let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
         stream.read_to_string(&mut answer).expect("an answer");
         Ok(answer)
     });

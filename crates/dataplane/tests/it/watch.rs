@@ -1,33 +1,31 @@
 //! What others change in the kernel is heard of at once.
-#![allow(missing_docs, unreachable_pub, reason = "tests are not an interface")]
 
-#[allow(dead_code, reason = "of what tests share")]
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::testbed::{Bed, NET, desired, ip};
+use crate::testbed::{NET, Testbed, desired, ip};
 use swarm_dataplane::Mesh;
 
 /// Far below the time between two comparisons.
 const SOON: Duration = Duration::from_secs(5);
 
 /// Waits until the kernel has told of all devices made so far that they carry packets, which it does within a second.
-async fn settle(watch: &swarm_dataplane::Watch) {
+async fn settle(watch: &swarm_dataplane::KernelWatch) {
     while tokio::time::timeout(Duration::from_millis(1500), watch.changed()).await.is_ok() {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_others_change_is_heard_and_what_containers_do_is_not() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let (one, two) = (Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(10, 0, 1, 4));
-    let mut wanted = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 2), &[one, two])]);
-    wanted.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), seen_as: None });
-    assert_eq!(bed.planes[0].ensure(&wanted).faults, Vec::<String>::new());
+    let mut state = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 2), &[one, two])]);
+    state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
+    assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
     let host = bed.pin("h1");
     let mut watch = bed.planes[0].watch();
-    watch.follow([NET].into_iter()).expect("ears");
+    watch.set_networks([NET].into_iter()).expect("ears");
 
     bed.container(1, one);
     settle(&watch).await;
@@ -41,8 +39,8 @@ async fn what_others_change_is_heard_and_what_containers_do_is_not() {
     run(&host, "ip link add other type veth peer name another");
     run(&host, "nft add table ip other");
     run(&network, "ip link set t0a000103 mtu 1400");
-    let heard = tokio::time::timeout(Duration::from_millis(200), watch.changed()).await;
-    assert!(heard.is_err(), "that was not ours");
+    let changed = tokio::time::timeout(Duration::from_millis(200), watch.changed()).await;
+    assert!(changed.is_err(), "that was not ours");
 
     let prefix = bed.prefix(1).to_string();
     let ours = [
@@ -61,37 +59,37 @@ async fn what_others_change_is_heard_and_what_containers_do_is_not() {
     for (namespace, command) in ours {
         run(namespace, &command);
         tokio::time::timeout(SOON, watch.changed()).await.unwrap_or_else(|_| panic!("nobody heard of {command}"));
-        watch.forget();
+        watch.discard_events();
     }
-    assert!(!watch.heard(), "all of it was told or forgotten");
+    assert!(!watch.take_changed(), "all of it was told or forgotten");
     run(&network, "ip route add 10.0.1.99/32 dev lo");
     let asked = async {
-        while !watch.heard() {
+        while !watch.take_changed() {
             tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(SOON, asked).await.expect("who asks hears of it");
-    let report = bed.planes[0].ensure(&wanted);
-    assert!(report.repaired >= 9 && report.faults.is_empty(), "{report:?}");
-    watch.follow([NET].into_iter()).expect("ears");
+    let report = bed.planes[0].ensure(&state);
+    assert!(report.repaired >= 9 && report.errors.is_empty(), "{report:?}");
+    watch.set_networks([NET].into_iter()).expect("ears");
     settle(&watch).await;
     let mut other = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 9), &[two])]);
-    other.mesh = wanted.mesh;
+    other.mesh = state.mesh;
     assert!(bed.planes[0].ensure(&other).added > 0);
-    watch.follow([NET].into_iter()).expect("ears");
-    let heard = tokio::time::timeout(Duration::from_millis(200), watch.changed()).await;
-    assert!(heard.is_err(), "what the agent does itself is no news");
+    watch.set_networks([NET].into_iter()).expect("ears");
+    let changed = tokio::time::timeout(Duration::from_millis(200), watch.changed()).await;
+    assert!(changed.is_err(), "what the agent does itself is no news");
     watch.close();
-    ip(&format!("-n {} link del other", bed.full("h1")));
+    ip(&format!("-n {} link del other", bed.full_name("h1")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn news_may_be_read_by_two_at_a_time() {
-    let mut bed = Bed::new();
+    let mut bed = Testbed::new();
     let (one, two) = (Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(10, 0, 1, 4));
-    assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, one), (2, two)], &[])).faults, Vec::<String>::new());
+    assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, one), (2, two)], &[])).errors, Vec::<String>::new());
     let mut watch = bed.planes[0].watch();
-    watch.follow([NET].into_iter()).expect("ears");
+    watch.set_networks([NET].into_iter()).expect("ears");
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
     // Messages of several lengths, one after the other.
     let changes =
@@ -106,7 +104,7 @@ async fn news_may_be_read_by_two_at_a_time() {
     });
     // Beside the watch itself.
     while !changing.is_finished() {
-        watch.heard();
+        watch.take_changed();
     }
     assert!(changing.join().expect("no panic"), "ip failed");
 }

@@ -3,7 +3,7 @@
 use super::{NODES, World};
 use crate::{
     client::{KEY_PREFIX, KEYS},
-    manager::node_id,
+    topology::node_id,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_manager::store::Leadership;
@@ -17,11 +17,12 @@ impl World {
 
     fn managers_differ(&self) -> Option<String> {
         let running = self.running();
-        let wanted: Vec<usize> =
-            (0..NODES).filter(|place| self.newest.node(node_id(*place)).is_some_and(|node| node.api.spec.role == Role::Manager)).collect();
-        let there: Vec<usize> = (0..NODES).filter(|place| self.places[*place].takes_part).collect();
-        if wanted != there {
-            return Some(format!("managers are to be on {wanted:?} and are on {there:?}"));
+        let desired: Vec<usize> = (0..NODES)
+            .filter(|host_index| self.newest.node(node_id(*host_index)).is_some_and(|node| node.api.spec.role == Role::Manager))
+            .collect();
+        let observed: Vec<usize> = (0..NODES).filter(|host_index| self.hosts[*host_index].is_member).collect();
+        if desired != observed {
+            return Some(format!("managers are to be on {desired:?} and are on {observed:?}"));
         }
         for member in &running {
             let (raft_id, store) = (member.raft.raft_id, &member.store);
@@ -32,18 +33,18 @@ impl World {
             if *store.leadership().borrow() == Leadership::None {
                 return Some(format!("raft id {raft_id} knows no leader"));
             }
-            if members.len() != wanted.len() || members.iter().any(|m| !m.voter) || !members.iter().any(|m| m.raft_id == raft_id) {
+            if members.len() != desired.len() || members.iter().any(|m| !m.voter) || !members.iter().any(|m| m.raft_id == raft_id) {
                 return Some(format!("raft id {raft_id} has the members {members:?}"));
             }
         }
-        (running.len() != wanted.len()).then(|| format!("{} of {} managers run", running.len(), wanted.len()))
+        (running.len() != desired.len()).then(|| format!("{} of {} managers run", running.len(), desired.len()))
     }
 
     fn nodes_differ(&self) -> Option<String> {
-        for place in &self.places {
-            let number = place.start.place;
-            let seen = place.agent_start.seen.lock().expect("not poisoned").clone();
-            if seen.is_none_or(|seen| seen.session.borrow().manager.is_none()) {
+        for host in &self.hosts {
+            let number = host.manager_setup.host_index;
+            let running = host.agent_setup.running.lock().expect("not poisoned").clone();
+            if running.is_none_or(|running| running.session.borrow().manager.is_none()) {
                 return Some(format!("node {number} has no session"));
             }
             let Some(node) = self.newest.node(node_id(number)) else { return Some(format!("node {number} is gone")) };
@@ -51,10 +52,10 @@ impl World {
                 return Some(format!("node {number} is {:?}", node.api.status.state));
             }
             let runs = |t: &&Arc<swarm_state::Task>| t.desired_state == TaskState::Running && t.status.state == TaskState::Running;
-            let wanted: BTreeSet<TaskId> = self.newest.tasks_of_node(node.id()).filter(runs).map(|t| t.id).collect();
-            let there: BTreeSet<TaskId> = place.agent_start.engine.running().into_iter().collect();
-            if wanted != there {
-                return Some(format!("on node {number} are to run {wanted:?}, and run {there:?}"));
+            let desired: BTreeSet<TaskId> = self.newest.tasks_of_node(node.id()).filter(runs).map(|t| t.id).collect();
+            let observed: BTreeSet<TaskId> = host.agent_setup.engine.running().into_iter().collect();
+            if desired != observed {
+                return Some(format!("on node {number} are to run {desired:?}, and run {observed:?}"));
             }
         }
         None
@@ -64,18 +65,18 @@ impl World {
         for number in 0..KEYS {
             let key = format!("{KEY_PREFIX}{number}");
             let Some(service) = self.newest.service_named(&key) else { return Some(format!("{key} is not there")) };
-            let wanted = service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1);
+            let desired = service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1);
             let tasks = || self.newest.tasks_of_service(service.id).filter(|t| t.desired_state <= TaskState::Running);
             let template = self.newest.spec(service.current.template);
             // What only the managers look at, like labels of a service, is in the template too and makes no other tasks.
             let is_same = |task: &swarm_state::Task| {
                 let known = self.newest.spec(task.spec).zip(template);
-                known.is_some_and(|(of, wanted)| of.template == wanted.template && of.endpoint == wanted.endpoint)
+                known.is_some_and(|(of, desired)| of.template == desired.template && of.endpoint == desired.endpoint)
             };
             let running = tasks().filter(|t| t.status.state == TaskState::Running && is_same(t)).count() as u64;
-            if running != wanted || tasks().count() as u64 != wanted {
-                let told: Vec<String> = tasks().map(|t| format!("{} {} {}", t.slot, t.status.state, t.status.message)).collect();
-                return Some(format!("{key}: {running} of {wanted} run: {told:?}"));
+            if running != desired || tasks().count() as u64 != desired {
+                let statuses: Vec<String> = tasks().map(|t| format!("{} {} {}", t.slot, t.status.state, t.status.message)).collect();
+                return Some(format!("{key}: {running} of {desired} run: {statuses:?}"));
             }
         }
         None

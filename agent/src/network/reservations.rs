@@ -1,0 +1,41 @@
+//! Protects an engine network from garbage collection while a container is being created on it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+use swarm_types::NetworkId;
+
+/// Networks that containers are being made on, and how many.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Reservations(Arc<Mutex<BTreeMap<NetworkId, usize>>>);
+
+impl Reservations {
+    pub(super) fn reserve(&self, network: NetworkId) -> Reservation {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(network).or_default() += 1;
+        Reservation { all: self.clone(), network }
+    }
+
+    /// Whether somebody is making a container on it.
+    pub(super) fn contains(&self, network: NetworkId) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&network)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Reservation {
+    all: Reservations,
+    network: NetworkId,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut all = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = all.get_mut(&self.network) {
+            *count -= 1;
+            if *count == 0 {
+                all.remove(&self.network);
+            }
+        }
+    }
+}

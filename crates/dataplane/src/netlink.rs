@@ -1,0 +1,24 @@
+//! Encoding and decoding for the modules that use raw netlink sockets.
+
+use std::net::IpAddr;
+
+/// Bytes of `nlmsghdr`.
+const HEADER: usize = 16;
+
+/// The kinds and bodies of a packet's messages.
+pub(crate) fn messages(mut packet: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let length = usize::try_from(u32::from_ne_bytes(*packet.first_chunk()?)).ok()?;
+        let kind = u16::from_ne_bytes(packet.get(4..6)?.try_into().ok()?);
+        let body = packet.get(HEADER..length)?;
+        packet = packet.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, body))
+    })
+}
+
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}

@@ -1,0 +1,26 @@
+//! The settings that cannot change while a tunnel exists.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::key::PrivateKey;
+use crate::desired::{DesiredState, TunnelConfig};
+
+/// What a tunnel keeps for its life; with other values it is another tunnel.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TunnelIdentity {
+    pub(super) node: u16,
+    pub(super) vtep: IpAddr,
+    pub(super) key: PrivateKey,
+    pub(super) port: u16,
+}
+
+impl TunnelIdentity {
+    pub(super) fn of(desired: &DesiredState, config: &TunnelConfig) -> Self {
+        Self { node: desired.node, vtep: desired.vtep, key: config.key.clone(), port: config.port }
+    }
+
+    /// Where sealed packets are taken.
+    pub(super) fn listen_address(&self) -> SocketAddr {
+        SocketAddr::from((self.vtep, self.port))
+    }
+}
