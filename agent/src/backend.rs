@@ -1,4 +1,4 @@
-//! HTTP/1.1 to the two servers on this machine: dockerd, and the local manager's private socket.
+//! HTTP/1.1 client for the two local servers: dockerd and the manager's private socket.
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
@@ -20,37 +20,29 @@ use tokio::{
     time::timeout,
 };
 
-/// How long a TCP connection may take to come about; a unix socket answers at once or never.
+/// Applies to TCP only. A Unix socket connects or fails at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a server is reached or serves.
+/// The address of a server or a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Endpoint {
-    /// `unix://PATH`.
     Unix(PathBuf),
-    /// `tcp://HOST:PORT`, held as `HOST:PORT`.
+    /// Holds `HOST:PORT`.
     Tcp(String),
 }
 
-/// The text is not an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidEndpoint {
-    /// Neither unix nor tcp.
     #[error("expected unix://PATH or tcp://IP:PORT")]
     Scheme,
-    /// The path is not absolute.
     #[error("the path of a unix socket must be absolute")]
     Path,
-    /// The part after `tcp://` is not `HOST[:PORT]`.
     #[error("expected IP:PORT after tcp://")]
     Authority,
 }
 
 impl Endpoint {
-    /// Reads `unix://PATH` or `tcp://HOST[:PORT]`; an empty host is every address of this machine.
-    ///
-    /// # Errors
-    /// [`InvalidEndpoint`] on any other text.
+    /// Parses `unix://PATH` or `tcp://HOST[:PORT]`. An empty host means `0.0.0.0`.
     pub fn parse(text: &str, default_port: u16) -> Result<Self, InvalidEndpoint> {
         if let Some(path) = text.strip_prefix("unix://") {
             let path = Path::new(path);
@@ -63,7 +55,7 @@ impl Endpoint {
     }
 }
 
-/// `HOST`, `HOST:PORT`, `[IPV6]` or `[IPV6]:PORT`; the brackets stay.
+/// Splits `HOST[:PORT]` or `[IPV6][:PORT]`. The host keeps its brackets.
 fn split_authority(authority: &str) -> Option<(&str, Option<u16>)> {
     if authority.contains(['/', '@', '?', '#', ' ']) {
         return None;
@@ -86,27 +78,23 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A server on this machine did not answer as HTTP.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackendError {
-    /// No connection.
     #[error("could not connect to {endpoint}")]
     Connect {
         endpoint: Endpoint,
         #[source]
         source: io::Error,
     },
-    /// The connection broke, or what came is not HTTP.
+    /// Also covers a response that is not HTTP.
     #[error("the connection to {endpoint} broke")]
     Broken {
         endpoint: Endpoint,
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The answer did not come in time.
     #[error("{endpoint} did not answer within {} ms", .after.as_millis())]
     Timeout { endpoint: Endpoint, after: Duration },
-    /// The answer is longer than asked for.
     #[error("the answer of {endpoint} is longer than {bytes_max} bytes")]
     TooLong { endpoint: Endpoint, bytes_max: usize },
 }
@@ -117,11 +105,9 @@ impl BackendError {
     }
 }
 
-/// A byte stream to a server.
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// A fresh connection, on which nothing was said.
 pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, BackendError> {
     let failed = |source| BackendError::Connect { endpoint: endpoint.clone(), source };
     Ok(match endpoint {
@@ -133,7 +119,7 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, 
     })
 }
 
-/// A fresh connection. Its driver is spawned on the current runtime and ends with the connection; `on_close` runs then.
+/// Opens a connection and spawns its driver. Calls `on_close` when the connection closes.
 pub(crate) async fn open<B>(endpoint: &Endpoint, on_close: impl FnOnce() + Send + 'static) -> Result<http1::SendRequest<B>, BackendError>
 where
     B: Body + Send + 'static,
@@ -144,7 +130,7 @@ where
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|source| BackendError::broken(endpoint, source))?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
-            // Whoever waits for the answer or its body gets the error too.
+            // The caller receives the same error through the response or its body.
             tracing::trace!(%error, "connection to a local server broke");
         }
         on_close();
@@ -152,7 +138,7 @@ where
     Ok(sender)
 }
 
-/// Sends one request on a connection of its own.
+/// Sends one request on a new connection.
 pub(crate) async fn send<B>(endpoint: &Endpoint, request: Request<B>) -> Result<Response<Incoming>, BackendError>
 where
     B: Body + Send + 'static,
@@ -163,7 +149,6 @@ where
     sender.send_request(request).await.map_err(|source| BackendError::broken(endpoint, source))
 }
 
-/// A whole answer.
 #[derive(Debug)]
 pub(crate) struct BufferedResponse {
     pub(crate) status: StatusCode,
@@ -171,7 +156,7 @@ pub(crate) struct BufferedResponse {
     pub(crate) body: Bytes,
 }
 
-/// Asks without a body and takes the whole answer.
+/// Sends a request without a body and buffers the response.
 pub(crate) async fn fetch(
     endpoint: &Endpoint,
     method: Method,
@@ -188,7 +173,6 @@ pub(crate) async fn fetch(
     exchange(endpoint, request, time_limit, bytes_max).await
 }
 
-/// Posts a JSON text and takes the whole answer.
 pub(crate) async fn post_json(
     endpoint: &Endpoint,
     path: &str,
@@ -218,7 +202,6 @@ async fn exchange(
     timeout(time_limit, round_trip).await.map_err(timed_out)?
 }
 
-/// The whole of an answer that is coming in.
 pub(crate) async fn collect(endpoint: &Endpoint, response: Response<Incoming>, bytes_max: usize) -> Result<BufferedResponse, BackendError> {
     let (head, body) = response.into_parts();
     match Limited::new(body, bytes_max).collect().await {

@@ -1,4 +1,4 @@
-//! What the operator sets: flags, the configuration file with the same keys, and one environment variable.
+//! Builds the agent's configuration from flags, a TOML file with the same keys, and the environment.
 
 use crate::backend::{Endpoint, InvalidEndpoint};
 use serde::Deserialize;
@@ -9,24 +9,18 @@ use std::{
 };
 use swarm_types::{GenericResource, Labels};
 
-/// Where the state of this host lives.
 const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
-/// Folder of files that the next boot removes.
 const DEFAULT_RUNTIME_DIR: &str = "/run/swarm";
-/// Where the Docker-compatible API is served.
 const DEFAULT_HOST: &str = "unix:///run/swarm/swarm.sock";
-/// Where dockerd answers.
 const DEFAULT_DOCKER_HOST: &str = "unix:///var/run/docker.sock";
-/// Where dockerd looks for drivers.
 const DEFAULT_PLUGIN_DIR: &str = "/run/docker/plugins";
-/// Name of the manager's program.
 const MANAGER_BINARY: &str = "swarm-manager";
-/// Ports of the API as dockerd has them, without and with TLS.
+/// dockerd's API ports.
 const PORT_PLAIN: u16 = 2375;
 const PORT_TLS: u16 = 2376;
-/// UDP port of packets of encrypted networks: the one that WireGuard is known for.
+/// WireGuard's conventional UDP port.
 const TUNNEL_PORT: u16 = 51_820;
-/// When it is `1`, an image that is on the host is used without asking a registry.
+/// The value `1` sets [`Config::prefer_offline_images`].
 const PREFER_OFFLINE_VARIABLE: &str = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE";
 
 /// The command line.
@@ -40,7 +34,7 @@ pub struct Flags {
     settings: Settings,
 }
 
-/// What flags and the configuration file can say.
+/// The settings that flags and the configuration file share.
 #[derive(Debug, Clone, Default, clap::Args, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct Settings {
@@ -100,7 +94,6 @@ struct Settings {
     log_format: Option<LogFormat>,
 }
 
-/// Least severity that is logged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
@@ -120,7 +113,6 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// The word for it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -133,7 +125,6 @@ impl LogLevel {
     }
 }
 
-/// Form of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
@@ -145,7 +136,6 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// The word for it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -155,119 +145,87 @@ impl LogFormat {
     }
 }
 
-/// The configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
     #[error("could not read the configuration file {path}")]
     Read {
-        /// The file.
         path: PathBuf,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
-    /// The file is not TOML, has an unknown key or a value of the wrong type; the source names it.
     #[error("could not use the configuration file {path}")]
     Parse {
-        /// The file.
         path: PathBuf,
-        /// The key or line at fault.
         #[source]
         source: Box<toml::de::Error>,
     },
-    /// A host is of no known form.
     #[error("invalid {key} {value:?}")]
     Host {
-        /// `host` or `docker-host`.
         key: &'static str,
-        /// What was given.
         value: String,
-        /// What is wrong with it.
         #[source]
         source: InvalidEndpoint,
     },
-    /// A host is given twice.
     #[error("host {0:?} is given twice")]
     DuplicateHost(String),
-    /// A label is not `KEY=VALUE`.
     #[error("invalid label {0:?}: expected KEY=VALUE")]
     Label(String),
-    /// A generic resource is neither a count nor a piece.
     #[error("invalid generic resource {0:?}: expected KIND=COUNT or KIND=NAME")]
     GenericResource(String),
-    /// Managers refuse nodes with control characters in their description.
+    /// Managers reject a node whose description contains control characters.
     #[error("{key} {value:?} has control characters")]
-    ControlCharacters {
-        /// `hostname`, `label` or `node-generic-resource`.
-        key: &'static str,
-        /// The value at fault.
-        value: String,
-    },
-    /// The host name is empty.
+    ControlCharacters { key: &'static str, value: String },
     #[error("hostname must not be empty")]
     EmptyHostname,
-    /// The name of this host cannot be found out.
     #[error("could not read this host's name; set hostname")]
     Hostname(#[source] io::Error),
 }
 
-/// Where and how the API is served on TCP with TLS.
+/// The PEM files of the API's TCP listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Certificate chain, PEM.
     pub cert: PathBuf,
-    /// Its key, PEM.
     pub key: PathBuf,
-    /// Authorities (PEM) that every client must have a certificate of; `None` asks for no certificate.
+    /// The CAs that verify client certificates. `None` disables client authentication.
     pub client_ca: Option<PathBuf>,
 }
 
-/// The agent's configuration, complete.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Folder of this host's state.
     pub state_dir: PathBuf,
-    /// Where the API is served; at least one.
+    /// The API's listeners; at least one.
     pub hosts: Vec<Endpoint>,
-    /// TLS of the tcp hosts; `None` serves them in clear text.
+    /// `None` serves the TCP listeners in clear text.
     pub tls: Option<TlsFiles>,
-    /// Where dockerd answers.
     pub docker_host: Endpoint,
     /// Where dockerd looks for network drivers.
     pub plugin_dir: PathBuf,
-    /// Name of this host in the swarm.
     pub hostname: String,
     /// Added to the engine's labels.
     pub labels: Labels,
     /// Added to the engine's generic resources.
     pub generic_resources: Vec<GenericResource>,
-    /// The manager's program; a bare name is looked up in `PATH`.
+    /// A bare name is looked up in `PATH`.
     pub manager_bin: PathBuf,
     /// The systemd unit that runs the manager. `None`: the agent runs the manager itself.
     pub manager_unit: Option<String>,
-    /// Folder of files that the next boot removes.
     pub runtime_dir: PathBuf,
-    /// IP address or interface for init and join that name none; empty finds one out.
+    /// The IP address or interface to use when init or join names none. Empty means autodetection.
     pub default_advertise_addr: String,
-    /// UDP port that packets of encrypted networks come to.
+    /// The UDP port of encrypted networks.
     pub encrypted_port: u16,
-    /// Least severity that is logged, here and by the manager.
+    /// The log level and format also apply to the manager.
     pub log_level: LogLevel,
-    /// Form of log lines, here and of the manager.
     pub log_format: LogFormat,
-    /// Whether an image that is on the host is used without asking a registry.
+    /// Skips the pull of an image that is already on the host.
     pub prefer_offline_images: bool,
 }
 
-/// What the configuration takes from the process's surroundings.
 #[derive(Debug, Default)]
 struct Environment {
-    /// `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE`.
     prefer_offline: Option<String>,
-    /// Folder of Docker's certificates: `DOCKER_CERT_PATH` or `~/.docker`.
+    /// `DOCKER_CERT_PATH` or `~/.docker`.
     cert_dir: PathBuf,
-    /// This program's file.
     exe: Option<PathBuf>,
     /// `RUNTIME_DIRECTORY`, which systemd sets.
     runtime_dir: Option<PathBuf>,
@@ -287,10 +245,7 @@ impl Environment {
 }
 
 impl Flags {
-    /// The configuration: these flags over the file they name over the defaults.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names the key or value at fault.
+    /// Builds the configuration. Flags override the file, and the file overrides the defaults.
     pub fn config(self) -> Result<Config, ConfigError> {
         let file = match &self.config {
             Some(path) => read_file(path)?,
@@ -306,7 +261,7 @@ fn read_file(path: &Path) -> Result<Settings, ConfigError> {
 }
 
 impl Settings {
-    /// These settings, and `fallback` where these say nothing. A list is taken whole from one of the two.
+    /// Fills unset values from `fallback`. Lists are never concatenated.
     fn merge_over(self, fallback: Self) -> Self {
         let list = |preferred: Vec<String>, fallback: Vec<String>| if preferred.is_empty() { fallback } else { preferred };
         Self {
@@ -375,7 +330,7 @@ impl Settings {
         })
     }
 
-    /// As dockerd does it: `--tlsverify` switches TLS on and asks clients for certificates, `--tls` alone does not ask.
+    /// As in dockerd, `--tlsverify` enables TLS with client certificates, and `--tls` enables it without them.
     fn tls_files(&self, cert_dir: &Path) -> Option<TlsFiles> {
         let verify = self.tlsverify.unwrap_or(false);
         let file = |given: &Option<PathBuf>, name| given.clone().unwrap_or_else(|| cert_dir.join(name));
@@ -422,7 +377,7 @@ fn system_hostname() -> Result<String, ConfigError> {
 }
 
 impl Config {
-    /// The tcp hosts that are served in clear text to more than this machine. Whoever reaches one is root here.
+    /// Returns the non-loopback TCP listeners without client authentication. Any client that reaches one has root on this host.
     #[must_use]
     pub fn exposed_hosts(&self) -> Vec<&Endpoint> {
         let is_exposed = |host: &&Endpoint| match host {

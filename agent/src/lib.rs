@@ -1,10 +1,10 @@
-//! The agent of one host: its socket, its identity in a swarm, its tasks, and its manager process.
+//! The agent of one host. It owns the API socket, the node's identity, its tasks and the local manager process.
 //!
-//! What always holds: trouble of the control plane stops no container. Without managers the worker goes on with what it
-//! was told last; a restart of the agent, also after a crash, adopts what runs.
+//! Invariant: a control plane failure never stops a container. Without managers the worker follows its last assignment. A restarted agent
+//! adopts the running containers, even after a crash.
 //!
-//! Rooms meet in the types of [`membership`] and in watches; only [`daemon`] reads the configuration, wires the rooms
-//! and spawns their loops.
+//! Modules communicate through the types of [`membership`] and through `watch` channels. Only [`daemon`] reads the configuration, wires the
+//! modules and spawns their loops.
 
 pub mod config;
 pub mod membership;

@@ -1,4 +1,4 @@
-//! `swarm-agent`: reads flags, starts the daemon, tells the outcome as an exit code.
+//! The `swarm-agent` binary: parses the flags and runs the daemon.
 
 use clap::Parser as _;
 use std::process::ExitCode;

@@ -1,4 +1,7 @@
-//! Keeps the description of this host fresh.
+//! Polls the engine for the node description, and decides when the engine counts as down.
+//!
+//! A node whose engine is down closes its session, so its tasks start on other nodes. With `live-restore` the node keeps its tasks and only
+//! receives no new ones.
 
 use crate::{chain, executor::Executor, watch_ext::send_if_changed};
 use std::{sync::Arc, time::Duration};
@@ -8,31 +11,27 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// Pause between two questions to the engine. A busy engine has the rest of [`ENGINE_TIMEOUT`] for its answer.
+/// A busy engine has the rest of [`ENGINE_TIMEOUT`] to respond.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// Between two looks at an engine that does not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The node leaves its session when the engine has not answered for this time, and its tasks start on other nodes. An engine that is
-/// restarted or updated answers earlier. One that does not has lost its containers as a rule, or hangs and starts none.
+/// An engine that restarts or upgrades responds sooner. After this time it has usually lost its containers, or it hangs and starts none.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks the engine what this host is.
 pub(super) struct DescriptionLoop {
     pub(super) executor: Arc<dyn Executor>,
-    /// Changes when the engine went away: what comes back may be another one.
+    /// Triggers a refresh, because a different engine may return.
     pub(super) engine_disconnects_rx: watch::Receiver<u64>,
     pub(super) hostname: String,
-    /// Added to the engine's.
+    /// These labels and resources extend those of the engine.
     pub(super) labels: Labels,
-    /// Added to the engine's.
+    /// These labels and resources extend those of the engine.
     pub(super) generic_resources: Vec<GenericResource>,
-    /// `None` until the engine has answered once, and while it is away for long.
+    /// `None` until the first response, and while the engine is down.
     pub(super) description: watch::Sender<Option<NodeDescription>>,
 }
 
 impl DescriptionLoop {
-    /// Runs until dropped.
     pub(super) async fn run(mut self) {
         let mut last_response = Instant::now();
         let mut is_failing = false;
@@ -42,7 +41,7 @@ impl DescriptionLoop {
                 Ok(result) => result,
                 Err(_) => {
                     self.mark_engine_down();
-                    // An engine that recovers answers the question that is still open.
+                    // An engine that recovers responds to the pending request.
                     described.await
                 }
             };
@@ -73,7 +72,6 @@ impl DescriptionLoop {
         }
     }
 
-    /// Ends the node's session. If the containers run without the engine (`live-restore`), it only keeps new tasks away.
     fn mark_engine_down(&self) {
         if self.executor.has_live_restore() {
             let mark = |current: &mut NodeDescription| !std::mem::replace(&mut current.engine.unresponsive, true);
@@ -98,7 +96,6 @@ mod tests {
     use super::*;
     use crate::executor::fake::FakeEngine;
 
-    /// Returns the seconds until the description is known, or is not known any more.
     async fn seconds_until(current: &mut watch::Receiver<Option<NodeDescription>>, is_present: bool) -> u64 {
         let start = Instant::now();
         let changed = current.wait_for(|current| current.is_some() == is_present);
@@ -126,7 +123,7 @@ mod tests {
         engine.hangs.send_replace(false);
         assert_eq!(seconds_until(&mut current, true).await, 0);
         engine.set_down(true);
-        // The loop asks once a second after an error.
+        // The loop retries once a second after an error.
         assert!((30..=31).contains(&seconds_until(&mut current, false).await));
         engine.set_down(false);
         assert!(seconds_until(&mut current, true).await <= 1);

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use swarm_types::NodeDescription;
 use tokio::sync::watch;
 
-/// What the node loop has of its host.
 #[derive(Clone)]
 pub(crate) struct HostContext {
     pub(crate) config: Config,
     pub(crate) paths: Paths,
     pub(crate) executor: Arc<dyn Executor>,
-    /// What the host carries of cluster networks.
     pub(crate) networks: Networks,
-    /// What the host is, without what depends on the swarm.
+    /// The node description without its TLS information.
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
 }

@@ -1,4 +1,4 @@
-//! One agent per state folder.
+//! Ensures that only one agent uses a state directory.
 
 use nix::fcntl::{Flock, FlockArg};
 use std::{
@@ -9,33 +9,27 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The state folder cannot be had.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another agent uses it.
     #[error("another agent{holder} uses the state folder {dir}")]
     Held {
-        /// The folder.
         dir: PathBuf,
-        /// ` (process N)`, if it told.
+        /// ` (process N)`, or empty if the lock file holds no process id.
         holder: String,
     },
-    /// The system refused.
     #[error("could not lock {path}")]
     Io {
-        /// The lock file.
         path: PathBuf,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
 }
 
-/// How long to wait for the lock. A program that a killed agent was just starting holds it until it runs.
+/// A child that a killed agent had just forked holds the lock until it calls `exec`.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Keeps other agents out until dropped, or until the process ends in whatever way.
+/// Excludes other agents until it is dropped or the process exits.
 #[derive(Debug)]
 pub(super) struct StateLock {
     _file: Flock<File>,
@@ -57,7 +51,7 @@ impl StateLock {
             }
             Err((_, errno)) => return Err(failed(errno.into())),
         };
-        // For people who wonder who holds it; the lock itself does not depend on it.
+        // The process id is only a diagnostic.
         let text = std::process::id().to_string();
         if let Err(error) = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(text.as_bytes())) {
             tracing::warn!(path = %path.display(), %error, "could not note in the lock file who holds it");
@@ -72,7 +66,7 @@ fn lock(mut file: File) -> Result<Flock<File>, (File, nix::errno::Errno)> {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Err((unlocked, nix::errno::Errno::EWOULDBLOCK)) if Instant::now() < deadline => {
                 file = unlocked;
-                // There is nothing to be woken by but by asking again: a lock that blocks cannot be given up.
+                // Polls, because a blocking `flock` has no timeout.
                 std::thread::sleep(RETRY_INTERVAL);
             }
             locked => return locked,

@@ -1,17 +1,16 @@
-//! Log lines on standard error.
+//! Sets up logging to standard error.
 
 use crate::config::{LogFormat, LogLevel};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
-/// Libraries that talk much at levels that matter for us.
 const NOISY_CRATES: &str = "hyper=info,h2=info,rustls=info,sled=info,tower=info,bollard=info,boringtun=off";
 
-/// Sends log lines of at least this severity to standard error. A second call changes nothing.
+/// A second call has no effect.
 pub(super) fn init(level: LogLevel, format: LogFormat) {
     let filter = match level {
         LogLevel::Trace | LogLevel::Debug => format!("{},{NOISY_CRATES}", level.as_str()),
-        // A session of a tunnel that nobody needs any more is an error to its library.
+        // boringtun logs the expiry of an unused tunnel session as an error.
         _ => format!("{},boringtun=off", level.as_str()),
     };
     let filter: Targets = filter.parse().expect("levels and crate names are constants");

@@ -1,4 +1,4 @@
-//! Wiring: configuration in, rooms connected, loops spawned, signals obeyed.
+//! Wires the agent's modules together, spawns their loops and handles signals.
 
 mod description;
 mod host;
@@ -39,79 +39,53 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long the node may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// Only this host's root may look into the state folder.
 const STATE_DIR_MODE: u32 = 0o700;
-/// The sticky bit: set on folders that all users share, such as `/tmp`.
+/// Marks directories that all users share, such as `/tmp`.
 const STICKY: u32 = 0o1000;
 
-/// The agent cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
-    /// The system gives no threads or signals.
     #[error("could not start")]
     Start(#[source] io::Error),
-    /// The state folder cannot be made.
     #[error("could not make the state folder {path}")]
     StateDir {
-        /// The folder.
         path: PathBuf,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
-    /// Another agent uses the state folder.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// A host cannot be served.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The tcp hosts' certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] ServerTlsError),
-    /// dockerd's address cannot be used.
     #[error("could not use docker-host {host}: {reason}")]
-    Engine {
-        /// The address.
-        host: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The state folder's content cannot be used.
+    Engine { host: String, reason: String },
     #[error(transparent)]
     Node(#[from] NodeStartError),
-    /// A loop that serves the API or watches the engine ended without having been told to.
+    /// The loop served the API or watched the engine.
     #[error("a loop of the agent ended unexpectedly")]
     LoopExit,
-    /// Cluster networks cannot be kept.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// The node loop ended without having been asked.
     #[error("the node loop ended unexpectedly")]
     NodeLoopExit,
-    /// The loops of cluster networks ended without having been asked.
     #[error("the loops of cluster networks ended unexpectedly")]
     NetworkLoopExit,
 }
 
-/// Runs the agent until SIGTERM or SIGINT. Containers and the manager are left running.
-///
-/// # Errors
-/// [`DaemonError`] when it cannot start, or a part of it ended unasked.
+/// Runs the agent until SIGTERM or SIGINT, or until a loop exits unexpectedly. Containers and the manager keep running.
 pub fn run(config: Config) -> Result<(), DaemonError> {
     logging::init(config.log_level, config.log_format);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Start)?;
     let result = runtime.block_on(serve(config));
-    // Calls that are still open are cut off; what blocks in the background is not waited for.
+    // Aborts open requests and does not wait for blocking jobs.
     runtime.shutdown_background();
     result
 }
 
-/// Seals packets of encrypted networks, where the kernel cannot, for the agents of a state folder that come and go.
-///
-/// # Errors
-/// When no agent started it.
+/// Runs the userspace WireGuard process for kernels without WireGuard. The process outlives the agent. Fails unless an agent started it.
 pub fn seal() -> io::Result<()> {
     logging::init(LogLevel::Info, LogFormat::Text);
     swarm_dataplane::run_userspace_tunnel()
@@ -179,7 +153,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         }
         _ = &mut node_loop => Err(DaemonError::NodeLoopExit),
         _ = critical_loops.next() => Err(DaemonError::LoopExit),
-        // Without them tasks would fail one after the other. The next agent finds all networks as they are.
+        // Tasks would fail without these loops. The next agent adopts the networks unchanged.
         _ = &mut network_loops => Err(DaemonError::NetworkLoopExit),
     };
     stop.cancel();
@@ -190,8 +164,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     result
 }
 
-/// Creates the state folder, and closes it to all users but its owner. Refuses a folder that all users share: closing `/tmp` would break
-/// the host.
+/// Creates the directory and restricts it to its owner. Rejects a shared directory, because restricting `/tmp` would break the host.
 fn create_state_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(STATE_DIR_MODE).create(dir)?;
     if fs::metadata(dir)?.mode() & STICKY != 0 {
@@ -209,7 +182,6 @@ async fn bind(config: &Config) -> Result<Vec<Listener>, DaemonError> {
     Ok(listeners)
 }
 
-/// The signals that stop the agent.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,

@@ -1,4 +1,4 @@
-//! What lies where in the state folder.
+//! The layout of the state directory.
 
 use crate::{chain, identity::record::RecordFile};
 use std::{
@@ -7,31 +7,26 @@ use std::{
 };
 use swarm_pki::CertStore;
 
-/// What the manager looks for in its folder when it starts: `force_new::MARKER` there.
+/// The manager checks its directory for this file when it starts.
 const FORCE_NEW_CLUSTER_MARKER: &str = "force-new-cluster";
 
-/// Paths of the state folder.
 #[derive(Debug, Clone)]
 pub(crate) struct Paths {
-    /// The folder; also where certificates and the record are kept by those who own them.
+    /// Also holds the certificates and the node record.
     pub(crate) state_dir: PathBuf,
-    /// Held by the agent that uses the folder.
     pub(crate) lock: PathBuf,
-    /// The worker's records.
     pub(crate) worker: PathBuf,
-    /// Where the files of secrets and configs are mounted; nothing of it is on a disk.
+    /// The mount point of the tmpfs for secrets and configs.
     pub(crate) files: PathBuf,
-    /// Files that some containers have for their `resolv.conf`.
+    /// Generated `resolv.conf` files of containers.
     pub(crate) resolvers: PathBuf,
-    /// The manager's state.
     pub(crate) manager: PathBuf,
-    /// The manager's private socket.
     pub(crate) manager_socket: PathBuf,
     /// The manager process holds this file locked.
     pub(crate) manager_lock: PathBuf,
-    /// What the manager prints. It outlives a membership: it may tell why one failed.
+    /// Survives a leave, because it may explain a failure.
     pub(crate) manager_log: PathBuf,
-    /// What a first manager is told.
+    /// The init request for the first manager.
     pub(crate) init: PathBuf,
 }
 
@@ -52,25 +47,25 @@ impl Paths {
         }
     }
 
-    /// Tells the manager of this host, which must not run, to make a cluster of itself alone when it starts next.
+    /// Makes the manager force a new cluster at its next start. The manager must be stopped.
     pub(crate) fn mark_new_cluster(&self) -> io::Result<()> {
         fs::File::create(self.manager.join(FORCE_NEW_CLUSTER_MARKER))?.sync_all()?;
         fs::File::open(&self.manager)?.sync_all()
     }
 
-    /// Removes the state of a manager that must not run any more.
+    /// The manager must be stopped.
     pub(crate) fn wipe_manager(&self) -> io::Result<()> {
         remove_dir(&self.manager)?;
         remove_file(&self.manager_socket)?;
         remove_file(&self.manager_lock)
     }
 
-    /// Removes everything that belongs to a membership except certificates and record. Nobody may use it any more.
+    /// Removes the files of a membership, except the certificates and the node record. All loops must be stopped.
     pub(crate) fn wipe(&self) -> io::Result<()> {
         self.wipe_manager()?;
         remove_dir(&self.worker)?;
         remove_dir(&self.resolvers)?;
-        // What was sealed for this membership's key is for nobody any more.
+        // The WireGuard key belongs to one membership.
         remove_file(&self.state_dir.join(crate::network::TUNNEL_KEY))?;
         remove_file(&self.init)
     }
@@ -91,7 +86,7 @@ fn ignore_not_found(path: &Path, removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Removes certificates, state and record, in this order: the record is what a restart goes on from.
+/// Removes the certificates, the state and the node record. The record is last, because a restart resumes from it.
 pub(crate) fn wipe(paths: &Paths) -> Result<(), String> {
     CertStore::new(&paths.state_dir).wipe().map_err(|error| chain(&error))?;
     paths.wipe().map_err(|error| error.to_string())?;

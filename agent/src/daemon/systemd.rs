@@ -1,4 +1,4 @@
-//! What a service manager such as systemd is told. Without one, nothing happens.
+//! Readiness notification, watchdog and socket activation. All of them do nothing without systemd.
 
 use sd_notify::NotifyState;
 use std::{
@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-/// The socket of this path, if the service manager made it before it started the agent. To be called once.
+/// Returns the socket that systemd bound to `path`, if there is one. Must be called only once.
 pub(super) fn socket(path: &Path) -> Option<UnixListener> {
     let inherited = match sd_notify::listen_fds() {
         Ok(inherited) => inherited,
@@ -15,22 +15,19 @@ pub(super) fn socket(path: &Path) -> Option<UnixListener> {
             return None;
         }
     };
-    // SAFETY: they were opened for this process, and only this function, called once, takes them.
+    // SAFETY: systemd opened the descriptors for this process, and only this function, called once, takes them.
     let sockets: Vec<_> = inherited.map(|fd| unsafe { UnixListener::from_raw_fd(fd) }).collect();
     sockets.into_iter().find(|socket| socket.local_addr().is_ok_and(|address| address.as_pathname() == Some(path)))
 }
 
-/// The API is served.
 pub(super) fn ready() {
     notify(NotifyState::Ready);
 }
 
-/// The agent is on its way out.
 pub(super) fn stopping() {
     notify(NotifyState::Stopping);
 }
 
-/// Tells that the agent lives, as often as the service manager wants it; runs until dropped.
 pub(super) async fn feed_watchdog() {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;

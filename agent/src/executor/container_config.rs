@@ -1,6 +1,4 @@
-//! What a container is to be: a task's template with its names filled in, its templates expanded and its mounts checked.
-//!
-//! Pure: the same task, template and node give the same order, and nothing of the host is looked at.
+//! Derives a container's configuration from its task: resolves networks, expands templates and validates mounts. Performs no I/O.
 
 use super::TaskFile;
 use crate::network::assign_host_ports;
@@ -19,109 +17,82 @@ use swarm_types::{
     RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
 };
 
-/// What tasks need to know of their node and cluster.
+/// The node and cluster settings that a container's configuration depends on.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeContext {
-    /// Name of the host, as the cluster knows it.
     pub hostname: String,
-    /// Operating system and architecture.
     pub platform: Platform,
-    /// For tasks that leave things open.
     pub task_defaults: TaskDefaults,
 }
 
-/// A task's template cannot become a container. Final for the task; the texts are Docker's.
+/// These errors are final for the task. The texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ContainerConfigError {
-    /// The template is of a kind that runs no container.
     #[error("unsupported runtime")]
     NoContainer,
-    /// The template names no image.
     #[error("dockerexec: image required")]
     NoImage,
-    /// A Go template in the spec does not parse or run.
     #[error("expanding {section} failed: {field}: {reason}")]
     Template {
-        /// Which part of the spec: `env`, `mounts` or `hostname`.
+        /// `env`, `mounts` or `hostname`.
         section: &'static str,
-        /// The field and its text.
         field: String,
-        /// What the template engine said.
         reason: String,
     },
-    /// A mount that makes no sense.
     #[error("{0}")]
     Mount(String),
-    /// A network that this node does not have.
     #[error("network {0} not found")]
     Network(String),
-    /// A task without an IPv4 address on one of its networks.
     #[error("the task has no IPv4 address on network {0}")]
     NoAddress(String),
 }
 
-/// Everything an executor needs for making a task's container.
+/// The input of [`Executor::create`](super::Executor::create).
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerConfig {
-    /// The task.
     pub task_id: TaskId,
-    /// This node.
     pub node_id: NodeId,
-    /// The task's service, unless it is an attachment.
+    /// `None` for a network attachment.
     pub service_id: Option<ServiceId>,
-    /// The service's name when the template was made.
     pub service_name: String,
-    /// Name of the container: `<service>.<slot or node id>.<task id>`.
+    /// See [`container_name`].
     pub name: String,
-    /// The container, its templates expanded.
+    /// All templates are expanded.
     pub spec: ContainerSpec,
-    /// Limits; reservations are the scheduler's business only.
     pub resources: Option<ResourceRequirements>,
-    /// Where its output goes; `None` is the engine's default.
+    /// `None` selects the engine's default.
     pub log_driver: Option<Driver>,
-    /// A network of the engine itself, beside the cluster's if there are any; without either it is the engine's default.
+    /// A predefined engine network such as `host`. Without it and without attachments, the engine uses its default network.
     pub network: Option<String>,
-    /// Its places on cluster networks, the one with the way out first.
+    /// The ingress network comes first.
     pub attachments: Vec<Attachment>,
-    /// Ports that the engine is to open on the host; published port zero is chosen by it.
+    /// The host-mode ports that the engine publishes. The engine chooses the number for port zero.
     pub host_ports: Vec<PortConfig>,
-    /// Ports that the agent opens on the host, since the task is in the routing mesh.
+    /// The host-mode ports that the agent publishes, because the task is on the ingress network.
     pub mesh_ports: Vec<PortConfig>,
-    /// Files that the container gets read-only, from memory; worked out when it is made.
+    /// Secrets and configs. The worker adds them just before it creates the container.
     pub files: Vec<TaskFile>,
-    /// Whether an image that is on the host is used without asking a registry.
+    /// Skips the pull of an image that is already on the host.
     pub prefer_offline_image: bool,
-    /// What its image is pulled with.
     pub registry_auth: Option<Arc<RegistryAuth>>,
 }
 
-/// A container's place on a cluster network.
+/// A container's endpoint on a cluster network.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Attachment {
-    /// The network.
     pub network: NetworkId,
-    /// Its name.
     pub name: String,
-    /// Without a way out of the cluster.
     pub internal: bool,
-    /// Its packets between nodes are sealed.
     pub encrypted: bool,
-    /// Its router in the task's subnet, which answers names.
+    /// Also serves DNS.
     pub gateway: Ipv4Addr,
-    /// The task's address, with the length of the subnet's prefix.
     pub address: Ipv4Net,
-    /// The same with IPv6, on networks that have such.
     pub ipv6: Option<Ipv6Net>,
-    /// The operator's options for this attachment.
     pub driver_opts: BTreeMap<String, String>,
 }
 
 impl ContainerConfig {
-    /// The order for `task` on this node, which knows of `networks`.
-    ///
-    /// # Errors
-    /// [`ContainerConfigError`]: the task can never run as it is.
     pub fn new(
         task: &AssignedTask,
         shared: &SharedSpec,
@@ -135,7 +106,7 @@ impl ContainerConfig {
             return Err(ContainerConfigError::NoImage);
         }
         let attachments = attachments(task, networks)?;
-        // The engine opens ports by its own way out, which a task of the mesh does not have.
+        // The engine publishes ports through its gateway bridge, which a task on the ingress network does not use.
         let table_of = |a: &Attachment| Some((a.address.addr(), networks.tables.get(&a.network).filter(|t| t.network.ingress)?));
         let (host_ports, mesh_ports) = match attachments.iter().find_map(table_of) {
             Some((address, mesh)) => (Vec::new(), assign_host_ports(task.id, address, node_id, mesh, host_ports(shared))),
@@ -165,26 +136,26 @@ impl ContainerConfig {
 }
 
 impl ContainerConfig {
-    /// The engine's own network that the container is on beside those of the cluster.
+    /// Returns the engine network that the container joins in addition to its cluster networks.
     #[must_use]
     pub fn extra_engine_network(&self) -> Option<&str> {
         self.network.as_deref().filter(|_| !self.attachments.is_empty())
     }
 
-    /// On how many networks the container is to be, its default one not counted.
+    /// Does not count the engine's default network.
     #[must_use]
     pub fn network_count(&self) -> usize {
         self.attachments.len() + usize::from(self.extra_engine_network().is_some())
     }
 }
 
-/// `<service>.<slot>.<task id>`; tasks of global services have the node's id for a slot.
+/// Returns `<service>.<slot>.<task id>`. A global task uses the node id as its slot.
 #[must_use]
 pub fn container_name(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId) -> String {
     format!("{}.{}.{}", shared.service_name, slot_text(task, node_id), task.id)
 }
 
-/// Time between the stop signal and SIGKILL: the spec's, cut to whole seconds as Docker cuts it, or ten seconds.
+/// Returns the time between the stop signal and SIGKILL, truncated to whole seconds as in Docker.
 #[must_use]
 pub fn stop_grace(spec: &ContainerSpec) -> Duration {
     const DEFAULT_S: u64 = 10;
@@ -192,14 +163,13 @@ pub fn stop_grace(spec: &ContainerSpec) -> Duration {
     Duration::from_secs(seconds.map_or(DEFAULT_S, |seconds| seconds.unwrap_or(0)))
 }
 
-/// The ports that a task of this template opens on its host.
 #[must_use]
 pub fn host_ports(shared: &SharedSpec) -> Vec<PortConfig> {
     let ports = shared.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     ports.filter(|port| port.publish_mode == PublishMode::Host).cloned().collect()
 }
 
-/// What tells a container which generic resources are its own: `DOCKER_RESOURCE_<KIND>=<count or names>`.
+/// Returns `DOCKER_RESOURCE_<KIND>=<count or names>` for each kind of generic resource.
 fn resource_variables(resources: &[GenericResource]) -> Vec<String> {
     let mut by_kind: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for resource in resources {
@@ -242,7 +212,7 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
             ipv6,
             driver_opts: assigned.driver_opts.clone(),
         };
-        // The engine gives the container a way out by the first network that has one.
+        // The engine takes the default route from the first network that offers one.
         attachments.insert(if network.ingress { 0 } else { attachments.len() }, attachment);
     }
     Ok(attachments)
@@ -252,7 +222,7 @@ fn slot_text(task: &AssignedTask, node_id: NodeId) -> String {
     if task.slot == 0 { node_id.to_string() } else { task.slot.to_string() }
 }
 
-/// The one that the template names of the engine's own; managers let no task have more.
+/// Returns the predefined engine network in the template. The managers allow at most one.
 fn engine_network(shared: &SharedSpec, has_no_attachments: bool) -> Result<Option<String>, ContainerConfigError> {
     let is_engines = |name: &str| ENGINE_NETWORKS.contains(&name);
     let mut names = shared.template.networks.iter().map(|network| &network.target);
@@ -347,7 +317,7 @@ impl TemplateContext {
         self.with(text, &Functions::new())
     }
 
-    /// The template expanded, with more functions.
+    /// Expands `text` with additional template functions.
     pub(super) fn with(&self, text: &str, functions: &Functions) -> Result<String, String> {
         let template = swarm_template::service_template(text, functions).map_err(|error| error.to_string())?;
         template.render(&self.data).map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! The files that a task gets from secrets and configs: contents expanded, places and owners worked out. Pure.
+//! Computes the path, owner and contents of a task's secret and config files. Performs no I/O.
 
 use super::container_config::{NodeContext, TemplateContext};
 use std::sync::Arc;
@@ -6,58 +6,32 @@ use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_template::{Function, FunctionError, Functions, Value};
 use swarm_types::{ConfigId, ContainerSpec, FileTarget, NodeId, Payload, PayloadSpec, SecretId};
 
-/// Where secrets appear that name no absolute path.
+/// The base of relative secret targets.
 const SECRETS_DIR: &str = "/run/secrets";
 
-/// A file for a container. Its contents are not shown by `Debug`.
+/// `Debug` hides the contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskFile {
     /// Absolute path in the container.
     pub target: String,
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Permission bits.
     pub mode: u32,
-    /// What is in it.
     pub contents: Payload,
 }
 
-/// Files cannot be made.
+/// `kind` is `secret` or `config`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
-    /// The managers have not sent it yet; they will.
+    /// The only transient error: a later assignment brings the payload.
     #[error("{kind} {name} has not arrived yet")]
-    NotReceived {
-        /// `secret` or `config`.
-        kind: &'static str,
-        /// Its name.
-        name: String,
-    },
-    /// The reference makes no sense.
+    NotReceived { kind: &'static str, name: String },
     #[error("{kind} {name}: {reason}")]
-    Reference {
-        /// `secret` or `config`.
-        kind: &'static str,
-        /// Its name.
-        name: String,
-        /// Why.
-        reason: String,
-    },
-    /// The contents are a template that cannot be expanded.
+    Reference { kind: &'static str, name: String, reason: String },
     #[error("expanding {kind} {name} failed: {reason}")]
-    Template {
-        /// `secret` or `config`.
-        kind: &'static str,
-        /// Its name.
-        name: String,
-        /// What the template engine said.
-        reason: String,
-    },
+    Template { kind: &'static str, name: String, reason: String },
 }
 
-/// A secret or config of a task with its file, if it has one.
 struct Reference<'a> {
     kind: &'static str,
     name: &'a str,
@@ -65,10 +39,7 @@ struct Reference<'a> {
     spec: &'a PayloadSpec,
 }
 
-/// The files of a task; `spec` is its container with templates expanded.
-///
-/// # Errors
-/// [`FilesError`]; only [`FilesError::NotReceived`] passes.
+/// Returns the files of a task. The templates in `spec` must already be expanded.
 pub fn task_files(
     task: &AssignedTask,
     shared: &SharedSpec,
@@ -141,7 +112,7 @@ fn contents(reference: &Reference<'_>, context: &TemplateContext, functions: &Fu
     }
 }
 
-/// What templates of payloads can do: look at the task's other payloads, as they are stored, and at its environment.
+/// Returns the template functions `secret`, `config` and `env`. The first two yield unexpanded payloads.
 fn functions(spec: &ContainerSpec, references: &[Reference<'_>]) -> Functions {
     let of_kind = |kind: &'static str| {
         let found = references.iter().filter(|r| r.kind == kind).filter_map(|r| Some((r.file?.name.clone(), r.spec.data.clone())));

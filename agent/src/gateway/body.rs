@@ -1,4 +1,4 @@
-//! Bodies of calls that the gateway answers itself: bounded JSON.
+//! Reads and decodes size-limited request bodies.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
@@ -9,12 +9,10 @@ use std::time::Duration;
 use swarm_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::timeout;
 
-/// A client that sends too much is listened to up to here, and so long, so that it reads the answer instead of a broken
-/// connection.
+/// The gateway drains an oversized body up to these limits, so that the client receives the error and not a connection reset.
 const DISCARD_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A body that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
     #[error("request body too large: at most {REQUEST_BYTES_MAX} bytes are accepted")]
@@ -29,7 +27,7 @@ pub(crate) enum BodyError {
     InvalidValue(String),
 }
 
-/// Reads a JSON value. The content type is not looked at, as Docker does it on these paths.
+/// Ignores the content type, as Docker does on these paths.
 pub(crate) async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, BodyError> {
     let bytes = read(body).await?;
     if bytes.iter().all(u8::is_ascii_whitespace) {
@@ -53,13 +51,13 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> {
     serde_path_to_error::deserialize(value).map_err(|error| {
         let path = error.path().to_string();
         let what = error.into_inner().to_string();
-        // An unknown word names its field itself, in Docker's form.
+        // The error of an unknown enum value already names its field, in Docker's format.
         let names_itself = path.rsplit('.').next().is_some_and(|field| what.starts_with(&format!("invalid {field}: ")));
         if names_itself { BodyError::InvalidValue(what) } else { BodyError::Json(format!("{path}: {what}")) }
     })
 }
 
-/// Go writes a map or list that was never made as `null`, and reads it as an empty one.
+/// Go encodes a nil map or slice as `null`, and decodes `null` as empty.
 fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -71,7 +69,6 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// Reads the bytes.
 pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, BodyError> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {

@@ -1,8 +1,8 @@
-//! Containers that are no tasks, on cluster networks: `docker run --network`, `docker network connect` and `disconnect`.
+//! Attaches standalone containers to cluster networks: `docker run --network`, `docker network connect` and `disconnect`.
 //!
-//! The engine has such a network only while somebody needs it, and gives no addresses there. So the network is made first, and what
-//! the container asks for goes to our driver with it, in a form that the engine keeps for all starts of the container. Requests
-//! without a cluster network go to the engine as they came.
+//! The backing engine network exists only on demand and has no IPAM. The gateway therefore creates it first, and moves the requested
+//! addresses and aliases into a driver option, which the engine keeps across container restarts. Requests without a cluster network pass
+//! through unchanged.
 
 use super::{Gateway, Target, body, networks::relay, reply::Body, route, status::ApiError, target::query_pairs};
 use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, OPTION_NETWORK, RESOLV_CONF};
@@ -14,9 +14,9 @@ use std::{collections::BTreeSet, net::IpAddr};
 use swarm_protocol::NodeNetwork;
 use swarm_types::{ContainerSpec, DnsConfig};
 
-/// Words that are no networks but ways of having one; what follows `container:` is another container.
+/// The values of `NetworkMode` that never name a cluster network.
 const NETWORK_MODES: [&str; 5] = ["", "default", "bridge", "host", "none"];
-/// Parts of the names of containers that were given none: the engine would choose one too late for the network to know it.
+/// The gateway names unnamed containers itself, because the driver option needs the name before the engine would choose one.
 const ADJECTIVES: [&str; 16] = [
     "agile", "brisk", "calm", "clever", "daring", "eager", "gentle", "happy", "keen", "lively", "merry", "patient", "quiet", "steady",
     "sunny", "witty",
@@ -32,7 +32,7 @@ impl Gateway {
         let Some(networks) = &self.networks else { return self.forward_to_engine(request, target).await };
         let bytes = body::read(request.into_body()).await?;
         let Ok(mut config) = serde_json::from_slice::<Value>(&bytes) else {
-            // The engine says what is wrong with it.
+            // The engine reports the error.
             return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?));
         };
         let mut reservations = Vec::new();
@@ -52,7 +52,7 @@ impl Gateway {
             servers: servers_of(&config),
             ..AttachRequest::default()
         };
-        // Names are answered for all networks of a container on each of them.
+        // The DNS server of any one network answers for all networks of the container.
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) = found.iter().find(|(requested, ..)| *requested == mode).unwrap_or(&found[0]);
         let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
@@ -96,7 +96,7 @@ impl Gateway {
         Ok(relay(self.fetch_from_engine(Method::POST, &on, body.to_string().into()).await?))
     }
 
-    /// `POST /networks/{id}/disconnect`: the engine may know the network by another name or id than the cluster does.
+    /// `POST /networks/{id}/disconnect`. Translates the id of a cluster network into that of its backing network.
     pub(super) async fn disconnect_container(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let requested = route::network_of(&target.path, "disconnect").unwrap_or_default().to_owned();
         let listed = self.fetch_from_engine(Method::GET, &path("/networks".to_owned()), Bytes::new()).await?;
@@ -110,7 +110,7 @@ impl Gateway {
         }
     }
 
-    /// The cluster network that is meant, if the engine has none of its own that is.
+    /// Resolves a name or id to a cluster network. Returns `None` if it matches a local engine network.
     async fn cluster_network(&self, networks: &Networks, requested: &str) -> Result<Option<NodeNetwork>, ApiError> {
         let engine = self.fetch_from_engine(Method::GET, &path(format!("/networks/{requested}")), Bytes::new()).await?;
         let inspected: Value = serde_json::from_slice(&engine.body).unwrap_or_default();
@@ -123,7 +123,7 @@ impl Gateway {
     }
 }
 
-/// In Docker's words, where it has some.
+/// Uses Docker's texts where they exist.
 fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
     let (status, message) = match error {
         NetworkSetupError::Refused(reason) => {
@@ -142,14 +142,14 @@ fn path(path: String) -> Target {
     Target { version: None, path, query: String::new() }
 }
 
-/// The networks that a new container is to be on, but for those that every engine has.
+/// Returns the user-defined networks of a create request.
 fn networks_of(config: &Value) -> BTreeSet<String> {
     let endpoints = config["NetworkingConfig"]["EndpointsConfig"].as_object();
     let named = endpoints.into_iter().flat_map(Map::keys).cloned().chain([text(&config["HostConfig"]["NetworkMode"])]);
     named.filter(|name| !NETWORK_MODES.contains(&name.as_str()) && !name.starts_with("container:")).collect()
 }
 
-/// The container's name, and the query with it.
+/// Returns the given or generated container name, and a query that includes it.
 fn ensure_name(query: &str) -> (String, String) {
     let given = query_pairs(query).into_iter().find(|(key, value)| key == "name" && !value.is_empty());
     if let Some((_, name)) = given {
@@ -163,19 +163,19 @@ fn ensure_name(query: &str) -> (String, String) {
     (name, format!("?{}", pairs.join("&")))
 }
 
-/// The servers of names that the user gave.
+/// Returns the user's DNS servers.
 fn servers_of(container: &Value) -> Vec<IpAddr> {
     texts(&container["HostConfig"]["Dns"]).iter().filter_map(|server| server.parse().ok()).collect()
 }
 
-/// What decides how names are resolved.
+/// Extracts the fields that affect DNS.
 fn spec_of(config: &Value) -> ContainerSpec {
     let host = &config["HostConfig"];
     let dns = DnsConfig { nameservers: texts(&host["Dns"]), search: texts(&host["DnsSearch"]), options: texts(&host["DnsOptions"]) };
     ContainerSpec { hostname: text(&config["Hostname"]), dns_config: Some(dns), ..ContainerSpec::default() }
 }
 
-/// Puts the container on the engine's network `name` instead of `requested`.
+/// Replaces the network `requested` with its backing network `name`.
 fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment: &AttachRequest) {
     let endpoints = object(object(config, "NetworkingConfig"), "EndpointsConfig");
     let endpoint = endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested)).unwrap_or_default();
@@ -185,8 +185,8 @@ fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment
     }
 }
 
-/// What a container asks for on a network, for our driver: the engine would look for an address in a subnet of its own, and answer
-/// names by itself.
+/// Moves addresses and aliases into a driver option. The engine would otherwise check the addresses against its own subnets and resolve the
+/// aliases itself.
 fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
     let fields = endpoint.as_object_mut().expect("it is one");
@@ -214,7 +214,7 @@ fn set_dns(config: &mut Value, resolving: ContainerDns) {
     }
 }
 
-/// The object under a key, made if there is none.
+/// Returns the object under `key`, and creates it if necessary.
 fn object<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
     if !value[key].is_object() {
         value[key] = json!({});

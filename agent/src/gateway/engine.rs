@@ -1,4 +1,4 @@
-//! What the gateway knows of the engine behind it.
+//! Caches the engine's API version range and response headers.
 
 use super::version::{NEWEST, OLDEST};
 use crate::{
@@ -19,11 +19,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long the engine may take to say what it is.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two attempts to learn what an engine is that does not answer.
 const PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes of `/version` at most.
 const VERSION_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) const API_VERSION: HeaderName = HeaderName::from_static("api-version");
@@ -31,21 +28,19 @@ const BUILDER_VERSION: HeaderName = HeaderName::from_static("builder-version");
 const EXPERIMENTAL: HeaderName = HeaderName::from_static("docker-experimental");
 const OS_TYPE: HeaderName = HeaderName::from_static("ostype");
 
-/// What an engine says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineInfo {
-    /// The newest API version it speaks that the gateway speaks too.
+    /// The newest API version that both the engine and the gateway support.
     pub newest: ApiVersion,
-    /// The oldest one.
     pub oldest: ApiVersion,
-    /// Its `Server` header.
+    /// The `Server` header.
     server: HeaderValue,
-    /// Headers it answers a ping with, of those that clients look at.
+    /// The `/_ping` headers that clients evaluate.
     ping: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl Default for EngineInfo {
-    /// What is answered while no engine has ever answered us.
+    /// Applies until an engine has responded.
     fn default() -> Self {
         Self {
             newest: NEWEST,
@@ -71,7 +66,6 @@ impl EngineInfo {
         }
     }
 
-    /// Adds the headers that every answer has, where the answer has none of its own.
     pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
         let version = HeaderValue::try_from(self.newest.to_string()).expect("digits and a dot are a header value");
         headers.entry(API_VERSION).or_insert(version);
@@ -81,65 +75,59 @@ impl EngineInfo {
         }
     }
 
-    /// The builder that the engine prefers, for answers to a ping.
     pub(crate) fn builder(&self) -> Option<(HeaderName, HeaderValue)> {
         self.ping.iter().find(|(name, _)| *name == BUILDER_VERSION).cloned()
     }
 }
 
-/// The engine behind the gateway. Its facts are learned on the first need and forgotten when it goes away, which an idle
-/// connection tells at once: another version may come back.
+/// Probes the engine on first use. A disconnect invalidates the cache, because another version may return.
 #[derive(Debug)]
 pub struct Engine {
     endpoint: Endpoint,
     cache: RwLock<InfoCache>,
     probe_lock: Mutex<()>,
-    /// Counts the times that the engine went away.
     disconnects: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct InfoCache {
-    /// What holds for the engine that runs.
+    /// `None` while no engine is connected.
     current: Option<LiveEngine>,
-    /// What held for the last one.
     last: Arc<EngineInfo>,
-    /// Tells one acquaintance from the next.
+    /// Counts the probes.
     epoch: u64,
 }
 
 #[derive(Debug)]
 struct LiveEngine {
     info: Arc<EngineInfo>,
-    /// Idles until the engine goes away; its end is how we hear of that.
+    /// The gateway detects that the engine has stopped when this idle connection closes.
     _idle: http1::SendRequest<Full<Bytes>>,
 }
 
 impl Engine {
-    /// The engine at this address. Nothing is asked yet.
+    /// Does not connect yet.
     #[must_use]
     pub fn new(endpoint: Endpoint) -> Arc<Self> {
         Arc::new(Self { endpoint, cache: RwLock::default(), probe_lock: Mutex::default(), disconnects: watch::Sender::new(0) })
     }
 
-    /// Where it answers.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Changes each time the engine went away.
     #[must_use]
     pub fn disconnects(&self) -> watch::Receiver<u64> {
         self.disconnects.subscribe()
     }
 
-    /// What it says of itself, or said last.
+    /// Returns the most recent information without a probe.
     pub(crate) fn last_info(&self) -> Arc<EngineInfo> {
         let cache = self.read();
         Arc::clone(cache.current.as_ref().map_or(&cache.last, |current| &current.info))
     }
 
-    /// What it says of itself, asked if need be.
+    /// Probes the engine if the cache is invalid.
     pub(crate) async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
         if let Some(info) = self.current() {
             return Ok(info);
@@ -154,7 +142,7 @@ impl Engine {
         Ok(info)
     }
 
-    /// Keeps the facts known, so that also answers which do not need the engine carry its version. Runs until dropped.
+    /// Probes the engine after each disconnect, so that the gateway's own responses also carry its version. Runs until dropped.
     pub async fn watch_version(self: Arc<Self>) {
         let mut disconnects = self.disconnects();
         loop {
@@ -200,7 +188,7 @@ impl Engine {
             cache.current = Some(LiveEngine { info: Arc::clone(&info), _idle: sender });
         }
         if is_closed {
-            // Its end was noticed before there was anything to forget.
+            // The close callback ran before the cache was filled.
             self.invalidate(epoch);
         }
         Ok(info)
@@ -215,7 +203,7 @@ impl Engine {
         backend::collect(&self.endpoint, response, VERSION_BYTES_MAX).await
     }
 
-    /// Forgets what holds for an engine that went away, unless another one was met since.
+    /// Does nothing if a newer probe has started since `epoch`.
     fn invalidate(&self, epoch: u64) {
         let previous = {
             let mut cache = self.write();
@@ -227,7 +215,7 @@ impl Engine {
         }
     }
 
-    /// Looks at an answer's headers: another engine may be speaking.
+    /// Invalidates the cache if a response has a different `Server` header.
     pub(crate) fn detect_replacement(&self, headers: &HeaderMap) {
         let Some(server) = headers.get(header::SERVER) else {
             return;
@@ -239,7 +227,7 @@ impl Engine {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, InfoCache> {
-        // A poisoned lock still holds whole facts: they are replaced in single assignments.
+        // A poisoned lock is safe to use, because every update is a single assignment.
         self.cache.read().unwrap_or_else(PoisonError::into_inner)
     }
 

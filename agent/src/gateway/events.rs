@@ -1,4 +1,4 @@
-//! `/events`: what happens on this host and in the cluster, in one stream.
+//! Serves `/events` by merging the engine's and the cluster's events into one stream.
 
 use super::{
     Gateway, NEWEST, Target, proxy,
@@ -23,17 +23,15 @@ use swarm_types::Timestamp;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks for a manager that answers: what this host is can be asked, but not waited for.
+/// The gateway polls for a ready manager, because `Membership` has no change notification.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
-/// So far before the last event that was told, or before now, a new subscription begins: events are not in the order of their times,
-/// which are of the clocks of several managers.
+/// A new subscription starts this long before the last event. Timestamps come from several managers' clocks and are not monotonic.
 const OVERLAP_NANOS: i64 = 120_000_000_000;
-/// Events that are known again when they come twice. What a manager tells anew after a restart is little.
+/// The deduplication window. A restarted manager repeats few events.
 const SENT_EVENTS_MAX: usize = 1024;
 
 impl Gateway {
-    /// The engine's events, and those of the cluster between them whenever this host is a manager. The stream ends with the
-    /// engine's, so that no client waits for what does not come any more; a manager that goes away is waited for.
+    /// Includes cluster events whenever this host is a manager. The stream survives a manager restart and ends with the engine's stream.
     pub(super) async fn events(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let now = Timestamp::from_system(SystemTime::now()).as_nanos();
         let cluster = match self.membership.view().manager {
@@ -41,7 +39,7 @@ impl Gateway {
             ManagerView::None | ManagerView::NotReady | ManagerView::Locked => None,
         };
         let cluster = match cluster {
-            // The engine has not been asked yet, and would say the same of the same parameters.
+            // The engine would reject the same parameters.
             Some(response) if !response.status().is_success() => return Ok(response.map(|body| body.boxed_unsync())),
             response => response.map(|response| lines(response.into_body().boxed_unsync()).boxed()),
         };
@@ -70,7 +68,7 @@ impl Gateway {
         Ok(Response::from_parts(head, StreamBody::new(both).boxed_unsync()))
     }
 
-    /// The manager's answer; `None` if it does not answer at all.
+    /// Returns `None` if the manager does not respond.
     async fn cluster_events(&self, target: &Target) -> Result<Option<Response<Incoming>>, ApiError> {
         let version = target.version.unwrap_or(NEWEST).to_string();
         let request = Request::get(target.uri("")?)
@@ -91,24 +89,23 @@ impl Gateway {
     }
 }
 
-/// The cluster's part of one client's stream. It ends with the client, and with the engine's part.
+/// The cluster's part of one client's stream.
 struct ClusterEvents {
     gateway: Gateway,
     target: Target,
-    /// The client's parameters but for `since`.
+    /// The client's query parameters except `since`.
     pairs: Vec<String>,
-    /// The present subscription.
+    /// The current subscription.
     lines: Option<BoxStream<'static, Result<Bytes, hyper::Error>>>,
-    /// Whether there was one before, so that events may come again.
     is_resubscribed: bool,
     sent: SentEvents,
     engine_closed: CancellationToken,
 }
 
 impl ClusterEvents {
-    /// What is to be told next, in whole lines; `None` at the end.
+    /// Returns the next complete lines, or `None` at the end.
     async fn next(&mut self) -> Option<Bytes> {
-        // The manager then ends by itself, and may have more to tell of the past than the engine.
+        // With `until` the manager closes the stream itself, and may still send past events after the engine has finished.
         let has_end = self.pairs.iter().any(|pair| pair.starts_with("until=") && pair != "until=");
         loop {
             let Some(lines) = &mut self.lines else {
@@ -148,14 +145,13 @@ impl ClusterEvents {
     }
 }
 
-/// What a client was told of the cluster.
 #[derive(Debug)]
 struct SentEvents {
-    /// From when on it wants events, in nanoseconds since the Unix epoch.
+    /// The client's `since`, in nanoseconds since the Unix epoch.
     from: i64,
-    /// The latest time of an event.
+    /// The newest event timestamp.
     last: Option<i64>,
-    /// Marks of the latest events, oldest first.
+    /// Oldest first.
     hashes: VecDeque<u64>,
 }
 
@@ -164,12 +160,12 @@ impl SentEvents {
         Self { from, last: None, hashes: VecDeque::new() }
     }
 
-    /// Where a new subscription is to begin.
+    /// Returns the start time for a new subscription.
     fn since(&self, now: i64) -> i64 {
         self.last.map_or(self.from, |last| last.min(now).saturating_sub(OVERLAP_NANOS).max(self.from)).max(0)
     }
 
-    /// Notes events. Gives them back, without those that were told before if they may come `again`.
+    /// Records events and returns those to send.
     fn record(&mut self, lines: &Bytes, deduplicate: bool) -> Bytes {
         #[derive(Deserialize)]
         struct Event {
@@ -192,7 +188,7 @@ impl SentEvents {
             let event = serde_json::from_slice::<Event>(line).ok();
             let mut hasher = DefaultHasher::new();
             match &event {
-                // A manager that reads its log again dates removals anew. Nothing is removed twice.
+                // A manager that replays its log gives removals new timestamps. An object is removed only once, so its id suffices.
                 Some(event) if event.action == "remove" => (&event.kind, &event.actor.id).hash(&mut hasher),
                 _ => line.hash(&mut hasher),
             }
@@ -211,13 +207,13 @@ impl SentEvents {
     }
 }
 
-/// The parameters of a query but for `since`, as they were written.
+/// Returns the encoded parameters except `since`.
 fn pairs_of(query: &str) -> Vec<String> {
     let pairs = query.trim_start_matches('?').split('&');
     pairs.filter(|pair| !pair.is_empty() && !pair.starts_with("since=")).map(str::to_owned).collect()
 }
 
-/// The client's `since`: seconds since the Unix epoch, maybe with a fraction. In nanoseconds.
+/// Converts `since` from fractional seconds to nanoseconds.
 fn since_of(query: &str) -> Option<i64> {
     let text = query.trim_start_matches('?').split('&').find_map(|pair| pair.strip_prefix("since="))?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -225,7 +221,7 @@ fn since_of(query: &str) -> Option<i64> {
     whole.parse::<i64>().ok()?.checked_mul(1_000_000_000)?.checked_add(nanos)
 }
 
-/// A body in whole lines, so that those of two bodies can follow each other.
+/// Splits a body at line ends, so that two bodies can be interleaved.
 fn lines(body: Body) -> impl Stream<Item = Result<Bytes, hyper::Error>> + Send {
     stream::unfold((body, BytesMut::new()), |(mut body, mut buffer)| async move {
         loop {

@@ -1,4 +1,4 @@
-//! `/_ping` and `/info`: what is told of the engine and of the swarm together.
+//! Serves `/_ping` and `/info`, which combine the engine's data with this node's swarm state.
 
 use super::{
     Gateway, Target,
@@ -13,7 +13,6 @@ use hyper::body::Incoming;
 use swarm_protocol::{ManagerPhase, ManagerStatus, NO_LEADER};
 use swarm_types::{LocalNodeState, SwarmInfo};
 
-/// Bytes of the engine's `/info` at most.
 const INFO_BYTES_MAX: usize = 16 << 20;
 
 const SWARM: HeaderName = HeaderName::from_static("swarm");
@@ -25,7 +24,7 @@ const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuratio
 
 impl Gateway {
     pub(super) async fn ping(&self, is_head: bool) -> Response<Body> {
-        // An engine that is away does not make this host's API unreachable: what was known last is answered.
+        // A ping succeeds while the engine is down, because the rest of the API still works.
         let info = match self.engine.info().await {
             Ok(info) => info,
             Err(error) => {
@@ -46,7 +45,7 @@ impl Gateway {
         response
     }
 
-    /// The engine's `/info` with our swarm in it.
+    /// Replaces the `Swarm` section of the engine's response.
     pub(super) async fn info(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let response = self.forward_to_engine(request, target).await?;
         if !response.status().is_success() {
@@ -57,7 +56,7 @@ impl Gateway {
         let mut info: serde_json::Map<String, serde_json::Value> =
             serde_json::from_slice(&body.to_bytes()).map_err(|error| unreadable(&error.to_string()))?;
         let swarm = self.swarm_info().await;
-        // `docker info` prints only the engine's list, to which dockerd adds the warnings of its swarm, too.
+        // `docker info` prints only the top-level warnings. dockerd also copies its swarm warnings there.
         if !swarm.warnings.is_empty() {
             let mut warnings = info.get("Warnings").and_then(|list| list.as_array().cloned()).unwrap_or_default();
             warnings.extend(swarm.warnings.iter().map(|warning| warning.as_str().into()));
@@ -84,7 +83,6 @@ fn unreadable(what: &str) -> ApiError {
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon's info cannot be read: {what}"))
 }
 
-/// The `Swarm` header of a ping.
 fn swarm_header(view: &NodeView) -> &'static str {
     match (view.state, view.manager) {
         (LocalNodeState::Active, ManagerView::Ready) => "active/manager",
@@ -93,7 +91,6 @@ fn swarm_header(view: &NodeView) -> &'static str {
     }
 }
 
-/// The swarm in `/info`.
 fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
     let mut info = SwarmInfo {
         node_id: view.node_id.map(|id| id.to_string()).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Listening: unix sockets that are never stolen from a living agent, and tcp with or without TLS.
+//! Accepts API connections on Unix sockets and on TCP, with or without TLS. Never replaces the socket of a running agent.
 
 use super::Gateway;
 use crate::backend::Endpoint;
@@ -21,42 +21,32 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Whoever is in this group may use the socket; the one Docker's has too.
+/// Members of this group may use the socket, as with dockerd.
 const GROUP: &str = "docker";
-/// The owner and the group.
 const SOCKET_MODE: u32 = 0o660;
-/// The socket's folder, when it is made here.
 const DIRECTORY_MODE: u32 = 0o755;
-/// How long a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may be silent between two calls, or take for the head of one. dockerd's number.
+/// Limits the idle time between requests and the time to send a request head. Same as in dockerd.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// After an accept that failed because this process has no file descriptor left.
+/// Avoids a busy loop when the process has no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long open calls may go on after the order to stop.
+/// Time for open requests to finish at shutdown.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// A place to listen on cannot be had.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process answers there.
     #[error("{0} is in use by another process that answers; is another agent running?")]
     InUse(Endpoint),
-    /// Something else than a socket lies there.
     #[error("{0} is in the way: it is not a socket")]
     NotSocket(PathBuf),
-    /// The system refused.
     #[error("could not listen on {endpoint}")]
     Io {
-        /// Where.
         endpoint: Endpoint,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
 }
 
-/// A place the API is served at.
 #[derive(Debug)]
 pub struct Listener {
     endpoint: Endpoint,
@@ -69,7 +59,7 @@ enum Kind {
     Tcp { listener: TcpListener, tls: Option<Arc<ServerConfig>> },
 }
 
-/// A socket file of ours: removed when dropped, unless another one lies there by then.
+/// Removes the socket file on drop, unless another file has replaced it.
 #[derive(Debug)]
 struct SocketFile {
     path: PathBuf,
@@ -86,10 +76,7 @@ impl Drop for SocketFile {
 }
 
 impl Listener {
-    /// Listens at `endpoint`; tcp with `tls` if there is one.
-    ///
-    /// # Errors
-    /// [`BindError`]; nothing is left behind.
+    /// `tls` applies only to TCP. A failure leaves no file behind.
     pub async fn bind(endpoint: &Endpoint, tls: Option<Arc<ServerConfig>>) -> Result<Self, BindError> {
         let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
         let kind = match endpoint {
@@ -103,7 +90,7 @@ impl Listener {
         Ok(Self { endpoint: endpoint.clone(), kind })
     }
 
-    /// Where a tcp listener really listens, for port 0.
+    /// Returns the bound port, which is useful after binding port 0.
     #[must_use]
     pub fn tcp_port(&self) -> Option<u16> {
         match &self.kind {
@@ -112,7 +99,7 @@ impl Listener {
         }
     }
 
-    /// Serves until `stop`, then gives open calls a short while.
+    /// Serves until `stop` is cancelled, then gives open requests a grace period.
     pub async fn serve(self, gateway: Gateway, stop: CancellationToken) {
         tracing::info!(endpoint = %self.endpoint, "the API is served");
         let connections = TaskTracker::new();
@@ -128,7 +115,6 @@ impl Listener {
             Kind::Tcp { listener, tls } => {
                 while let Some(stream) = accept(listener.accept(), &stop).await {
                     if let Ok((stream, _)) = stream {
-                        // Small answers are not to wait for more.
                         drop(stream.set_nodelay(true));
                         connections.spawn(serve_tcp(stream, tls.clone(), gateway.clone(), stop.clone()));
                     }
@@ -142,7 +128,7 @@ impl Listener {
     }
 }
 
-/// The next connection, a failure that was waited out, or `None` when it is time to stop.
+/// Returns `None` at shutdown. Pauses before it returns an error.
 async fn accept<T>(accepted: impl Future<Output = io::Result<T>>, stop: &CancellationToken) -> Option<io::Result<T>> {
     // Both are cancel-safe.
     let accepted = tokio::select! {
@@ -187,7 +173,7 @@ async fn serve_stream(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'stat
     }
 }
 
-/// Makes sure that nothing living is at the path, and removes what a killed agent left there.
+/// Fails if a process still listens on the path.
 async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), BindError> {
     let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
     match fs::symlink_metadata(path) {
@@ -199,7 +185,6 @@ async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), Bin
         Ok(_) => {}
     }
     match tokio::net::UnixStream::connect(path).await {
-        // Nobody listens behind it.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path).map_err(failed),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Ok(_) => Err(BindError::InUse(endpoint.clone())),
@@ -207,7 +192,7 @@ async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), Bin
     }
 }
 
-/// Binds beside the path and renames, so that the socket has its mode and group from its first moment on.
+/// Binds a temporary path and renames it, so that the socket never appears with the wrong mode or group.
 fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     let directory = path.parent().ok_or_else(|| io::Error::other("a socket lies in a folder"))?;
     fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;

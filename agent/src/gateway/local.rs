@@ -1,4 +1,4 @@
-//! Calls about this host's membership.
+//! Serves `/swarm/init`, `/swarm/join`, `/swarm/leave` and `/swarm/unlock`.
 
 use super::{
     Gateway, body,
@@ -43,8 +43,7 @@ impl Gateway {
     }
 }
 
-/// Whether a query has this key with a true value, as Docker reads them: everything but nothing, `0`, `no`, `false` and
-/// `none`.
+/// Reads a boolean query parameter by Docker's rules.
 fn is_set(query: &str, key: &str) -> bool {
     let value = query_pairs(query).into_iter().find(|(name, _)| name == key).map(|(_, value)| value.trim().to_ascii_lowercase());
     value.is_some_and(|value| !matches!(value.as_str(), "" | "0" | "no" | "false" | "none"))

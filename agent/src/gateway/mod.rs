@@ -1,12 +1,12 @@
 //! The Docker-compatible API of this host.
 //!
-//! What is about this host's membership it asks the node loop, what is about the cluster it passes to the local manager,
-//! and everything else to dockerd, untouched: bodies stream, upgraded connections are joined, each half can end alone.
+//! Membership requests go to the node loop, cluster requests to the local manager, and all others to dockerd. For networks, events and
+//! `/info` the gateway merges the responses of both backends.
 //!
-//! What always holds: a request goes to one answerer, but for networks, of which dockerd and the cluster are both asked and
-//! their answers joined; to dockerd over a connection of its own, to the manager over one that it has to itself until
-//! the answer ended; nothing is buffered except the bodies of calls that are answered here and the answers that are joined, up
-//! to a bound; every answer has the headers Docker clients look at.
+//! Invariants:
+//! - Forwarded bodies and upgraded connections are streamed. The gateway buffers only the bodies that it decodes, up to a limit.
+//! - Each request to dockerd uses a new connection. A connection to the manager is reused only after a complete response.
+//! - Every response has the headers that Docker clients evaluate.
 
 mod body;
 mod containers;
@@ -51,35 +51,31 @@ use target::Target;
 use tokio_util::task::TaskTracker;
 use version::NEWEST;
 
-/// The API of this host, on whatever listeners.
 #[derive(Clone)]
 pub struct Gateway {
     engine: Arc<Engine>,
     membership: Arc<dyn Membership>,
     manager: ManagerClient,
-    /// Cluster networks that this host's own containers may be on.
     networks: Option<Networks>,
-    /// Whether the last question that was to be joined with the engine's answer found no leader.
+    /// Whether the last network query found the cluster without a leader.
     is_leaderless: Arc<AtomicBool>,
     /// Upgraded connections, which outlive their requests.
     upgrades: TaskTracker,
 }
 
 impl Gateway {
-    /// The API in front of this engine and this node, with the manager's private socket at `manager_socket`.
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf) -> Self {
         let manager = ManagerClient::new(manager_socket);
         Self { engine, membership, manager, networks: None, is_leaderless: Arc::default(), upgrades: TaskTracker::new() }
     }
 
-    /// The same, with containers of this host on cluster networks.
+    /// Lets standalone containers attach to cluster networks.
     #[must_use]
     pub fn with_networks(self, networks: Networks) -> Self {
         Self { networks: Some(networks), ..self }
     }
 
-    /// Answers one request.
     pub(crate) async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let mut response = match self.dispatch(request).await {
@@ -138,14 +134,14 @@ impl Gateway {
                 _ => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the manager of this node broke off: {error}")),
             }
         })?;
-        // The engine's are told instead, as on every other answer: clients take the API as one.
+        // `handle` adds the engine's headers instead, so that clients see one consistent server.
         for name in [engine::API_VERSION, http::header::SERVER] {
             response.headers_mut().remove(name);
         }
         Ok(response)
     }
 
-    /// The view follows the manager with a delay; a manager that has just become ready is not to be refused for that.
+    /// Queries the manager directly, because the view lags behind a manager that has just become ready.
     async fn is_manager_ready_now(&self) -> bool {
         let status = self.membership.manager_status().await;
         status.is_some_and(|status| status.state == ManagerPhase::Ready)
@@ -159,7 +155,7 @@ impl Gateway {
         Ok(response)
     }
 
-    /// The target in a version that the engine speaks.
+    /// Clamps the version prefix to the engine's range.
     async fn engine_uri(&self, target: &Target) -> Result<Uri, ApiError> {
         let prefix = match target.version {
             None => String::new(),

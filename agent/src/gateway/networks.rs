@@ -1,7 +1,7 @@
-//! `/networks`: the engine's and the cluster's as one, as Docker has them.
+//! Serves `/networks`, where the engine's and the cluster's networks share one namespace, as in Docker.
 //!
-//! The engine's networks that only stand for cluster networks are never shown as its own. On a manager the cluster's are
-//! shown in their place; a worker knows of the cluster's networks only those that its tasks are on.
+//! A *backing network* is the engine network that implements a cluster network on this host. It never appears as a local network. A manager
+//! shows the cluster network instead. A worker shows only the cluster networks that have a backing network.
 
 use super::{
     Gateway, NEWEST, Target, body,
@@ -25,15 +25,12 @@ use swarm_protocol::headers;
 use swarm_types::ENGINE_NETWORKS;
 use tokio::time::timeout;
 
-/// Bytes of a list of networks at most.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// The label of the engine's networks that stand for cluster networks.
 pub(super) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
-/// How long a manager may take, where the engine has an answer of its own, until it is asked whether there is a leader at all:
-/// without one it waits for ten seconds each time. An election is over before.
+/// After this time the gateway checks whether there is a leader. An election is shorter, and a leaderless manager would block each request
+/// for ten seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// A network that was found by a name or id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NetworkRef<'a> {
     id: &'a str,
@@ -46,12 +43,11 @@ impl<'a> NetworkRef<'a> {
     }
 }
 
-/// Whose network was meant.
 #[derive(Debug, PartialEq, Eq)]
 enum Owner {
     Engine,
     Cluster,
-    /// Both have one, and this is what is said about it.
+    /// Holds the error message.
     Ambiguous(String),
 }
 
@@ -64,7 +60,7 @@ impl Gateway {
         }
         let cluster = self.query_cluster_if_leader(Method::GET, target).await;
         let mut list = match &cluster {
-            // A cluster that cannot be asked hides nothing of the engine's.
+            // The engine's networks are listed even if the cluster is unavailable.
             Some(response) if response.status.is_success() => read_list(&response.body)?,
             Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(cluster.expect("it is there"))),
             _ => Vec::new(),
@@ -89,7 +85,7 @@ impl Gateway {
         let is_delete = *request.method() == Method::DELETE;
         let engine = self.fetch_from_engine(Method::GET, &lookup, Bytes::new()).await?;
         let (native, backing) = self.resolve_locally(&engine, &name, &lookup).await?;
-        // What the engine found leads to the cluster network that it stands for, however it was called.
+        // A backing network identifies its cluster network, whichever name the client used.
         let cluster_name = backing.as_ref().filter(|_| engine.status.is_success()).and_then(cluster_network_id).unwrap_or(&name);
         let at_cluster = lookup.at(format!("/networks/{cluster_name}")).with_query(&lookup.query);
         let cluster = match (&native, &backing) {
@@ -111,14 +107,14 @@ impl Gateway {
                 let backing = match backing {
                     Some(found) if cluster_network_id(&found) == Some(network.id) => Some(found),
                     None if network.id.starts_with(&name) => None,
-                    // The engine has it by another name, or not at all.
+                    // The backing network has another name or does not exist.
                     _ => self.find_backing_network(network.id, &lookup).await?,
                 };
                 Ok(with_containers(response, &of_cluster, backing.as_ref()))
             }
-            // The manager says more than that it has none.
+            // The manager returned an error other than 404.
             (_, _, Some(response)) if local.is_none() && response.status != StatusCode::NOT_FOUND => Ok(relay(response)),
-            // What stands for a removed network stays for a moment, and is not listed either.
+            // A backing network briefly outlives its cluster network and stays hidden.
             (_, _, Some(_)) if backing.is_some() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
             _ => match (native, backing) {
                 (_, Some(_)) if is_delete => Err(ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) }),
@@ -127,14 +123,14 @@ impl Gateway {
                 (Some(network), _) if is_cluster_only && is_predefined(&network) => {
                     Ok(reply::json(StatusCode::OK, &as_predefined(network)))
                 }
-                // Clients look so for what a service is to be on, and Docker then refuses the service.
+                // Clients resolve a service's networks with this scope, and Docker rejects a service on a local network.
                 (Some(network), _) if is_cluster_only => Err(not_for_services(network["Name"].as_str().unwrap_or_default())),
                 _ => Ok(relay(engine)),
             },
         }
     }
 
-    /// The network that was meant, as the engine told it: one of its own, or what stands for one of the cluster.
+    /// Returns the matching local network or backing network, in this order.
     async fn resolve_locally(
         &self,
         engine: &BufferedResponse,
@@ -142,32 +138,32 @@ impl Gateway {
         lookup: &Target,
     ) -> Result<(Option<Value>, Option<Value>), ApiError> {
         if engine.status == StatusCode::NOT_FOUND {
-            // The cluster has other ids for its networks than the engine.
+            // The engine does not know the ids of cluster networks.
             return Ok((None, self.find_backing_network(name, lookup).await?));
         }
         let inspected: Option<Value> = if engine.status.is_success() { serde_json::from_slice(&engine.body).ok() } else { None };
         Ok(if inspected.as_ref().is_some_and(is_backing_network) { (None, inspected) } else { (inspected, None) })
     }
 
-    /// The engine's network that stands for the cluster network whose id begins so, if this host has one.
+    /// `id` is a prefix of the cluster network's id.
     async fn find_backing_network(&self, id: &str, lookup: &Target) -> Result<Option<Value>, ApiError> {
         let listed = self.fetch_from_engine(Method::GET, &lookup.at("/networks"), Bytes::new()).await?;
         let list = if listed.status.is_success() { read_list(&listed.body)? } else { Vec::new() };
         let found = list.iter().find(|network| cluster_network_id(network).is_some_and(|whole| whole.starts_with(id)));
         let Some(found) = found.and_then(|network| network["Id"].as_str()) else { return Ok(None) };
-        // The list leaves out who is on a network.
+        // The list omits the attached containers.
         let inspected =
             self.fetch_from_engine(Method::GET, &lookup.at(format!("/networks/{found}")).with_query(&lookup.query), Bytes::new()).await?;
         Ok(if inspected.status.is_success() { serde_json::from_slice(&inspected.body).ok() } else { None })
     }
 
-    /// `POST /networks/create`: the cluster's by its driver or scope. A name is for one of both, as with Docker.
+    /// `POST /networks/create`. The driver or the scope selects the backend. A name must be unique across both, as in Docker.
     pub(super) async fn create_network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let (head, body) = request.into_parts();
         let bytes = body::read(body).await?;
         let spec: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
         let is = |key: &str, word: &str| spec.get(key).and_then(Value::as_str) == Some(word);
-        // What every engine has is refused as such.
+        // The backends reject predefined names with their own message.
         let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
         let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
         if !is("Driver", "overlay") && !is("Scope", "swarm") {
@@ -190,14 +186,14 @@ impl Gateway {
         Ok(relay(response))
     }
 
-    /// Whether the cluster has a network of exactly this name. One that cannot be asked is no reason against a local network.
+    /// Returns false if the cluster is unavailable, so that local networks can still be created.
     async fn is_name_in_cluster(&self, name: &str, target: &Target) -> bool {
         let response = self.query_cluster_if_leader(Method::GET, &target.at(format!("/networks/{name}"))).await;
         let found = response.filter(|response| response.status.is_success());
         found.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok()).is_some_and(|network| network["Name"] == name)
     }
 
-    /// Whether the engine has a network of its own of exactly this name. The cluster does not wait for an engine that is away.
+    /// Ignores backing networks. Returns false if the engine is down, so that cluster networks can still be created.
     async fn is_name_in_engine(&self, name: &str) -> bool {
         let all = Target { version: None, path: "/networks".to_owned(), query: String::new() };
         let listed = self.fetch_from_engine(Method::GET, &all, Bytes::new()).await;
@@ -220,7 +216,7 @@ impl Gateway {
         Ok(response)
     }
 
-    /// The manager's answer; `None` where there is no manager, or none that answers.
+    /// Returns `None` if this host has no manager or the manager does not respond.
     async fn query_cluster(&self, method: Method, target: &Target) -> Option<BufferedResponse> {
         if matches!(self.membership.view().manager, ManagerView::None | ManagerView::Locked) {
             return None;
@@ -228,8 +224,7 @@ impl Gateway {
         self.fetch_from_manager(method, target, Bytes::new()).await
     }
 
-    /// The same where the engine has an answer of its own: `None` also where there is no leader. A cluster that is only busy is
-    /// waited for, since its networks would be missing without need.
+    /// Also returns `None` if there is no leader, so that the caller can fall back on the engine. Waits for a leader that is only slow.
     pub(super) async fn query_cluster_if_leader(&self, method: Method, target: &Target) -> Option<BufferedResponse> {
         let mut call = pin!(self.query_cluster(method, target));
         // Only the first call after the loss of the leader waits.
@@ -271,7 +266,7 @@ impl Gateway {
     }
 }
 
-/// Docker's order: a whole id, then a whole name, then the beginning of an id.
+/// Applies Docker's precedence: full id, full name, id prefix.
 fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef<'_>>) -> Owner {
     let (Some(engine), Some(cluster)) = (engine, cluster) else {
         return if cluster.is_some() { Owner::Cluster } else { Owner::Engine };
@@ -287,17 +282,16 @@ fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef
     }
 }
 
-/// Whether one of the engine's networks stands for a cluster network, whichever agent of the host made it.
+/// Includes the backing networks of other agents on the same engine.
 pub(super) fn is_backing_network(network: &Value) -> bool {
     cluster_network_id(network).is_some()
 }
 
-/// The id of the cluster network that one of the engine's stands for.
 fn cluster_network_id(network: &Value) -> Option<&str> {
     network["Options"][OPTION_NETWORK].as_str()
 }
 
-/// A network as the manager tells it, with this host's containers on it, which only the engine knows.
+/// Adds this host's containers, which only the engine knows, to the manager's response.
 fn with_containers(response: BufferedResponse, network: &Value, backing: Option<&Value>) -> Response<Body> {
     let containers = backing.map(|backing| &backing["Containers"]);
     match containers.filter(|containers| containers.as_object().is_some_and(|containers| !containers.is_empty())) {
@@ -310,7 +304,7 @@ fn with_containers(response: BufferedResponse, network: &Value, backing: Option<
     }
 }
 
-/// The network behind a stand-in, as far as this host knows it.
+/// Presents a backing network as its cluster network.
 fn as_cluster_network(mut network: Value) -> Value {
     let id = network["Options"][OPTION_NETWORK].clone();
     network["Id"] = id;
@@ -333,12 +327,11 @@ fn not_for_services(name: &str) -> ApiError {
     ApiError::new(StatusCode::FORBIDDEN, text)
 }
 
-/// Whether every engine has this network by itself.
 pub(super) fn is_predefined(network: &Value) -> bool {
     network["Name"].as_str().is_some_and(|name| ENGINE_NETWORKS.contains(&name))
 }
 
-/// One of the engine's own networks as services name it: each engine has another id for it, so the name stands for all.
+/// Uses the name as the id, because a predefined network has a different id on each engine.
 fn as_predefined(mut network: Value) -> Value {
     network["Id"] = network["Name"].clone();
     network["Scope"] = "swarm".into();
@@ -351,7 +344,6 @@ pub(super) fn read_list(body: &Bytes) -> Result<Vec<Value>, ApiError> {
     Ok(list.unwrap_or_default())
 }
 
-/// An answer as it came.
 pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
     let mut relayed = Response::new(reply::full(response.body));
     *relayed.status_mut() = response.status;
@@ -361,7 +353,7 @@ pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
     relayed
 }
 
-/// The query without what asks for one scope: which network stands for which is to be seen in any case.
+/// A lookup must find backing networks in any scope.
 fn without_scope(query: &str) -> String {
     let kept: Vec<_> = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("scope=")).collect();
     if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }

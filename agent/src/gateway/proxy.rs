@@ -1,4 +1,4 @@
-//! Passing a request on, and what the two sides say after an upgrade.
+//! Forwards a request to a backend, including protocol upgrades.
 
 use super::{
     manager_client::ManagerClient,
@@ -14,21 +14,18 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use tokio_util::task::TaskTracker;
 
-/// Headers that are about one connection only. An upgrade keeps `Connection` and `Upgrade`: it is about both.
+/// An upgrade request keeps `Connection` and `Upgrade`.
 const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
     header::CONNECTION,
     header::UPGRADE,
     header::TRANSFER_ENCODING,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
-    // The gateway itself answers "100 Continue" as soon as the backend wants the body.
+    // The gateway sends "100 Continue" itself when the backend reads the body.
     header::EXPECT,
 ];
 
-/// Passes a request on over a connection of its own, bodies streaming both ways. After a `101` the two connections are
-/// joined by a task of `upgrades`.
-///
-/// Dropping the future closes the connection to the backend.
+/// Streams a request over a new connection. After a `101`, spawns the copy loop on `upgrades`. Dropping the future closes the connection.
 pub(crate) async fn forward(
     endpoint: &Endpoint,
     mut request: Request<Incoming>,
@@ -49,9 +46,7 @@ pub(crate) async fn forward(
     Ok(response.map(|body| body.boxed_unsync()))
 }
 
-/// Passes a request on over a connection that is kept for the next one, unless this one asks for an upgrade.
-///
-/// Dropping the future closes the connection to the backend.
+/// Like [`forward`], but uses a pooled connection unless the request is an upgrade.
 pub(super) async fn forward_pooled(
     manager_client: &ManagerClient,
     mut request: Request<Incoming>,
@@ -85,7 +80,7 @@ pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap, is_upgrade: bool) {
     }
 }
 
-/// Carries bytes both ways until both sides have ended; one that ends its half leaves the other open.
+/// Copies bytes in both directions until both are closed. Propagates a half-close.
 async fn join(client: OnUpgrade, server: OnUpgrade) {
     let (client, server) = match tokio::try_join!(client, server) {
         Ok(both) => both,

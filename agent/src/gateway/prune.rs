@@ -1,8 +1,7 @@
-//! `/networks/prune`: what nothing uses, here and in the cluster.
+//! Serves `/networks/prune` for the engine and the cluster.
 //!
-//! The engine must keep what stands for cluster networks: a container that is to be on one may just be made. It keeps networks
-//! by labels, but only those that have all that are named. So where the client names some too, the networks are removed here,
-//! one by one.
+//! The engine must keep backing networks, because a container may be about to use one. A `label!` filter excludes them. But the engine
+//! excludes only networks that match all `label!` values, so the gateway removes the networks itself if the client also sends one.
 
 use super::{
     Gateway, Target,
@@ -17,22 +16,21 @@ use serde_json::{Map, Value, json};
 use std::time::SystemTime;
 use swarm_types::Timestamp;
 
-/// A label that no network has.
 const UNMATCHABLE_LABEL: &str = "com.docker.swarm.network=";
 
-/// Filters as the client wrote them: `{"key":{"value":true}}`, or the older `{"key":["value"]}`. The engine refuses a mixture.
+/// Keeps the client's format: `{"key":{"value":true}}` or the older `{"key":["value"]}`. The engine rejects a mixture.
 #[derive(Debug, Clone)]
 struct Filters(Map<String, Value>);
 
 impl Filters {
-    /// `None` if they cannot be read.
+    /// Returns `None` for invalid JSON.
     fn of(query: &str) -> Option<Self> {
         let given = query_pairs(query).into_iter().find(|(key, value)| key == "filters" && !value.is_empty());
         let Some((_, text)) = given else { return Some(Self(Map::new())) };
         serde_json::from_str::<Option<Map<String, Value>>>(&text).ok().map(|filters| Self(filters.unwrap_or_default()))
     }
 
-    /// The query with one value more.
+    /// Returns a query with one more filter value.
     fn query_with(&self, key: &str, word: &str) -> String {
         let Self(mut filters) = self.clone();
         let is_listed = filters.values().any(Value::is_array);
@@ -53,7 +51,7 @@ impl Filters {
         }
     }
 
-    /// Up to when a network must have been made: a span before now, a time, or seconds since the Unix epoch.
+    /// Parses `until`: a duration before now, a timestamp, or seconds since the Unix epoch.
     fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
         let Some(word) = self.words("until").first().copied() else { return Ok(None) };
         let ago = swarm_template::duration::parse(word).ok().and_then(|span| now.as_nanos().checked_sub(span));
@@ -62,7 +60,6 @@ impl Filters {
         until.map(Some).ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'")))
     }
 
-    /// Whether one of the engine's networks is to go if nothing uses it.
     fn matches(&self, network: &Value, until: Option<Timestamp>) -> bool {
         let created = || network["Created"].as_str().and_then(|text| Timestamp::parse(text).ok());
         let is_kept = is_backing_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
@@ -74,7 +71,7 @@ impl Filters {
     }
 }
 
-/// Whether labels have all of `label` or `label=value`.
+/// Each requirement is `label` or `label=value`.
 fn has_all(labels: &Value, required: &[&str]) -> bool {
     required.iter().all(|required| match required.split_once('=') {
         Some((name, value)) => labels[name] == value,
@@ -83,14 +80,14 @@ fn has_all(labels: &Value, required: &[&str]) -> bool {
 }
 
 impl Gateway {
-    /// `POST /networks/prune`. Trouble of the cluster is no reason to refuse: `docker system prune` would end before the images.
+    /// A cluster error does not fail the request, because `docker system prune` would then skip the images.
     pub(super) async fn prune_networks(&self, target: &Target) -> Result<Response<Body>, ApiError> {
         let Some(filters) = Filters::of(&target.query) else {
-            // The engine says what is wrong with them.
+            // The engine reports the error.
             return Ok(relay(self.fetch_from_engine(Method::POST, target, Bytes::new()).await?));
         };
         let prunes_itself = !filters.words("label!").is_empty();
-        // Asked to remove nothing, the engine still says what it thinks of the filters.
+        // With the unmatchable label the engine removes nothing, but still validates the filters.
         let query = if prunes_itself {
             filters.query_with("label", UNMATCHABLE_LABEL)
         } else {
@@ -113,14 +110,14 @@ impl Gateway {
         Ok(reply::json(StatusCode::OK, &json!({ "NetworksDeleted": all })))
     }
 
-    /// The names of the engine's networks that are gone.
+    /// Returns the names of the removed networks.
     async fn prune_one_by_one(&self, filters: &Filters, target: &Target) -> Result<Vec<Value>, ApiError> {
         let until = filters.until(Timestamp::from_system(SystemTime::now()))?;
         let listed = self.fetch_from_engine(Method::GET, &target.at("/networks"), Bytes::new()).await?;
         let mut removed = Vec::new();
         for network in read_list(&listed.body)?.iter().filter(|network| filters.matches(network, until)) {
             let path = format!("/networks/{}", network["Id"].as_str().unwrap_or_default());
-            // What is in use the engine refuses to remove.
+            // The engine refuses to remove a network that is in use.
             if self.fetch_from_engine(Method::DELETE, &target.at(path), Bytes::new()).await?.status.is_success() {
                 removed.push(network["Name"].clone());
             }
@@ -148,7 +145,7 @@ mod tests {
         assert_eq!(excluded(&Filters::of("").expect("none")), r#"{"label!":{"com.docker.swarm.network":true}}"#);
         let maps = filters(r#"{"until":{"1h":true}}"#);
         assert_eq!(excluded(&maps), r#"{"label!":{"com.docker.swarm.network":true},"until":{"1h":true}}"#);
-        // docker-py's.
+        // docker-py uses this format.
         assert_eq!(excluded(&filters(r#"{"until":["24h"]}"#)), r#"{"label!":["com.docker.swarm.network"],"until":["24h"]}"#);
         assert!(Filters::of("?filters=x").is_none());
     }

@@ -1,10 +1,9 @@
-//! Answers that the gateway makes itself.
+//! Builds the gateway's own responses.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, Full, combinators::UnsyncBoxBody};
 
-/// A body of any origin.
 pub(crate) type Body = UnsyncBoxBody<Bytes, hyper::Error>;
 
 pub(crate) fn empty() -> Body {
@@ -15,7 +14,6 @@ pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A JSON answer.
 pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Response<Body> {
     let text = serde_json::to_vec(value).expect("answers of this crate are plain JSON");
     let mut response = Response::new(full(text));
@@ -24,12 +22,10 @@ pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Respons
     response
 }
 
-/// An answer without content.
 pub(crate) fn ok() -> Response<Body> {
     Response::new(empty())
 }
 
-/// An error as Docker clients read it.
 pub(crate) fn error(status: StatusCode, message: &str) -> Response<Body> {
     json(status, &serde_json::json!({ "message": message }))
 }

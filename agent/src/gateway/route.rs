@@ -1,50 +1,35 @@
-//! Who answers a path.
+//! Decides which handler or backend serves a request.
 
 use http::Method;
 
-/// Who answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// The gateway: `/_ping`.
     Ping,
-    /// The engine, with our part put in: `/info`.
     Info,
-    /// The engine's and the cluster's, in one stream: `/events`.
     Events,
-    /// The engine's and the cluster's, as one list: `/networks`.
     Networks,
-    /// One of either: `/networks/{id}`, shown or removed.
+    /// Inspects or removes one network.
     Network,
-    /// One of either: `/networks/create`.
     NetworkCreate,
-    /// Both: `/networks/prune`.
     NetworksPrune,
-    /// The engine, on a cluster's network too: `/networks/{id}/connect`.
     NetworkConnect,
-    /// The same: `/networks/{id}/disconnect`.
     NetworkDisconnect,
-    /// The engine, on a cluster's network too: `/containers/create`.
     ContainerCreate,
-    /// This host's node: `/swarm/init`.
     Init,
-    /// This host's node: `/swarm/join`.
     Join,
-    /// This host's node: `/swarm/leave`.
     Leave,
-    /// This host's node: `/swarm/unlock`.
     Unlock,
-    /// The local manager: everything about the cluster.
+    /// Forwarded to the local manager.
     Manager,
-    /// Nobody: a path of ours with a method it does not have.
+    /// The gateway serves the path, but not with this method.
     NotFound,
-    /// dockerd, untouched.
+    /// Forwarded to dockerd unchanged.
     Engine,
 }
 
-/// First parts of paths that are about the cluster.
 const CLUSTER_PATH_ROOTS: [&str; 6] = ["swarm", "nodes", "services", "tasks", "secrets", "configs"];
 
-/// Who answers this path (decoded, without its version prefix).
+/// `path` must be decoded and have no version prefix.
 #[must_use]
 pub fn route(method: &Method, path: &str) -> Route {
     let only = |allowed: &Method, route| {

@@ -1,11 +1,10 @@
-//! HTTP statuses of the errors that the gateway answers itself. The numbers are Docker's, also where others would fit better.
+//! Maps the gateway's errors to HTTP statuses. The statuses are Docker's, even where others would fit better.
 
 use super::{body::BodyError, version::UnsupportedVersion};
 use crate::membership::{InitError, JoinError, LOCKED, LeaveError, ManagerView, NodeView, UnlockError, UnsupportedFeature};
 use http::StatusCode;
 use swarm_types::LocalNodeState;
 
-/// An error with the status it is answered with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
@@ -23,10 +22,9 @@ const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm ini
 const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run \
      this command on a manager node or promote the current node to a manager.";
 const NOT_READY: &str = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
-/// Also what `/info` shows.
 pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
 
-/// Why this host does not answer cluster calls.
+/// Explains why this host cannot serve cluster requests.
 pub(crate) fn no_manager(view: &NodeView) -> ApiError {
     let has_trouble = view.state == LocalNodeState::Error || view.manager == ManagerView::NotReady;
     if let Some(fault) = view.clock_fault.filter(|_| has_trouble) {
@@ -37,7 +35,7 @@ pub(crate) fn no_manager(view: &NodeView) -> ApiError {
         (_, ManagerView::Locked) => LOCKED,
         (_, ManagerView::NotReady | ManagerView::Ready) => NOT_READY,
         (LocalNodeState::Inactive, _) => NO_SWARM,
-        // A failed attempt to get into a swarm is in none.
+        // After a failed join the host is not in a swarm.
         _ if view.node_id.is_none() => NO_SWARM,
         _ => WORKER,
     };

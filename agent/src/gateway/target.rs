@@ -7,10 +7,8 @@ use super::{status::ApiError, version};
 use http::{StatusCode, Uri};
 use swarm_types::ApiVersion;
 
-/// A request's path and query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
-    /// The version prefix.
     pub(super) version: Option<ApiVersion>,
     /// The decoded path without the version prefix.
     pub(super) path: String,
@@ -19,7 +17,6 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Reads the target of a request.
     pub(super) fn of(uri: &Uri) -> Result<Self, ApiError> {
         let decoded = decoded(uri.path(), false).and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)?;
         let versioned = version::split(&decoded)?;
@@ -32,7 +29,6 @@ impl Target {
         Self { version: self.version, path: path.into(), query: String::new() }
     }
 
-    /// Returns the same path with another query.
     pub(super) fn with_query(&self, query: impl Into<String>) -> Self {
         Self { query: query.into(), ..self.clone() }
     }

@@ -1,4 +1,4 @@
-//! TLS of the API's tcp listeners.
+//! Builds the TLS configuration of the API's TCP listeners.
 
 use crate::config::TlsFiles;
 use rustls::{
@@ -15,39 +15,28 @@ use std::{
     sync::Arc,
 };
 
-/// TLS cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerTlsError {
-    /// A file cannot be read as PEM.
     #[error("could not read {path}")]
     Pem {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: pem::Error,
     },
-    /// A file has no certificate in it.
     #[error("no certificate found in {0}")]
     Empty(PathBuf),
-    /// An authority cannot be trusted, or the key does not fit the certificate.
+    /// A CA certificate is invalid, or the key does not match the certificate.
     #[error("could not use the certificates of the API")]
     Use(#[source] rustls::Error),
-    /// The authorities cannot check clients.
     #[error("could not check clients with {path}")]
     Clients {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: rustls::server::VerifierBuilderError,
     },
 }
 
-/// The configuration made of these files, which are read once.
-///
-/// # Errors
-/// [`ServerTlsError`] names the file at fault.
+/// Reads the files once. Later changes need a restart.
 pub fn server_tls(files: &TlsFiles) -> Result<ServerConfig, ServerTlsError> {
     let provider = Arc::new(ring::default_provider());
     let clients: Arc<dyn ClientCertVerifier> = match &files.client_ca {

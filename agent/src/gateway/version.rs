@@ -1,36 +1,29 @@
-//! API versions: the prefix of paths, which ones are accepted, and what the engine is asked in.
+//! Parses the API version prefix of a path, and decides which versions the gateway accepts.
 
 use swarm_types::ApiVersion;
 
-/// The oldest version that is accepted.
 pub const OLDEST: ApiVersion = ApiVersion::OLDEST;
-/// The newest version that is accepted: that of the API description this product follows.
+/// The version of the Engine API specification that this product follows.
 pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 56 };
 
-/// A version that is not accepted. The texts are Docker's.
+/// The texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnsupportedVersion {
-    /// Below [`OLDEST`], or no version.
+    /// Also covers a malformed version.
     #[error("client version {0} is too old. Minimum supported API version is {OLDEST}, please upgrade your client to a newer version")]
     TooOld(String),
-    /// Above [`NEWEST`].
     #[error("client version {0} is too new. Maximum supported API version is {NEWEST}")]
     TooNew(String),
 }
 
-/// A path without its version prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VersionedPath<'a> {
-    /// What the prefix says; `None` without one.
     pub version: Option<ApiVersion>,
-    /// The path behind it, starting with a slash.
+    /// The path after the prefix, with its leading slash.
     pub path: &'a str,
 }
 
-/// Takes the prefix `/vN.M` off a path.
-///
-/// # Errors
-/// [`UnsupportedVersion`] when the prefix names a version that is not accepted.
+/// Strips the prefix `/vN.M`, if there is one.
 pub fn split(path: &str) -> Result<VersionedPath<'_>, UnsupportedVersion> {
     let Some((text, rest)) = prefix(path) else {
         return Ok(VersionedPath { version: None, path });
@@ -42,7 +35,6 @@ pub fn split(path: &str) -> Result<VersionedPath<'_>, UnsupportedVersion> {
     }
 }
 
-/// The digits and dots after `/v`, and the path behind them.
 fn prefix(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/v")?;
     let end = rest.find('/')?;
@@ -51,7 +43,7 @@ fn prefix(path: &str) -> Option<(&str, &str)> {
     is_version.then_some((version, path))
 }
 
-/// The version nearest to `requested` that lies in what the engine speaks.
+/// Returns the version in the engine's range that is closest to `requested`.
 #[must_use]
 pub fn clamp(requested: ApiVersion, oldest: ApiVersion, newest: ApiVersion) -> ApiVersion {
     requested.max(oldest).min(newest)

@@ -1,4 +1,4 @@
-//! What the manager prints.
+//! Rotates the manager's log file, and reads its last line to explain an exit.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -7,16 +7,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Bytes after which the file is moved aside; twice as many lie on the disk at most.
+/// The rotation threshold. One rotated file is kept.
 const BYTES_MAX: u64 = 16 << 20;
-/// Bytes read from the end to find the last line.
 const TAIL_BYTES: u64 = 16 << 10;
 
-/// The file that the manager's output goes to.
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
-    /// Where this run's output begins.
+    /// The offset at which the current run's output starts.
     begin: u64,
 }
 
@@ -26,7 +24,7 @@ impl LogFile {
         Self { path: path.to_owned(), begin }
     }
 
-    /// The file, open for a manager that is about to start.
+    /// Opens the file for a new run of the manager.
     pub(super) fn open(&mut self) -> io::Result<File> {
         self.rotate_if_large();
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
@@ -34,8 +32,7 @@ impl LogFile {
         Ok(file)
     }
 
-    /// Copies a long file aside and empties it. The manager appends, so it goes on at the start; lines printed between the
-    /// two steps are lost.
+    /// Copies the file and truncates it. The manager appends, so it continues at offset zero. Lines written between the two steps are lost.
     pub(super) fn rotate_if_large(&mut self) {
         if fs::metadata(&self.path).map_or(0, |meta| meta.size()) <= BYTES_MAX {
             return;
@@ -50,7 +47,7 @@ impl LogFile {
         }
     }
 
-    /// The last line of this run, to tell why it ended.
+    /// Ignores the output of earlier runs.
     pub(super) fn last_line(&self) -> Option<String> {
         let mut file = File::open(&self.path).ok()?;
         let end = file.metadata().ok()?.size();

@@ -1,7 +1,6 @@
-//! The manager process of this host: starting, watching, finding again, stopping.
+//! Starts, monitors, restarts and stops the local manager process. The node loop decides whether a manager should run.
 //!
-//! What always holds: at most one manager runs on a state folder. The manager outlives the agent, and the next agent finds it. The
-//! supervisor does not decide whether there is to be a manager: the node loop does.
+//! At most one manager runs per state directory. The manager outlives the agent, and the next agent adopts it.
 
 mod log_file;
 mod process;
@@ -26,65 +25,51 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-/// What the manager gets in its environment unless the agent has one of that name: how many freed pieces of each size a thread of
-/// glibc's allocator keeps for itself. Its default of seven is far below the hundreds that one log entry of many writes frees.
-/// Measured with 256 writers: 14 % less processor time of the managers, and no more memory while idle.
+/// Enlarges glibc's per-thread allocation cache for the manager, unless the variable is already set. The default is 7 blocks per size, but
+/// one large log entry frees hundreds. With 256 writers this saves 14 % of the managers' CPU time and costs no idle memory.
 pub const MALLOC_TUNABLES: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
 /// Pauses before a restart.
 const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
-/// A manager that ran this long restarts as if it had never failed.
+/// A run of this length resets the back-off.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
-/// Between two looks at a manager that is not ready yet, and at one that is.
 const POLL_INTERVAL_STARTING: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_READY: Duration = Duration::from_secs(1);
-/// How long a manager may take to say how it is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes of its answer at most: the cluster object and a line per manager.
+/// A status holds the cluster object and one line per manager.
 const STATUS_BYTES_MAX: usize = 4 << 20;
-/// Bytes of a list of nodes at most: some kilobytes a node.
+/// Each node takes a few kilobytes.
 const NODES_BYTES_MAX: usize = 64 << 20;
-/// How long a manager may take to get itself out of the group: the others have to agree.
+/// Leaving the Raft membership needs a quorum.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a manager may take to try a key.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a manager may take to stop in order.
+/// Time between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How to start the manager.
 #[derive(Debug, Clone)]
 pub struct ManagerCommand {
     /// The systemd unit that runs the manager. `None`: the agent runs it itself.
     pub unit: Option<Unit>,
-    /// The manager's program. A systemd unit names its own.
+    /// Unused with a systemd unit, which names its own binary.
     pub bin: PathBuf,
-    /// Its state folder.
     pub state_dir: PathBuf,
-    /// The node's certificates.
     pub certificates: PathBuf,
-    /// Its private socket.
     pub socket: PathBuf,
     /// The file that the manager process holds locked: the socket's path with the extension `lock`.
     pub lock: PathBuf,
-    /// What it prints.
     pub log_file: PathBuf,
-    /// `IP:PORT` to listen on.
     pub listen_addr: String,
-    /// `IP:PORT` told to others.
     pub advertise_addr: String,
-    /// Least severity it logs.
     pub log_level: LogLevel,
-    /// Form of its log lines.
     pub log_format: LogFormat,
-    /// What it is to begin with.
     pub start: StartMode,
 }
 
-/// What a manager begins with. Either is ignored by a manager that has state already.
+/// A manager that already has Raft state ignores the start mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartMode {
-    /// Make the cluster described in this file.
+    /// Creates the cluster that this file describes.
     Init(PathBuf),
-    /// Become a member of these managers' cluster.
+    /// Joins the managers at these addresses.
     Join(Vec<String>),
 }
 
@@ -115,43 +100,35 @@ impl ManagerCommand {
     }
 }
 
-/// How the manager is.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ManagerState {
-    /// On its way, or between two attempts that have not failed yet.
     Starting,
-    /// It waits for the unlock key.
+    /// The manager waits for the unlock key.
     Locked,
-    /// It answers calls.
     Ready(Box<ManagerStatus>),
-    /// It ended, could not be started, or says that it cannot go on. It is tried again.
+    /// The manager exited, failed to start, or reports an error. The supervisor restarts it after an exit.
     Failed(String),
-    /// It says that it is no member of the managers any more. It is not tried again.
+    /// The manager was removed from the Raft membership. The supervisor does not restart it.
     NotMember,
 }
 
-/// What to do with the manager when the supervisor ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StopMode {
-    /// Stop it.
     StopManager,
-    /// Leave it running. The next agent finds it.
+    /// The next agent adopts the running manager.
     KeepManager,
 }
 
-/// Keeps one manager running.
 #[derive(Debug)]
 pub struct Supervisor {
-    /// What to run.
     pub command: ManagerCommand,
-    /// How it goes.
     pub state: watch::Sender<ManagerState>,
-    /// Ends the supervisor when it becomes `Some`, or when its sender goes (the manager stays then).
+    /// `Some` stops the supervisor. Dropping the sender acts like [`StopMode::KeepManager`].
     pub stop: watch::Receiver<Option<StopMode>>,
 }
 
 impl Supervisor {
-    /// Runs until stopped, or until the manager says that it is no member.
+    /// Runs until it is stopped or the manager is removed from the Raft membership.
     pub async fn run(mut self) {
         let mut backoff = RESTART_BACKOFF;
         loop {
@@ -213,7 +190,7 @@ impl Supervisor {
         }
     }
 
-    /// Asks the manager how it is and tells it on; whether it is ready, or waits for somebody to unlock it.
+    /// Publishes the manager's state. Returns whether the manager is ready or locked.
     async fn poll_status(&self) -> bool {
         let state = match status(&self.command.socket).await {
             Some(status) => match status.state {
@@ -222,7 +199,7 @@ impl Supervisor {
                 ManagerPhase::Starting | ManagerPhase::Joining => ManagerState::Starting,
                 ManagerPhase::Error => ManagerState::Failed(status.error),
             },
-            // A failure stays known until the manager says something else.
+            // A failure stays visible until the manager reports another state.
             None => match &*self.state.borrow() {
                 ManagerState::Failed(error) => ManagerState::Failed(error.clone()),
                 _ => ManagerState::Starting,
@@ -234,12 +211,11 @@ impl Supervisor {
     }
 }
 
-/// Waits for the order to stop. Cancel-safe.
+/// Cancel-safe.
 async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
     stop.wait_for(Option::is_some).await.map_or(StopMode::KeepManager, |mode| mode.unwrap_or(StopMode::KeepManager))
 }
 
-/// How one run of the manager ended.
 enum RunOutcome {
     Stopped,
     NotMember,
@@ -258,7 +234,7 @@ fn with_log(what: String, log: &LogFile) -> String {
     }
 }
 
-/// How the manager behind this socket is; `None` if it does not answer.
+/// Returns `None` if the manager does not respond.
 pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let response = match backend::fetch(&endpoint, Method::GET, paths::INTERNAL_STATUS, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
@@ -277,18 +253,15 @@ pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     }
 }
 
-/// How many managers of the cluster answer, and whether this host's is one of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ManagerCounts {
-    /// Whether the asked node is a manager that answers its peers.
+    /// Whether the local manager is among the reachable ones.
     pub is_active: bool,
-    /// Managers that answer their peers.
     pub reachable: u64,
-    /// Managers that do not.
     pub unreachable: u64,
 }
 
-/// Counts the managers as the manager behind this socket sees them; `None` if it does not answer.
+/// Returns `None` if the local manager does not respond.
 pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<ManagerCounts> {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let response = backend::fetch(&endpoint, Method::GET, "/nodes", STATUS_TIMEOUT, NODES_BYTES_MAX).await.ok()?;
@@ -307,8 +280,8 @@ pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<Man
     Some(counts)
 }
 
-/// Lets the manager behind this socket take itself out of the group, so that the others are no weaker for its absence. A
-/// refusal is only logged: whoever calls this leaves in any case. The last manager cannot, and one without a leader neither.
+/// Makes the manager leave the Raft membership, so that the others keep their quorum. This fails for the last manager and without a leader.
+/// A failure is only logged, because the node leaves anyway.
 pub async fn leave_group(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_LEAVE, LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
@@ -322,10 +295,6 @@ pub async fn leave_group(socket: &std::path::Path) {
     }
 }
 
-/// Gives the locked manager behind this socket the unlock key.
-///
-/// # Errors
-/// [`UnlockError`]: the manager's refusal, or that it does not answer.
 pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockError> {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let body = serde_json::json!(UnlockRequest { unlock_key: key.to_owned() });
@@ -337,8 +306,7 @@ pub async fn unlock(socket: &std::path::Path, key: &str) -> Result<(), UnlockErr
     Err(UnlockError::Refused { status: response.status.as_u16(), message: String::from_utf8_lossy(&response.body).into_owned() })
 }
 
-/// Tells the manager behind this socket that the node's certificate was replaced. One that does not answer reads it when
-/// it starts.
+/// Makes the manager reload the node's certificate. A manager that is down reads it when it starts.
 pub async fn certificates_changed(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_CERTS_CHANGED, STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
@@ -353,7 +321,7 @@ pub async fn certificates_changed(socket: &std::path::Path) {
     }
 }
 
-/// Stops a manager left over by an earlier agent, if there is one.
+/// Stops a manager that a previous agent left running, if there is one.
 pub async fn stop_orphan(command: &ManagerCommand) {
     if let Some(mut process) = ManagerProcess::find(command) {
         tracing::info!("stopping a manager that an earlier agent left");

@@ -1,4 +1,4 @@
-//! The manager as a process of the system.
+//! Spawns the manager process, or finds a running one through its lock file.
 
 use super::{
     LogFile, MALLOC_TUNABLES, ManagerCommand,
@@ -23,30 +23,29 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// Between two looks whether a process that is not our child still runs.
+/// The agent cannot `wait` for a process that is not its child.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A record lock on a whole file.
 #[expect(clippy::cast_possible_truncation, reason = "both are below 3")]
 const WHOLE_FILE: libc::flock = libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 };
 
-/// A process that cannot be confused with a later one of the same number.
+/// Identifies a process even if its id is reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ProcessIdentity {
     pid: i32,
-    /// Clock ticks after boot at which it started.
+    /// In clock ticks since boot.
     start_time: u64,
 }
 
 impl ProcessIdentity {
-    /// The process that has this number now; `None` if there is none, or only its remains.
+    /// Returns `None` if the process does not exist or is a zombie.
     fn of(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (state, start_time) = read_stat(&stat)?;
         (!matches!(state, "Z" | "X")).then_some(Self { pid, start_time })
     }
 
-    /// Whether it still runs.
     fn is_alive(&self) -> bool {
         Self::of(self.pid) == Some(*self)
     }
@@ -61,14 +60,13 @@ impl ProcessIdentity {
     }
 }
 
-/// State and start time from `/proc/PID/stat`. The program's name, second there, may hold anything, also brackets.
+/// Parses the state and the start time from `/proc/PID/stat`. The command name may contain parentheses.
 fn read_stat(stat: &str) -> Option<(&str, u64)> {
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace();
     let state = fields.next()?;
     Some((state, fields.nth(18)?.parse().ok()?))
 }
 
-/// The manager could not be started.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StartError {
     #[error("could not open {path}")]
@@ -87,19 +85,16 @@ pub(super) enum StartError {
     Unit(#[from] UnitError),
 }
 
-/// A running manager.
 #[derive(Debug)]
 pub(super) struct ManagerProcess {
     identity: ProcessIdentity,
     /// `None` if an earlier agent or systemd started the process.
     child: Option<Child>,
-    /// The systemd unit that runs managers of this host.
     unit: Option<Unit>,
     socket: PathBuf,
 }
 
 impl ManagerProcess {
-    /// The manager that runs already, else a new one.
     pub(super) async fn find_or_start(command: &ManagerCommand, log: &mut LogFile) -> Result<Self, StartError> {
         if let Some(found) = Self::find(command) {
             tracing::info!(pid = found.identity.pid, "found the manager that an earlier agent started");
@@ -138,7 +133,7 @@ impl ManagerProcess {
             .stdin(Stdio::null())
             .stdout(out)
             .stderr(err)
-            // The service manager's watch is over the agent alone.
+            // systemd's watchdog applies only to the agent.
             .env_remove("NOTIFY_SOCKET")
             .env_remove("WATCHDOG_USEC")
             .env_remove("WATCHDOG_PID");
@@ -160,14 +155,14 @@ impl ManagerProcess {
         let spawn = |source| StartError::Spawn { bin: command.bin.clone(), source };
         let child = process.spawn().map_err(spawn)?;
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).ok_or_else(|| spawn(io::Error::other("it ended at once")))?;
-        // Not reaped yet, so its number cannot be of another process; remains have a start time too, but read as none.
+        // The child is not reaped yet, so its id cannot have been reused. A zombie gets the start time zero.
         let start_time = ProcessIdentity::of(pid).map_or(0, |identity| identity.start_time);
         let identity = ProcessIdentity { pid, start_time };
         tracing::info!(pid, "started the manager");
         Ok(Self::of(identity, Some(child), command))
     }
 
-    /// Waits for its end; the exit code if it is known. Cancel-safe.
+    /// Returns the exit code if it is known. Cancel-safe.
     pub(super) async fn wait_for_exit(&mut self) -> Option<i32> {
         match &mut self.child {
             Some(child) => match child.wait().await {
@@ -189,7 +184,7 @@ impl ManagerProcess {
         }
     }
 
-    /// Asks it to stop, and after `grace` ends it by force.
+    /// Sends SIGTERM, and SIGKILL after `grace`.
     pub(super) async fn stop(&mut self, grace: Duration) {
         let started_at = Instant::now();
         self.identity.signal(Signal::SIGTERM);
@@ -202,9 +197,8 @@ impl ManagerProcess {
         self.remove_socket();
     }
 
-    /// Removes what points to the process, which has ended.
     pub(super) fn remove_socket(&self) {
-        // A connection is refused quicker than one to a socket nobody serves is found out.
+        // Clients fail faster on a missing socket than on a stale one.
         if let Err(error) = fs::remove_file(&self.socket)
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -213,7 +207,6 @@ impl ManagerProcess {
     }
 }
 
-/// Returns the process that holds this file locked.
 fn lock_holder(lock: &Path) -> Option<i32> {
     let file = match File::open(lock) {
         Ok(file) => file,

@@ -17,9 +17,8 @@ use tokio::{
 
 /// Time limit for one `systemctl` command. A start can wait for other units while the host boots or shuts down.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
-/// systemd records the end of a process within this time.
+/// systemd records the exit of a process within this time.
 const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause between two questions whether systemd has recorded the end.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// `ExecMainCode` of a process that exited, as opposed to one that a signal killed.
 const EXITED: i32 = 1;
@@ -32,7 +31,6 @@ pub struct Unit {
     args_file: PathBuf,
 }
 
-/// A `systemctl` command failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UnitError {
     #[error("could not write {path}")]
@@ -50,7 +48,7 @@ pub(super) enum UnitError {
 }
 
 impl Unit {
-    /// The unit `name`, such as `swarm-manager.service`. It reads its arguments from `NAME.args` in the runtime folder.
+    /// `name` is for example `swarm-manager.service`. The unit reads its arguments from `NAME.args` in `runtime_dir`.
     #[must_use]
     pub fn new(name: &str, runtime_dir: &Path) -> Self {
         Self { name: name.to_owned(), args_file: runtime_dir.join(format!("{name}.args")) }

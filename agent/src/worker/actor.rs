@@ -1,7 +1,7 @@
-//! Drives one task: asks [`step`] what to do, does it, tells the reconciler what became of it.
+//! Drives one task: performs the action that [`step`] returns, and reports the result to the reconciler.
 //!
-//! An actor ends when its task is forgotten or when it is told to halt. It halts between steps, and never leaves the
-//! making or starting of a container half awaited, so that who halts it knows what there is.
+//! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a create or a start, so the reconciler knows
+//! which containers exist.
 
 use super::{
     record::{HostPort, TaskRecord},
@@ -17,52 +17,46 @@ use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
 use tokio::sync::{mpsc, watch};
 
-/// What an actor is told. Lost, merged or doubled changes cost time, never correctness.
+/// The reconciler's input to an actor. Lost, merged or repeated notifications cost time, never correctness.
 #[derive(Debug, Clone)]
 pub(super) struct Directive {
-    /// What the managers want.
     pub(super) goal: TaskGoal,
-    /// What the managers have recorded.
+    /// The task state that the managers have stored.
     pub(super) recorded: TaskState,
-    /// Raised when the container may have changed.
+    /// Increases when the container may have changed.
     pub(super) change_count: u64,
-    /// Exit code that an event told of the container's end.
+    /// Comes from the container's `die` event.
     pub(super) reported_exit_code: Option<i64>,
-    /// End after the step under way.
+    /// Makes the actor exit after its current action.
     pub(super) halt: bool,
 }
 
-/// What an actor tells.
 #[derive(Debug)]
 pub(super) enum Report {
-    /// The task's record changed.
     Changed(TaskId, Box<TaskRecord>),
-    /// The task has left no trace.
+    /// The task's container and files are removed.
     Forgotten(TaskId),
 }
 
-/// What all actors of a worker share.
 #[derive(Clone)]
 pub(super) struct ActorContext {
     pub(super) executor: Arc<dyn Executor>,
     pub(super) node_id: NodeId,
     pub(super) prefer_offline_images: bool,
     pub(super) node: watch::Receiver<NodeContext>,
-    /// What the managers said of networks.
     pub(super) networks: watch::Receiver<NetworkConfig>,
-    /// Raised with each new connection to the engine.
+    /// Increases with each new connection to the engine.
     pub(super) engine: watch::Receiver<u64>,
-    /// Secrets and configs of this node's tasks, as far as they have arrived.
+    /// The secrets, configs and registry credentials received so far.
     pub(super) payloads: watch::Receiver<PayloadCache>,
     /// Host ports of tasks that are being stopped.
     pub(super) held_ports: watch::Receiver<BTreeSet<HostPort>>,
     pub(super) reports: mpsc::Sender<Report>,
 }
 
-/// What a task is made from; unknown for one that left the assignment before the agent restarted.
+/// `None` for a task that left the assignment before the agent restarted.
 pub(super) type Template = Option<(AssignedTask, Arc<SharedSpec>)>;
 
-/// The loop of one task.
 pub(super) struct Actor {
     pub(super) id: TaskId,
     pub(super) template: Template,
@@ -72,7 +66,6 @@ pub(super) struct Actor {
     pub(super) context: ActorContext,
 }
 
-/// What the loop remembers besides the record and what it saw.
 struct LoopState {
     backoff: Backoff,
     jitter_seed: u64,
@@ -80,16 +73,14 @@ struct LoopState {
     image: ImageState,
 }
 
-/// Whether the image has been made sure of.
 #[derive(PartialEq)]
 enum ImageState {
     Unknown,
-    /// As far as that was possible with these credentials. A restarted agent has none before the managers' first word.
+    /// A pull was attempted with these credentials. A restarted agent has none until its first assignment.
     EnsuredWith(Option<Arc<RegistryAuth>>),
 }
 
 impl Actor {
-    /// Runs until the task is forgotten or the actor is halted.
     pub(super) async fn run(mut self) {
         let change_count = self.directives.borrow().change_count;
         let seed = self.id.as_str().bytes().fold(0_u64, |sum, b| sum.wrapping_mul(36).wrapping_add(b.into()));
@@ -147,7 +138,7 @@ impl Actor {
             _ => self.inspect().await,
         };
         match result {
-            // Every retry looks first, so a look that succeeds is no progress.
+            // Every retry starts with an inspection, so a successful one must not reset the back-off.
             Ok(()) if is_inspection => {}
             Ok(()) => progress.backoff.reset(),
             Err(StepError::Final { message, text }) => {
@@ -169,7 +160,7 @@ impl Actor {
         }
     }
 
-    /// Ends early, and with success, when the task is no longer wanted: the download is cancelled.
+    /// Cancels the pull and succeeds if the task is stopped in the meantime.
     async fn ensure_image(&mut self, progress: &mut LoopState) -> Result<(), StepError> {
         let config = self.container_config()?;
         let cancelled = wait_for_directive(&mut self.directives, |directive| directive.halt || directive.goal >= TaskGoal::Stopped);
@@ -196,7 +187,7 @@ impl Actor {
             error => StepError::classify(error),
         })?;
         self.record.set_container(Some(&created));
-        // What runs already needs a closer look: a creation tells neither ports nor health.
+        // An adopted container that has already run needs an inspection of its ports and health.
         self.observed = match created.phase {
             Phase::Created => Observation::Present(created),
             Phase::Running(_) | Phase::Exited(_) => Observation::Stale,
@@ -218,8 +209,7 @@ impl Actor {
         })
     }
 
-    /// Puts back what a reboot took since the container was made: its files are in memory only. Those that are there are left, so
-    /// that a start does not need a manager.
+    /// Restores the files that a reboot removed. Existing files are kept, so that a start needs no manager.
     async fn ensure_files(&mut self) -> Result<(), StepError> {
         let spec = self.template.as_ref().and_then(|(_, shared)| shared.template.container_spec.as_ref());
         let needs_files = spec.is_some_and(|spec| {
@@ -302,22 +292,21 @@ impl Actor {
         Ok(ContainerConfig { registry_auth: self.registry_auth(), ..config })
     }
 
-    /// What the image is pulled with, as far as it has arrived.
     fn registry_auth(&self) -> Option<Arc<RegistryAuth>> {
         let (_, shared) = self.template.as_ref()?;
         self.context.payloads.borrow().registry_auths.get(&shared.id).cloned()
     }
 
-    /// Whether an image that is missing may come with credentials that the last look-up did not have.
+    /// Whether credentials arrived after the last pull, or may still arrive.
     fn credentials_may_help(&self, progress: &LoopState) -> bool {
         !self.context.payloads.borrow().complete || progress.image != ImageState::EnsuredWith(self.registry_auth())
     }
 
-    /// The files that the container gets. What has not arrived yet is waited for.
+    /// A payload that has not arrived is a temporary error.
     fn files(&mut self, config: &ContainerConfig) -> Result<Vec<TaskFile>, StepError> {
         let Some((task, shared)) = &self.template else { return Ok(Vec::new()) };
         let node = self.context.node.borrow().clone();
-        // Marked as seen, so that the pause after a failure ends with what arrives from now on.
+        // Marks the value as seen, so that only new payloads end the retry delay.
         let held = self.context.payloads.borrow_and_update();
         task_files(task, shared, &config.spec, (self.context.node_id, &node), &held).map_err(|error| match error {
             FilesError::NotReceived { .. } => {
@@ -327,14 +316,14 @@ impl Actor {
         })
     }
 
-    /// Takes the files of a task that is over; its container stays for its logs, and never runs again.
+    /// The container of a terminal task stays for its logs, but never runs again.
     async fn remove_files_if_terminal(&self) {
         if self.record.status.state.is_terminal() {
             self.remove_files().await;
         }
     }
 
-    /// Removes the container's files. Those that stay are removed when the agent starts again.
+    /// After a failure, the next agent start removes the files.
     async fn remove_files(&self) {
         if let Err(error) = self.context.executor.remove_files(self.id).await {
             tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "files of a task are left");
@@ -346,7 +335,6 @@ impl Actor {
         !held.is_empty() && self.record.host_ports.iter().any(|port| held.contains(port))
     }
 
-    /// Until there is a new order or a host port was let go.
     async fn wait_for_change(&mut self) {
         tokio::select! {
             _ = self.directives.changed() => {}
@@ -354,7 +342,6 @@ impl Actor {
         }
     }
 
-    /// Until there is a new order, the engine is back, or the time is over.
     async fn wait_to_retry(&mut self, wait: std::time::Duration) {
         tokio::select! {
             _ = self.directives.changed() => {}
@@ -364,7 +351,7 @@ impl Actor {
         }
     }
 
-    /// Tells people what stands in the way, once.
+    /// Shows the error in the task's status, unless it is already there.
     async fn report_transient_error(&mut self, mut err: String) {
         cut_status_text(&mut err);
         if self.record.status.err != err && !self.record.status.state.is_terminal() {
@@ -374,7 +361,6 @@ impl Actor {
         }
     }
 
-    /// Beginnings and ends for operators, the steps between for who looks closer.
     fn log_state(&self) {
         let (task, name, status) = (self.id, &self.record.name, &self.record.status);
         let state = status.state;
@@ -399,21 +385,24 @@ impl Actor {
     }
 }
 
-/// Until there is an order that is `predicate`, or nobody left to give one.
+/// Also returns when the reconciler has exited.
 async fn wait_for_directive(directives: &mut watch::Receiver<Directive>, predicate: impl FnMut(&Directive) -> bool) {
     drop(directives.wait_for(predicate).await);
 }
 
-/// Why a step did not succeed.
 enum StepError {
-    /// It never will.
-    Final { message: Option<&'static str>, text: String },
-    /// It may later; `is_reported` in the task's status meanwhile.
-    Temporary { error: ExecutorError, is_reported: bool },
+    Final {
+        message: Option<&'static str>,
+        text: String,
+    },
+    /// `is_reported` shows the error in the task's status during the retries.
+    Temporary {
+        error: ExecutorError,
+        is_reported: bool,
+    },
 }
 
 impl StepError {
-    /// A refusal is final, trouble with the engine is told and tried again.
     fn classify(error: ExecutorError) -> Self {
         match error {
             ExecutorError::Rejected(text) | ExecutorError::NoImage(text) => Self::Final { message: None, text },

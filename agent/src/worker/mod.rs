@@ -1,15 +1,15 @@
-//! The tasks of this host: what the managers ordered, what runs, and what is told back.
+//! Runs the tasks that the managers assign to this node, and reports their statuses.
 //!
-//! One loop ([`reconciler`]) owns the assignment and the records; one loop per task ([`actor`]) does what a pure function
-//! ([`step`]) says; one loop ([`watcher`]) listens to the engine. What always holds:
-//! - A container is started once for its task and never again. A restarted agent, also after a crash, adopts what runs.
-//! - Observed states only go forward, also when the agent lost its records.
-//! - Nothing is removed because something is missing: a container whose task is unknown goes only after a complete set of
-//!   orders has been seen in this life of the agent.
-//! - An engine that does not answer changes no task's state. When it is back each container is looked at.
-//! - Only containers with this node's label are touched.
+//! The `reconciler` owns the assignment and the task records. One `actor` per task performs the actions that the pure function `step`
+//! returns. The `watcher` follows the engine. Invariants:
+//! - A container is started once for its task and never again. A restarted agent adopts running containers, even after a crash.
+//! - Observed states only go forward, even if the agent lost its records.
+//! - The container of an unknown task is removed only after this process has received a full assignment.
+//! - An unreachable engine changes no task's state. The worker checks every container when the engine returns.
+//! - The worker touches only containers with this node's label.
+//! - Secrets, configs and registry credentials stay in memory.
 //!
-//! Deliberately absent: restarts. A task that ended has ended; the managers replace it.
+//! The worker never restarts a task. The managers replace it.
 
 mod actor;
 mod reconciler;
@@ -29,51 +29,43 @@ use swarm_protocol::{Assignment, AssignmentError, Generation, StatusReport};
 use swarm_types::{NodeId, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Requests that may wait for the loop. Reached: the caller waits.
+/// Further callers wait.
 const QUEUED_REQUESTS_MAX: usize = 64;
 
-/// How the worker of a node is set up.
 #[derive(Debug, Clone)]
 pub struct WorkerConfig {
-    /// Folder of its own for the records; made if missing. `None` keeps none: for workers that are never restarted, as in
-    /// tests of scale.
+    /// The directory of the task records. `None` disables persistence, for workers that never restart.
     pub dir: Option<PathBuf>,
-    /// This node. Records of another node are dropped.
+    /// The worker discards the records of any other node.
     pub node_id: NodeId,
-    /// The node's name for templates, until [`WorkerHandle::set_node`] tells more.
+    /// Templates use this name until [`WorkerHandle::set_node`] is called.
     pub hostname: String,
-    /// Whether an image that is on the host is used without asking a registry.
+    /// Skips the pull of an image that is already on the host.
     pub prefer_offline_images: bool,
-    /// Where to say what the managers said of networks.
+    /// The worker publishes the network part of its assignment here.
     pub networks: Arc<watch::Sender<NetworkConfig>>,
 }
 
-/// The worker cannot do what it was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// Another agent uses the records.
     #[error("the worker has no records")]
     RecordStore(#[from] RecordStoreError),
-    /// The engine did not remove all containers.
     #[error("could not remove the containers of this node")]
     Engine(#[from] ExecutorError),
-    /// It was shut down.
     #[error("the worker has stopped")]
     Stopped,
 }
 
-/// An assignment was not taken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AssignError {
-    /// It does not fit what the worker holds: ask for a complete set.
+    /// The assignment does not apply to the worker's current one. The caller must request a full assignment.
     #[error(transparent)]
     Refused(#[from] AssignmentError),
-    /// The worker was shut down.
     #[error("the worker has stopped")]
     Stopped,
 }
 
-/// A running worker. Cloning is cheap. The loops end when the last handle is dropped; containers go on.
+/// The worker stops when the last handle is dropped. Containers keep running.
 #[derive(Clone)]
 pub struct WorkerHandle {
     requests: mpsc::Sender<Request>,
@@ -82,11 +74,9 @@ pub struct WorkerHandle {
 }
 
 impl WorkerHandle {
-    /// Opens the records and starts the loops on the present runtime. Containers of known tasks are adopted as soon as
-    /// the engine answers.
+    /// Opens the records and spawns the loops, which adopt the containers of known tasks when the engine responds.
     ///
-    /// # Errors
-    /// [`WorkerError::RecordStore`] if another agent uses the folder. One that cannot be used is done without, and tried again.
+    /// Fails if another agent uses the directory. After other disk errors the worker runs without persistence and retries later.
     pub async fn open(config: WorkerConfig, executor: Arc<dyn Executor>) -> Result<Self, WorkerError> {
         let (requests, received) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (reconciler, generation, changed) = Reconciler::open(config, executor).await?;
@@ -94,74 +84,68 @@ impl WorkerHandle {
         Ok(Self { requests, generation, changed })
     }
 
-    /// The newest generation taken; zero if there is none.
+    /// Returns the generation of the last accepted assignment, or zero.
     #[must_use]
     pub fn generation(&self) -> Generation {
         *self.generation.borrow()
     }
 
-    /// Takes an assignment and begins to act on it: first what has to stop, then what is new. Returns before anything of
-    /// that is done. Dropping the future leaves it open whether the assignment is taken.
-    ///
-    /// # Errors
-    /// [`AssignError::Refused`] leaves everything as it was.
+    /// Accepts an assignment and returns before any container changes. Stops are initiated before new tasks. A rejected assignment changes
+    /// nothing. If the future is dropped, the assignment may still be applied.
     pub async fn assign(&self, assign: Assignment) -> Result<(), AssignError> {
         let result = self.call(|reply_tx| Request::Assign(Box::new(assign), reply_tx)).await;
         Ok(result.ok_or(AssignError::Stopped)??)
     }
 
-    /// Changes whenever there may be something new to report.
+    /// Changes whenever there may be a new status to report.
     #[must_use]
     pub fn reports_changed(&self) -> watch::Receiver<u64> {
         self.changed.clone()
     }
 
-    /// The newest status of each task whose status the managers have not taken yet. Empty after a shutdown.
+    /// Returns the newest unacknowledged status of each task. Empty after a shutdown.
     pub async fn unreported(&self) -> Vec<StatusReport> {
         self.call(Request::Unreported).await.unwrap_or_default()
     }
 
-    /// The managers took these. A newer status of the same task stays unreported.
+    /// Marks these reports as acknowledged. A newer status of the same task stays unreported.
     pub async fn taken(&self, reports: &[StatusReport]) {
         self.call(|reply_tx| Request::Taken(reports.to_vec(), reply_tx)).await;
     }
 
-    /// Every status is to be reported again, as after the start of a session.
+    /// Marks every status as unreported, for a new session.
     pub async fn report_all_again(&self) {
         self.call(Request::ReportAllAgain).await;
     }
 
-    /// What templates and log drivers of tasks made from now on use.
+    /// Affects only containers that are created afterwards.
     pub async fn set_node(&self, node: NodeContext) {
         self.call(|reply_tx| Request::SetNode(Box::new(node), reply_tx)).await;
     }
 
-    /// The container of each of these tasks that has one.
+    /// Omits the tasks that have no container.
     pub async fn containers(&self, tasks: Vec<TaskId>) -> BTreeMap<TaskId, ContainerId> {
         self.call(|reply_tx| Request::Containers(tasks, reply_tx)).await.unwrap_or_default()
     }
 
-    /// Removes every container of this node and forgets all records, as on leaving the cluster. The containers are killed:
-    /// nobody waits for their tasks any more.
+    /// Kills and removes all containers of this node and deletes all records, when the node leaves its swarm.
     ///
-    /// # Errors
-    /// [`WorkerError::Engine`] if the engine does not answer or refuses; then nothing is forgotten and what is left goes
-    /// on. Try again.
+    /// After [`WorkerError::Engine`] the records and the remaining tasks are intact, and the caller can retry.
     pub async fn clear(&self) -> Result<(), WorkerError> {
         self.call(Request::Clear).await.ok_or(WorkerError::Stopped)?
     }
 
-    /// Ends the loops in order and writes the records. Containers go on. Does nothing the second time.
+    /// Stops the loops and flushes the records. Containers keep running. Idempotent.
     pub async fn shutdown(&self) {
         self.call(Request::Shutdown).await;
     }
 
-    /// Waits until the worker's loop has ended, by a shutdown or a panic.
+    /// Waits until the worker has shut down or panicked.
     pub async fn ended(&self) {
         self.requests.closed().await;
     }
 
-    /// `None` if the worker was shut down.
+    /// Returns `None` after a shutdown.
     async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
         let (reply_tx, reply_rx) = oneshot::channel();
         self.requests.send(request(reply_tx)).await.ok()?;

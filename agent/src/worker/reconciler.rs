@@ -1,4 +1,4 @@
-//! The loop that owns the assignment and the records, and has one actor for each task.
+//! Owns the assignment and the task records, and runs one actor per task.
 
 use super::{
     WorkerConfig, WorkerError,
@@ -30,10 +30,9 @@ mod shutdown;
 
 use persistence::{DiskJobResult, REOPEN_DELAY};
 
-/// News of actors and of the engine that may wait for the loop. Reached: the teller waits.
+/// Actors and the watcher block when their queue is full.
 const QUEUED_UPDATES_MAX: usize = 1024;
 
-/// What handles ask for.
 pub(super) enum Request {
     Assign(Box<Assignment>, oneshot::Sender<Result<(), AssignmentError>>),
     Unreported(oneshot::Sender<Vec<StatusReport>>),
@@ -45,14 +44,12 @@ pub(super) enum Request {
     Shutdown(oneshot::Sender<()>),
 }
 
-/// One task of the node.
 struct TaskEntry {
     directives: watch::Sender<Directive>,
     record: TaskRecord,
     template: Template,
-    /// The managers have the record's status.
+    /// Whether the managers have acknowledged the current status.
     reported: bool,
-    /// The loop of its actor, while that runs.
     actor: Option<LoopId>,
 }
 
@@ -69,10 +66,8 @@ impl TaskEntry {
     }
 }
 
-/// Owns the assignment and the records.
 pub(super) struct Reconciler {
     records: RecordStore,
-    /// Where they are kept when the disk lets them.
     records_dir: Option<PathBuf>,
     view: AgentView,
     tasks: BTreeMap<TaskId, TaskEntry>,
@@ -82,18 +77,18 @@ pub(super) struct Reconciler {
     reports: mpsc::Receiver<Report>,
     engine_updates_rx: mpsc::Receiver<EngineUpdate>,
     list_now: Arc<Notify>,
-    /// A complete set of orders came in this life, so a container whose task is unknown is one too many.
+    /// Only a full assignment proves that the container of an unknown task is an orphan.
     has_full_assignment: bool,
-    /// No actor is started while all are ended.
+    /// Prevents new actors while all actors are being halted.
     halting: bool,
     removals: JoinSet<ContainerId>,
     removing: BTreeSet<ContainerId>,
     file_cleanups: JoinSet<()>,
-    /// When the records are to reach the disk, or are tried on it again.
+    /// The time of the next flush, or of the next attempt to reopen the store.
     disk_job_due: Option<Instant>,
     disk_jobs: JoinSet<DiskJobResult>,
     node: watch::Sender<NodeContext>,
-    /// In memory only.
+    /// Never persisted.
     payloads: watch::Sender<PayloadCache>,
     held_ports: watch::Sender<BTreeSet<HostPort>>,
     generation: watch::Sender<Generation>,
@@ -184,7 +179,7 @@ impl Reconciler {
                 Some(report) = self.reports.recv() => self.on_actor_report(report),
                 update = self.engine_updates_rx.recv() => match update {
                     Some(update) => self.on_engine_update(update),
-                    // The engine watcher panicked. The agent ends with its worker.
+                    // The engine watcher panicked. The agent exits with its worker.
                     None => return self.shutdown().await,
                 },
                 Some(ended) = self.actors.join_next_with_id() => {
@@ -207,7 +202,7 @@ impl Reconciler {
     }
 
     async fn serve(&mut self, request: Request) {
-        // An answer that nobody waits for any more changes nothing about what was done.
+        // A request takes effect even if the caller no longer waits for the reply.
         match request {
             Request::Assign(assign, reply_tx) => {
                 let _ = reply_tx.send(self.assign(*assign));
@@ -246,7 +241,7 @@ impl Reconciler {
         }
     }
 
-    /// Goes on where the last life of the agent ended.
+    /// Starts the actors of the tasks that the previous agent process stored.
     fn resume(&mut self, mut records: BTreeMap<TaskId, TaskRecord>) {
         for (id, task) in (*self.view.tasks).clone() {
             let Some(shared) = self.view.specs.get(&task.spec).cloned() else {
@@ -256,7 +251,7 @@ impl Reconciler {
             let (goal, recorded) = (TaskGoal::from_desired(task.desired_state), task.recorded_state);
             self.add(id, record, Some((task, shared)), goal, recorded);
         }
-        // What is left was being removed.
+        // The remaining records belong to tasks that were being removed.
         for (id, record) in records {
             let recorded = record.status.state;
             self.add(id, record, None, TaskGoal::Removed, recorded);
@@ -276,7 +271,7 @@ impl Reconciler {
         self.schedule_flush(self.records.save_view(&self.view, &view));
         self.view = view;
         self.payloads.send_if_modified(|held| held.apply(complete, payloads));
-        // Before any task acts: its networks are made by the time that its container asks for them.
+        // Comes before any actor starts, so that the networks exist when a container needs them.
         self.publish_networks(complete || applied.changes_tasks());
         self.generation.send_replace(self.view.generation);
         if !complete && !applied.changes_tasks() {
@@ -294,7 +289,7 @@ impl Reconciler {
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
         let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
-        // Before any of them acts: a new task must not take a port that another one is about to give up.
+        // Comes before the new actors start, so that they wait for the ports of stopping tasks.
         self.publish_held_ports();
         for (id, observed) in added {
             self.start_actor(id, observed);
@@ -306,14 +301,14 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Adds a task of the view. Gives what its actor is to begin with.
+    /// Adds a task of the assignment. Returns the initial observation for its actor.
     fn add_assigned(&mut self, id: TaskId) -> Option<Observation> {
         let task = self.view.tasks.get(&id).cloned()?;
         let shared = self.view.specs.get(&task.spec).cloned()?;
         let record = TaskRecord::new(&task, &shared, self.context.node_id);
         let (goal, recorded) = (TaskGoal::from_desired(task.desired_state), task.recorded_state);
-        // A task that no agent has reported on has no container; were there one, creating it would find it. One that is to stop
-        // is looked for all the same: it may run since before a crash that took the record and the report with it.
+        // An unreported task needs no inspection, because `create` adopts an existing container. A task that must stop does need one: its
+        // container may have started before a crash that lost both the record and the report.
         let is_fresh = recorded <= TaskState::Assigned && goal < TaskGoal::Stopped;
         self.add(id, record, Some((task, shared)), goal, recorded);
         Some(if is_fresh { Observation::Missing } else { Observation::Unknown })
@@ -347,7 +342,7 @@ impl Reconciler {
         self.actor_tasks.insert(started, id);
     }
 
-    /// Tells a task's actor what is wanted. Neither wish nor record goes back.
+    /// The goal and the recorded state only go forward.
     fn update_goal(&mut self, id: TaskId, goal: TaskGoal, recorded: TaskState) {
         let Some(entry) = self.tasks.get(&id) else {
             return;
@@ -384,7 +379,7 @@ impl Reconciler {
                 self.tasks.remove(&id);
                 self.schedule_flush(self.records.delete_record(id));
                 self.publish_held_ports();
-                // It may have come back while it was being removed.
+                // The task may have been assigned again during its removal.
                 if let Some(observed) = self.add_assigned(id) {
                     self.start_actor(id, observed);
                 }
@@ -403,7 +398,7 @@ impl Reconciler {
                 match kind {
                     ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),
                     ContainerEventKind::Health | ContainerEventKind::Removed => entry.wake(None),
-                    // The agent itself starts it, and looks afterwards.
+                    // The actor started the container and inspects it anyway.
                     ContainerEventKind::Started if matches!(state, TaskState::Starting | TaskState::Running) => {}
                     ContainerEventKind::Started => entry.wake(None),
                 }
@@ -415,7 +410,7 @@ impl Reconciler {
         }
     }
 
-    /// Wakes the actors whose container is not as their record says; removes containers of no task.
+    /// Wakes the actors whose container contradicts their record, removes orphans, and replaces panicked actors.
     fn reconcile_containers(&mut self, list: &[ListedContainer]) {
         let mut unlisted: BTreeSet<TaskId> = self.tasks.keys().copied().collect();
         for container in list {
@@ -449,7 +444,7 @@ impl Reconciler {
         }
     }
 
-    /// Removes files in memory of tasks that are gone, as a crash between two steps may have left some.
+    /// A crash can leave the secret and config files of finished tasks behind.
     fn remove_stale_files(&mut self, list: &[ListedContainer]) {
         if !self.has_full_assignment {
             return;
@@ -490,7 +485,7 @@ impl Reconciler {
             return;
         };
         if let Some(panic) = panic {
-            // It gets a new actor with the next list: at once, the same panic could come as fast as it can.
+            // The next container list replaces the actor. An immediate restart could panic in a busy loop.
             tracing::error!(%task, error = %panic, "the loop of a task panicked");
         }
         if let Some(entry) = self.tasks.get_mut(&task).filter(|entry| entry.actor == Some(id)) {
@@ -498,7 +493,7 @@ impl Reconciler {
         }
     }
 
-    /// Says what is known of networks. Before anything was ever told that is nothing, and nobody is to act on it.
+    /// Publishes nothing before the first assignment, so that the network module leaves the kernel unchanged.
     fn publish_networks(&self, tasks_changed: bool) {
         if self.view.generation == Generation::default() {
             return;

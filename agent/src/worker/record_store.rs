@@ -1,10 +1,8 @@
-//! What a restarted agent has to know: the assignment, and a record per task. In sled.
+//! Stores the assignment and the task records in sled, for a restarted agent.
 //!
-//! It is a cache. Managers have the assignment, the engine has the containers with their tasks' ids on them, so whatever
-//! is lost or unreadable here is found again, and the worst a lost record costs is a report without its first words. So
-//! writes are not waited for: they reach the disk within [`FLUSH_DELAY`]. A database that cannot be read is set aside
-//! and begun anew: an agent that does not start would be worse than one that has forgotten. For the same reason a disk that
-//! takes nothing, as a full one, is done without until it does.
+//! The store is only a cache: the managers have the assignment, and the containers carry their task ids. Writes are therefore flushed in
+//! the background, within [`FLUSH_DELAY`]. A corrupt database is renamed and replaced by an empty one, and a full disk disables the store.
+//! Neither keeps the agent from starting.
 
 use super::record::{RecordsById, TaskRecord};
 use crate::executor::NodeContext;
@@ -23,50 +21,37 @@ use swarm_protocol::{
 };
 use swarm_types::{NetworkId, NodeId, SpecId, TaskId};
 
-/// Longest time that a change is only in memory. A crash in between loses what can be found again.
 pub(super) const FLUSH_DELAY: Duration = Duration::from_millis(200);
 
-/// How long to wait for a database that is in use. An opening that was given up goes on to its end beside us, and sled's own
-/// threads hold the lock for some milliseconds after it was closed.
+/// A cancelled `open` still runs to completion, and sled's threads hold the lock for some milliseconds after a close.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 
-/// Memory for pages; a node's records are far smaller.
+/// A node's records are far smaller.
 const CACHE_BYTES: u64 = 4 << 20;
 
-/// The records cannot be opened or written.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordStoreError {
-    /// Another agent uses the folder.
     #[error("could not open the task records in {path}, which another agent uses")]
     Locked {
-        /// The folder.
         path: PathBuf,
-        /// What the database said.
         #[source]
         source: sled::Error,
     },
-    /// The folder cannot be used.
     #[error("could not open the task records in {path}")]
     Open {
-        /// The folder.
         path: PathBuf,
-        /// What the database said.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The database refused a change.
     #[error("could not write task records")]
     Write(#[from] sled::Error),
-    /// A value could not be encoded.
     #[error("could not encode a task record")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// Data did not reach the disk.
     #[error("could not write task records to disk")]
     Sync(#[from] std::io::Error),
 }
 
-/// What was found on disk.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct StoredState {
     pub(super) view: AgentView,
@@ -74,10 +59,9 @@ pub(super) struct StoredState {
     pub(super) node: Option<NodeContext>,
 }
 
-/// The database. Cloning is cheap.
 #[derive(Clone)]
 pub(super) struct RecordStore {
-    /// `None` keeps nothing.
+    /// `None` discards all writes.
     disk: Option<Disk>,
 }
 
@@ -93,7 +77,6 @@ const GENERATION: &str = "generation";
 const SPEC: &str = "spec/";
 const TASK: &str = "task/";
 const RECORD: &str = "record/";
-/// A network, without what is on it.
 const NETWORK: &str = "network/";
 const ENDPOINT: &str = "endpoint/";
 const SERVICE: &str = "service/";
@@ -101,17 +84,15 @@ const DATA_PATH_NODES: &str = "data-path-nodes";
 const DATA_PATH_PORT: &str = "data-path-port";
 
 impl RecordStore {
-    /// Records of a worker that is never restarted: nothing is kept.
     pub(super) fn disabled() -> Self {
         Self { disk: None }
     }
 
-    /// Whether there is a disk that they have to reach.
     pub(super) fn is_persistent(&self) -> bool {
         self.disk.is_some()
     }
 
-    /// Opens the records of `owner` in `dir`. Those of another node are dropped. Blocks on the disk.
+    /// Discards the records of any node other than `owner`. Blocks.
     pub(super) fn open(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), RecordStoreError> {
         let refused = |source: Box<dyn std::error::Error + Send + Sync>| RecordStoreError::Open { path: dir.to_owned(), source };
         make_private(dir).map_err(|error| refused(error.into()))?;
@@ -131,12 +112,11 @@ impl RecordStore {
         })
     }
 
-    /// Reads the database once nobody else has it.
     fn read_unlocked(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), LoadError> {
         let deadline = Instant::now() + LOCK_WAIT;
         loop {
             match Self::read(dir, owner) {
-                // There is nothing to be woken by: sled can only be asked again.
+                // Polls, because sled cannot wait for its lock.
                 Err(LoadError::Locked(_)) if Instant::now() < deadline => std::thread::sleep(LOCK_RETRY),
                 read => return read,
             }
@@ -144,7 +124,7 @@ impl RecordStore {
     }
 
     fn read(dir: &Path, owner: NodeId) -> Result<(Self, StoredState), LoadError> {
-        // sled meets pages it cannot read with a panic.
+        // sled panics on corrupt pages.
         let opened = std::panic::catch_unwind(|| {
             let db = sled::Config::new().path(dir).mode(sled::Mode::LowSpace).cache_capacity(CACHE_BYTES).flush_every_ms(None).open()?;
             let disk = Disk { db, dir: dir.to_owned() };
@@ -154,7 +134,7 @@ impl RecordStore {
         opened.unwrap_or_else(|_| Err(LoadError::Corrupt("the database panicked".into())))
     }
 
-    /// Writes what an assignment made of the view: all of it, or nothing.
+    /// Writes the difference between two assignments atomically.
     pub(super) fn save_view(&self, old: &AgentView, new: &AgentView) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         let mut batch = sled::Batch::default();
@@ -179,28 +159,25 @@ impl RecordStore {
         Ok(db.apply_batch(batch)?)
     }
 
-    /// Writes a task's record.
     pub(super) fn save_record(&self, id: TaskId, record: &TaskRecord) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.insert(record_key(id), encode(record)?)?;
         Ok(())
     }
 
-    /// Forgets a task's record.
     pub(super) fn delete_record(&self, id: TaskId) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.remove(record_key(id))?;
         Ok(())
     }
 
-    /// Writes what tasks need to know of the node.
     pub(super) fn save_node(&self, node: &NodeContext) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.insert(NODE, encode(node)?)?;
         Ok(())
     }
 
-    /// Forgets everything but whose the records are.
+    /// Deletes everything except the owner.
     pub(super) fn clear(&self, owner: NodeId) -> Result<(), RecordStoreError> {
         let Some(Disk { db, .. }) = &self.disk else { return Ok(()) };
         db.clear()?;
@@ -208,11 +185,11 @@ impl RecordStore {
         Ok(())
     }
 
-    /// Waits until all changes so far are on the disk. Blocks.
+    /// Blocks until all changes are durable.
     pub(super) fn flush(&self) -> Result<(), RecordStoreError> {
         let Some(Disk { db, dir }) = &self.disk else { return Ok(()) };
         db.flush()?;
-        // sled starts the writing but does not wait for the disk.
+        // sled's flush does not wait for the disk.
         fs::File::open(dir.join("db"))?.sync_data()?;
         Ok(())
     }
@@ -240,7 +217,7 @@ impl Disk {
             let id = std::str::from_utf8(&key[RECORD.len()..]).ok().and_then(|id| id.parse().ok());
             let id: TaskId = id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?;
             let mut record: TaskRecord = decode(&value)?;
-            // Earlier versions kept errors of any length, which no manager takes.
+            // Earlier versions stored errors of any length, which the managers reject.
             record.status.cut_texts();
             records.insert(id, record);
         }
@@ -276,7 +253,7 @@ impl Disk {
     }
 }
 
-/// Writes what changed of the networks: tables that are the same allocation are not looked into.
+/// Skips the tables that both views share.
 fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) -> Result<(), RecordStoreError> {
     let ids: BTreeSet<&NetworkId> = old.tables.keys().chain(new.tables.keys()).collect();
     for id in ids {
@@ -305,7 +282,6 @@ fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) 
     Ok(())
 }
 
-/// Writes what differs. What both maps share is not looked at.
 fn save_map<K: Ord, V: Serialize + PartialEq>(
     batch: &mut sled::Batch,
     old: &OrdMap<K, V>,
@@ -341,7 +317,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
     rmp_serde::from_slice(bytes).map_err(|error| LoadError::Corrupt(error.to_string()))
 }
 
-/// Moves a broken database out of the way. Only the last one is kept.
+/// Renames a corrupt database. Only the most recent one is kept.
 fn quarantine(dir: &Path, destination: &Path) -> std::io::Result<()> {
     match fs::remove_dir_all(destination) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -351,13 +327,13 @@ fn quarantine(dir: &Path, destination: &Path) -> std::io::Result<()> {
     make_private(dir)
 }
 
-/// Creates the folder and closes it to all users but its owner. Task templates contain environments with passwords.
+/// Restricts the directory to its owner, because task templates can contain passwords in their environment.
 fn make_private(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
 }
 
-/// Removes records that are not kept up any more: a later life of the agent would believe them, old as they will be by then.
+/// Deletes a database that is no longer updated, so that a restarted agent does not trust stale records.
 pub(super) fn discard(dir: &Path) {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -367,13 +343,9 @@ pub(super) fn discard(dir: &Path) {
     }
 }
 
-/// Why a database cannot be used as it is.
 enum LoadError {
-    /// Another process holds it.
     Locked(sled::Error),
-    /// It may be sound, and the disk fails.
     Io(sled::Error),
-    /// Its content makes no sense.
     Corrupt(String),
 }
 

@@ -1,52 +1,47 @@
-//! What to do next for one task. A pure function of what is recorded, wanted and seen; the actor performs it.
+//! Decides the next action for one task from its record, its goal and its observed container. Performs no I/O.
 
 use super::record::{TaskRecord, Transition};
 use crate::executor::{Container, Health, Phase};
 use swarm_types::TaskState;
 
-/// What the managers want of a task. Only grows.
+/// The desired state of a task, reduced to the cases that a node distinguishes. It only goes forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TaskGoal {
-    /// Made, not started.
+    /// The container is created but not started.
     Ready,
-    /// Running.
     Running,
-    /// Stopped; its container stays for its logs.
+    /// The container stays for its logs.
     Stopped,
-    /// Stopped, removed and forgotten.
+    /// The task has left the assignment.
     Removed,
 }
 
 impl TaskGoal {
-    /// What a desired state of the managers asks of a node.
     pub(crate) fn from_desired(desired: TaskState) -> Self {
         match desired {
             TaskState::New | TaskState::Pending | TaskState::Assigned | TaskState::Accepted | TaskState::Preparing | TaskState::Ready => {
                 Self::Ready
             }
-            // Complete is what a job's tasks are to reach by themselves.
+            // The tasks of a job run until they complete on their own.
             TaskState::Starting | TaskState::Running | TaskState::Complete => Self::Running,
-            // A task to be removed is stopped and reported; it leaves the assignment when the managers have heard of it.
+            // A task with the desired state `Remove` leaves the assignment only after the node has reported its stop.
             TaskState::Shutdown | TaskState::Failed | TaskState::Rejected | TaskState::Remove | TaskState::Orphaned => Self::Stopped,
         }
     }
 }
 
-/// What is known of a task's container.
+/// The last known state of a task's container.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Observation {
-    /// Nobody has looked yet; there may be one.
+    /// The actor has not inspected the container yet.
     Unknown,
-    /// It may have changed since it was looked at.
+    /// The container may have changed since the last inspection.
     Stale,
-    /// There is none.
     Missing,
-    /// There was one, as its last inspection showed it.
     Present(Container),
 }
 
 impl Observation {
-    /// The container, if one was seen.
     pub(crate) fn container(&self) -> Option<&Container> {
         match self {
             Self::Present(container) => Some(container),
@@ -55,48 +50,35 @@ impl Observation {
     }
 }
 
-/// All that a step depends on besides the record.
 #[derive(Debug, Clone)]
 pub(crate) struct StepInput<'a> {
     pub(crate) goal: TaskGoal,
     pub(crate) observed: &'a Observation,
-    /// Exit code that an event told of the container's end.
+    /// Comes from the container's `die` event.
     pub(crate) reported_exit_code: Option<i64>,
-    /// The image has been made sure of.
     pub(crate) image_ready: bool,
     /// A task that is being stopped still holds one of this task's host ports.
     pub(crate) port_held: bool,
 }
 
-/// What to do next.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
-    /// Change the status.
     Transition(Transition),
-    /// Note that the container is ended for its health.
+    /// Records the failed health check before the container is stopped.
     MarkUnhealthy,
-    /// Ask the engine for the container's condition.
     Inspect,
-    /// Make sure of the image.
     EnsureImage,
-    /// Make the container.
     Create,
-    /// Start the container.
     Start,
-    /// Stop the container.
     Stop,
-    /// Remove the container.
     Remove,
-    /// Nothing, until something changes.
     Wait,
-    /// Nothing, ever again: the task leaves no trace.
+    /// Deletes the task's record and ends its actor.
     Forget,
 }
 
-/// What to do next for a task.
-///
-/// States only go forward, a container is created or started only for a task that is wanted and has never run, and a
-/// container of a task that is over is stopped whoever started it.
+/// States only go forward. A container is created or started only for a desired task that has never run. The container of a terminal task
+/// is stopped, even if another client started it.
 pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     if *input.observed == Observation::Stale {
         return Action::Inspect;
@@ -106,7 +88,7 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     }
     if record.status.state.is_terminal() {
         return match input.observed {
-            // Looking at each task of the history at each start of the agent would tell nothing new.
+            // Avoids an inspection of every historic task at each agent start.
             Observation::Unknown => Action::Wait,
             observed => wind_down(observed, Action::Wait, Action::Wait),
         };
@@ -124,7 +106,7 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     }
 }
 
-/// The way to an end: `stopped` when the container does not run, `missing` when there is none.
+/// Stops a running container. Otherwise returns `stopped`, or `missing` if there is no container.
 fn wind_down(observed: &Observation, stopped: Action, missing: Action) -> Action {
     match observed {
         Observation::Unknown | Observation::Stale => Action::Inspect,
@@ -144,7 +126,7 @@ fn prepare(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             Phase::Created if record.status.state < TaskState::Ready => Action::Transition(Transition::to(TaskState::Ready, "prepared")),
             Phase::Created if input.goal == TaskGoal::Ready || input.port_held => Action::Wait,
-            // A container that ran already was started by this agent before it lost its record.
+            // A container that has already run was started by this agent before it lost its record.
             Phase::Created | Phase::Running(_) | Phase::Exited(_) => Action::Transition(Transition::to(TaskState::Starting, "starting")),
         },
     }
@@ -174,7 +156,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Unknown | Observation::Stale => Action::Inspect,
         Observation::Missing => Action::Transition(after_loss(record, input)),
         Observation::Present(container) => match &container.phase {
-            // Not the container that ran: that one is gone, and this task has had its run.
+            // This is not the container that ran, and a task never runs twice.
             Phase::Created => Action::Transition(after_loss(record, input)),
             Phase::Exited(_) => Action::Transition(after_exit(record, container)),
             Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => stop_unhealthy(record),
@@ -195,7 +177,7 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
     if record.unhealthy { Action::Stop } else { Action::MarkUnhealthy }
 }
 
-/// The task's container ended by itself or for its health. Docker's texts.
+/// The texts are Docker's.
 fn after_exit(record: &TaskRecord, container: &Container) -> Transition {
     let Phase::Exited(exit) = &container.phase else { unreachable!("only called for containers that ended") };
     let cause = if record.unhealthy { "dockerexec: unhealthy container" } else { &exit.error };
@@ -206,7 +188,7 @@ fn after_exit(record: &TaskRecord, container: &Container) -> Transition {
     }
 }
 
-/// The task's container is gone.
+/// Fails a task whose container no longer exists.
 fn after_loss(record: &TaskRecord, input: &StepInput<'_>) -> Transition {
     let unhealthy = if record.unhealthy { "dockerexec: unhealthy container" } else { "" };
     match input.reported_exit_code {
@@ -222,7 +204,7 @@ fn exit_text(code: i64, cause: &str) -> String {
     }
 }
 
-/// The container did start, even if it ended before anybody saw it run.
+/// The container did start, even if it exited before the first inspection.
 fn ran_and_failed(err: String) -> Transition {
     Transition { message: Some("started"), ..failed(err) }
 }
@@ -231,7 +213,7 @@ fn failed(err: String) -> Transition {
     Transition { state: TaskState::Failed, message: None, err }
 }
 
-/// A step that can never succeed ends its task: rejected before it ran, failed after.
+/// Rejects a task that has not reached `Starting`, and fails any other.
 pub(crate) fn after_fatal_error(record: &TaskRecord, message: Option<&'static str>, err: String) -> Transition {
     let state = if record.status.state < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed };
     Transition { state, message, err }

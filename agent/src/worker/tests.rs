@@ -1,4 +1,4 @@
-//! The worker against an engine in memory. Time is virtual: waits end when nothing else can happen.
+//! Tests the worker against the fake engine, in virtual time.
 
 use super::*;
 use crate::executor::{
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 mod losses;
 
-/// Virtual time in which everything that can happen has happened.
+/// Long enough for all pending work to finish.
 const SETTLED: Duration = Duration::from_secs(120);
 
 type FakeEngine = fake::FakeEngine<OperationLog>;
@@ -67,7 +67,7 @@ impl Fixture {
         Self { engine, dir, worker, generation: 0 }
     }
 
-    /// A complete set of orders.
+    /// Sends a full assignment.
     async fn assign(&mut self, tasks: &[AssignedTask]) {
         self.assign_with(tasks, PayloadDelta::default()).await;
     }
@@ -87,7 +87,7 @@ impl Fixture {
         self.worker.assign(assign).await.expect("taken");
     }
 
-    /// Waits until the task's newest status is this.
+    /// Waits until the worker reports `state` for the task.
     async fn reaches(&self, task: TaskId, state: TaskState) -> TaskStatus {
         let mut changed = self.worker.reports_changed();
         let waited = tokio::time::timeout(SETTLED, async {
@@ -105,7 +105,6 @@ impl Fixture {
         status
     }
 
-    /// Waits until `condition`.
     async fn until(&self, what: &str, condition: impl Fn(&FakeEngine) -> bool) {
         let waited = tokio::time::timeout(SETTLED, async {
             while !condition(&self.engine) {
@@ -115,12 +114,10 @@ impl Fixture {
         waited.await.unwrap_or_else(|_| panic!("never: {what}"));
     }
 
-    /// Lets everything happen that still can.
     async fn settle(&self) {
         tokio::time::sleep(SETTLED).await;
     }
 
-    /// A new life of the agent. Without records it knows nothing of the old one.
     async fn restart(&mut self, keep_records: bool) {
         self.worker.shutdown().await;
         if !keep_records {
@@ -289,7 +286,7 @@ async fn an_engine_that_is_away_fails_no_task() {
     assert_eq!(states.iter().filter(|state| **state == TaskState::Running).count(), 2);
     let waiting = fixture.reaches(task(3).id, TaskState::Preparing).await;
     assert_eq!(waiting.err, "cannot reach the container engine at fake");
-    // While it is away one of the containers ends.
+    // One container exits while the engine is down.
     let ended = ExitStatus { exit_code: 137, error: String::new() };
     fixture.engine.change(task(2).id, Some(Phase::Exited(ended)), ContainerEventKind::Health);
     fixture.engine.set_down(false);
@@ -304,7 +301,7 @@ async fn a_lost_event_is_made_good_by_the_next_list() {
     fixture.assign(&[task(1), task(2)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
     fixture.reaches(task(2).id, TaskState::Running).await;
-    // Removing and putting tells nobody.
+    // The worker ignores a `Started` event of a running task.
     let silent = |task: &AssignedTask, phase| {
         fixture.engine.change(task.id, phase, ContainerEventKind::Started);
     };
@@ -325,7 +322,7 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         fixture.restart(keep_records).await;
         fixture.engine.take_operations();
         if keep_records {
-            // Without a word from any manager: what runs goes on, and its end is noticed.
+            // The worker restores its assignment without a manager.
             fixture.settle().await;
             assert_eq!(fixture.worker.generation(), Generation::of(1));
         }
@@ -350,7 +347,7 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
 #[tokio::test(start_paused = true)]
 async fn an_agent_without_records_does_not_run_a_task_twice() {
     let mut fixture = Fixture::new().await;
-    // The managers know it as running, and no container is left of it.
+    // The managers recorded the task as running, but it has no container.
     fixture.assign(&[AssignedTask { recorded_state: TaskState::Running, ..task(1) }]).await;
     fixture.reaches(task(1).id, TaskState::Failed).await;
     assert_eq!(fixture.engine.take_operations(), Vec::<String>::new());
@@ -429,7 +426,7 @@ async fn a_task_that_is_to_stop_is_found_without_its_record() {
     fixture.reaches(task(1).id, TaskState::Running).await;
     fixture.restart(false).await;
     fixture.engine.take_operations();
-    // The managers never heard that it runs.
+    // The managers never received the `Running` status.
     fixture.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
     fixture.reaches(task(2).id, TaskState::Running).await;
     let done = fixture.engine.take_operations();

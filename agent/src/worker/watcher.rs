@@ -1,7 +1,7 @@
-//! Listens to the engine: one stream of events for all containers of the node, and a list of them now and then.
+//! Follows the engine's container events, and lists the node's containers periodically.
 //!
-//! The list is the truth; events only make it come earlier. A list that fails means a lost engine, so an engine that is
-//! gone without closing the connection is noticed too.
+//! The list is authoritative, and events only reduce latency. A failed list also detects an engine that stopped without closing the event
+//! stream.
 
 use crate::executor::{ContainerEvent, Executor, ExecutorError, ExecutorFuture, ListedContainer};
 use futures_util::StreamExt as _;
@@ -13,19 +13,16 @@ use tokio::sync::{Notify, mpsc, watch};
 /// maximum matters only for unreported changes.
 pub(super) const ENGINE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
-/// Between two lists of the node's containers while the engine is there. Bounds how long a lost event goes unnoticed.
+/// Bounds how long a lost event goes unnoticed.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the watcher tells.
 #[derive(Debug)]
 pub(super) enum EngineUpdate {
-    /// All containers of this node.
     Listed(Vec<ListedContainer>),
-    /// Something happened to one.
     Event(ContainerEvent),
 }
 
-/// Watches until nobody listens any more. Raises `connections` with each new connection to the engine; lists when asked to.
+/// Runs until the reconciler exits. Increments `connections` for each new connection to the engine.
 pub(super) async fn watch_engine(
     executor: Arc<dyn Executor>,
     node_id: NodeId,
@@ -72,12 +69,12 @@ async fn watch_connection(
     list_now: &Notify,
     connected: impl FnOnce(),
 ) -> Disconnect {
-    // The events reach back to before the first list, so nothing falls between the two.
+    // The event stream starts before the first list, so no change is missed.
     let mut events = executor.events(node_id);
     let mut connected = Some(connected);
     let mut due = tokio::time::interval(LIST_INTERVAL);
     due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    // Beside the events, so that a slow list does not hold them up.
+    // The list runs concurrently, so that it does not delay events.
     let mut listing: Option<ExecutorFuture<'_, Vec<ListedContainer>>> = None;
     loop {
         let list_due = async {
@@ -113,7 +110,7 @@ async fn watch_connection(
     }
 }
 
-/// The list that is under way; never, while there is none.
+/// Stays pending while no list is in progress.
 async fn await_listing(listing: &mut Option<ExecutorFuture<'_, Vec<ListedContainer>>>) -> Result<Vec<ListedContainer>, ExecutorError> {
     match listing {
         Some(listing) => listing.await,

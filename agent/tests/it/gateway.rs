@@ -1,4 +1,4 @@
-//! The gateway between raw clients, a stand-in for dockerd, and a stand-in for the manager.
+//! Tests the gateway between raw HTTP clients, a fake dockerd and a fake manager.
 
 use crate::support::{
     gateway::{CountingManager, Fixture, fake_manager},
@@ -42,7 +42,7 @@ async fn another_engine_is_met_anew_and_a_missing_one_named() {
     assert_eq!((status, message(&body)), (503, missing.clone()));
     let (status, body) = fixture.get("/info").await;
     assert_eq!((status, message(&body)), (503, missing));
-    // A ping is about this host's API, which answers.
+    // A ping succeeds without an engine.
     let (head, body) = call(&fixture.socket, "GET", "/_ping", "").await;
     assert_eq!((head.status, body.as_str(), head.header("api-version")), (200, "OK", Some("1.56")));
 
@@ -52,7 +52,7 @@ async fn another_engine_is_met_anew_and_a_missing_one_named() {
     let gone = fixture.engine.disconnects();
     drop(first);
     let second = fixture.start_engine("Docker/29.0.0 (linux)", "1.52", "1.44");
-    // The idle connection to the first one ends with it, so the second one is not asked in the first one's version.
+    // The idle connection closes with the first engine, which invalidates the cached version.
     until("the loss of the first engine is noticed", || *gone.borrow() == 1).await;
     assert_eq!(fixture.get("/v1.56/containers/json").await.0, 200);
     assert_eq!(second.requests().last().map(String::as_str), Some("GET /v1.52/containers/json"));
@@ -234,7 +234,7 @@ async fn calls_share_a_connection_to_the_manager_and_outlive_its_restarts() {
         assert_eq!(fixture.get("/nodes").await.0, 201);
     }
     assert_eq!(first.counts(), (1, 10));
-    // Calls at the same time need a connection each; those are kept too.
+    // Concurrent requests need one connection each, and the pool keeps them all.
     for _ in 0..3 {
         let calls = (0..4).map(|_| fixture.get("/tasks/hold"));
         futures_util::future::join_all(calls).await.iter().for_each(|response| assert_eq!(response.0, 201));
@@ -277,7 +277,7 @@ async fn without_a_manager_the_words_are_dockers() {
         (NodeView { state: LocalNodeState::Error, error: "x".into(), ..NodeView::default() }, outside),
         (active.clone(), worker),
         (NodeView { manager: ManagerView::NotReady, ..active.clone() }, preparing),
-        // It says that it is ready, but nobody answers.
+        // The view shows a ready manager, but its socket is missing.
         (NodeView { manager: ManagerView::Ready, ..active.clone() }, preparing),
         (NodeView { is_expired: true, ..active.clone() }, expired),
         (NodeView { state: LocalNodeState::Error, clock_fault: Some(clock_fault), ..active.clone() }, &clock_fault.to_string()),

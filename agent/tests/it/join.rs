@@ -1,4 +1,4 @@
-//! Getting a first certificate from a stand-in for managers, and everything that may be wrong with it.
+//! Tests the request for the first certificate against a fake cluster.
 
 use crate::support::{cluster::FakeCluster, with_timeout};
 use http::StatusCode;

@@ -1,4 +1,4 @@
-//! Tests of the agent: with engines and managers that the tests play, and on real engines.
+//! Integration tests of the agent, with fake engines and managers and with a real engine.
 
 mod gateway;
 mod join;

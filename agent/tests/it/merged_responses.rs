@@ -1,4 +1,4 @@
-//! Answers of an engine and of a cluster that the gateway joins: networks and events.
+//! Tests how the gateway merges the networks and events of the engine and the cluster.
 
 use crate::support::{
     gateway::{Fixture, serve_text},
@@ -10,14 +10,13 @@ use std::sync::{Arc, Mutex};
 use swarm_agent::membership::{ManagerView, NodeView};
 use swarm_types::LocalNodeState;
 
-/// What a stand-in was asked.
 type RequestLog = Arc<Mutex<Vec<String>>>;
 
 fn requests(log: &RequestLog) -> Vec<String> {
     log.lock().expect("not poisoned").clone()
 }
 
-/// Answers the bench's engine or manager: by requests, the longest that fits first; everything else is not found.
+/// Serves the longest matching row of `table`, or 404.
 fn serve_table(fixture: &Fixture, socket: &str, table: Vec<(&'static str, u16, Value)>) -> RequestLog {
     let log = RequestLog::default();
     let noted = Arc::clone(&log);
@@ -34,7 +33,7 @@ fn promote(fixture: &Fixture) {
     fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
 }
 
-/// An engine with a network of its own and one that stands for a cluster network, on which a container is.
+/// Serves two local networks, and a backing network with one container.
 fn engine(fixture: &Fixture) -> RequestLog {
     let own = json!({"Id": "e1", "Name": "own", "Options": {}, "Labels": {"keep": ""}});
     let idle = json!({"Id": "e2", "Name": "idle", "Options": {}, "Labels": {}});
@@ -62,7 +61,7 @@ async fn a_cluster_network_is_found_by_the_id_that_is_listed_and_shows_this_host
     let fixture = Fixture::new().await;
     engine(&fixture);
     assert_eq!(read(&fixture.get("/networks").await)[2]["Id"], "c3c3");
-    // On a worker, from what the engine knows; on a manager, in the manager's words.
+    // A worker uses the engine's data. A manager uses the cluster's data.
     for (id, driver) in [("c3c3", "overlay"), ("c3", "overlay"), ("front", "overlay"), ("c3c3", "told"), ("front", "told")] {
         if driver == "told" && fixture.node.view.lock().expect("not poisoned").manager == ManagerView::None {
             let network = json!({"Id": "c3c3", "Name": "front", "Driver": "told", "Containers": null});
@@ -98,7 +97,7 @@ async fn pruning_is_the_engine_s_whatever_the_cluster_says() {
     let pruned = (200, r#"{"NetworksDeleted":["idle"]}"#.to_owned());
     assert_eq!(fixture.post("/networks/prune", "").await, pruned);
     assert!(!requests(&seen).iter().any(|request| request.starts_with("DELETE")), "{:?}", requests(&seen));
-    // {"label!":["keep"]}, as docker-py writes it: what stands for a cluster network is kept too.
+    // docker-py's form of {"label!":["keep"]}. The backing network must also survive.
     assert_eq!(fixture.post("/networks/prune?filters=%7B%22label!%22%3A%5B%22keep%22%5D%7D", "").await, pruned);
     let removed: Vec<_> = requests(&seen).into_iter().filter(|request| request.starts_with("DELETE")).collect();
     assert_eq!(removed, ["DELETE /networks/e2"]);
@@ -122,7 +121,7 @@ async fn a_name_is_for_a_network_of_the_host_or_of_the_cluster() {
     };
     assert_eq!(create("front", "bridge").await, (409, "network with name front already exists".to_owned()));
     assert_eq!(create("own", "overlay").await, (409, "network with name own already exists".to_owned()));
-    // The beginning of an id is no name, and what stands for a cluster network is not in its way.
+    // Neither an id prefix nor a backing network causes a name conflict.
     for (name, driver) in [("c3", "bridge"), ("front", "overlay"), ("bridge", "overlay")] {
         assert_eq!(create(name, driver).await.0, 201, "{name}");
     }
@@ -141,7 +140,7 @@ async fn without_a_leader_the_host_s_own_networks_are_told() {
     }
 }
 
-/// The host becomes a manager while the client listens, and its manager ends the stream again and again.
+/// The host is promoted during the stream, and its manager closes the subscription repeatedly.
 #[tokio::test]
 async fn events_of_the_cluster_come_whenever_there_is_a_manager_and_come_once() {
     let fixture = Fixture::new().await;
@@ -164,7 +163,7 @@ async fn events_of_the_cluster_come_whenever_there_is_a_manager_and_come_once() 
     }
     drop(raw);
     until("the engine's stream ends", || engine.open_streams() == 0).await;
-    // Nor does a client wait for a cluster once the engine is gone.
+    // The stream ends when the engine stops.
     let mut raw = RawConnection::connect(&fixture.socket).await;
     raw.send("GET /v1.41/events?filters=x&since=1 HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n").await;
     assert_eq!(raw.head().await.status, 200);

@@ -1,4 +1,4 @@
-//! The agent as a process: into a swarm, out of it, and through crashes at bad moments.
+//! Tests init, join, leave and crash recovery of the agent process.
 
 use crate::support::{
     agent::{AgentFixture, free_port, run_fake_manager},
@@ -20,7 +20,7 @@ use swarm_types::Role;
 const NOBODY: u32 = 65534;
 const ALREADY: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
 
-/// Not a test: the manager process that agents of these tests start.
+/// Not a test: the agents under test run this function as their manager process.
 #[tokio::test]
 #[ignore = "started by agents only"]
 async fn the_manager_process() {
@@ -82,7 +82,6 @@ async fn a_first_manager_comes_and_goes() {
     assert_eq!(fixture.swarm().await["LocalNodeState"], "inactive");
     assert!(fixture.managers().is_empty());
     assert_eq!(fixture.leftover_files(), Vec::<String>::new());
-    // And again.
     init(&fixture).await;
     assert_eq!(fixture.end(Signal::SIGINT).await, Some(0));
 }
@@ -100,7 +99,7 @@ async fn a_killed_agent_finds_its_manager_again() {
     assert_eq!(fixture.until_state("active").await["NodeID"], node);
     assert_eq!(fixture.managers(), managers);
 
-    // A manager that is killed comes back.
+    // The supervisor restarts a killed manager.
     fixture.kill_manager().await;
     until("another manager", || !fixture.managers().is_empty()).await;
     fixture.until_state("active").await;
@@ -145,10 +144,10 @@ async fn a_node_goes_on_as_soon_as_its_key_can_be_opened() {
     certificates.keep_seals(&seals, true).expect("mounts");
     let stored = certificates.load().expect("loads").expect("is there");
     certificates.save(&stored.credentials).expect("saves");
-    // The host is switched off and on.
+    // Simulates a reboot.
     fixture.kill_manager().await;
     in_memory::uncover(&fixture.state.join("certificates.open")).expect("unmounts");
-    // Most managers are still locked, so this one has no news for long.
+    // The manager stays in `Starting`, as if most managers were still locked.
     fixture.manager_mode("hang");
     fixture.start().await;
     assert_eq!(fixture.until_state("pending").await["NodeID"], node);
@@ -385,7 +384,7 @@ async fn a_removed_node_says_so_until_it_leaves() {
     assert_eq!(fixture.swarm().await["LocalNodeState"], "inactive");
 }
 
-/// A stand-in for systemctl. Its unit runs the manager of these tests with the arguments that the agent wrote.
+/// A fake `systemctl` that runs the fake manager with the agent's arguments.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 for unit; do :; done
 cd "$(dirname "$0")" && echo "$*" >>systemctl.log
@@ -451,7 +450,7 @@ async fn the_service_manager_is_told() {
     }
 }
 
-/// An engine that starts with the host asks for the driver before there is an agent.
+/// At boot the engine calls the driver before the agent runs.
 #[tokio::test]
 async fn a_driver_socket_made_by_the_service_manager_is_served() {
     let mut fixture = AgentFixture::new();

@@ -1,4 +1,4 @@
-//! Renewal of certificates with a stand-in for managers.
+//! Tests certificate renewal against a fake cluster.
 
 use crate::support::{cluster::FakeCluster, until};
 use bytes::Bytes;
@@ -19,7 +19,6 @@ use tokio::sync::watch;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A member whose renewal runs.
 struct Fixture {
     _dir: tempfile::TempDir,
     certificates: CertStore,
@@ -30,7 +29,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A worker of the cluster whose certificate was issued so long ago.
+    /// Starts the renewal loop of a worker whose certificate has this age.
     fn new(cluster: &FakeCluster, age: Duration) -> Self {
         Self::of(cluster, Role::Worker, age)
     }
@@ -73,7 +72,7 @@ impl Fixture {
     }
 }
 
-/// A manager on this host that gives certificates to whoever reaches its socket.
+/// Serves a local manager that issues certificates on its private socket.
 fn own_manager(cluster: &FakeCluster, socket: &Path) {
     let shared = Arc::clone(&cluster.shared);
     let service = service_fn(move |request: Request<Incoming>| {
@@ -128,7 +127,7 @@ async fn a_fresh_certificate_is_left_alone_until_the_role_changes() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, DAY);
     fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Worker), ..Wish::default() });
-    // The cluster still issues the old role at first; it is asked again until it gives the new one.
+    // The cluster issues the old role at first. The node retries until it receives the new one.
     fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Manager), ..Wish::default() });
     fixture.until_state("a first answer", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
     *cluster.shared.renew_as.lock().expect("not poisoned") = Role::Manager;
@@ -144,7 +143,7 @@ async fn a_fresh_certificate_is_left_alone_until_the_role_changes() {
 async fn a_renewal_that_is_forced_before_the_loop_runs_is_done() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, DAY);
-    // The loop is on this thread, and nothing was waited for since it was spawned.
+    // The loop has not run yet, because this thread has not yielded since the spawn.
     fixture.wish.send_modify(|wish| wish.forced += 1);
     fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
 }
@@ -157,7 +156,7 @@ async fn a_manager_whose_certificate_has_ended_gets_one_from_its_own_host() {
     assert!(fixture.identity.current().identity().not_after > SystemTime::now() + 80 * DAY);
 }
 
-/// It was issued by a manager whose clock was ahead, and would be valid for far too long.
+/// A manager whose clock was ahead issued the certificate, which would stay valid for too long.
 #[tokio::test]
 async fn a_certificate_that_begins_in_the_future_is_replaced() {
     let cluster = FakeCluster::start().await;
@@ -168,7 +167,7 @@ async fn a_certificate_that_begins_in_the_future_is_replaced() {
     }
 }
 
-/// By this host's clock each new certificate is old already.
+/// By this host's clock, each new certificate is already due for renewal.
 #[tokio::test]
 async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
     let cluster = FakeCluster::start().await;
@@ -176,7 +175,7 @@ async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
     let fixture = Fixture::new(&cluster, 80 * DAY);
     let is_reported = |state: &RenewalState| state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"));
     fixture.until_state("a renewal and the fault", is_reported).await;
-    // Had the age been a reason for a second renewal, it would have come before this one.
+    // A second renewal because of age would precede this forced one.
     fixture.wish.send_modify(|wish| wish.forced += 1);
     fixture.until_state("a forced renewal", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
     assert_eq!(cluster.requests().len(), 2);

@@ -1,4 +1,4 @@
-//! The session client with a stand-in for managers.
+//! Tests the session client against a fake cluster.
 
 use crate::support::{cluster::FakeCluster, until, with_timeout};
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,6 @@ use swarm_types::{NodeDescription, NodeId, RemoteManager, TaskId, TaskStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Tasks whose reports the test makes.
 #[derive(Clone)]
 struct FakeTasks(Arc<Inner>);
 
@@ -64,7 +63,6 @@ impl Tasks for FakeTasks {
     }
 }
 
-/// A session's surroundings.
 struct Fixture {
     tasks: FakeTasks,
     managers: watch::Sender<Vec<RemoteManager>>,
@@ -76,7 +74,6 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A session of a worker of this cluster.
     fn new(cluster: &FakeCluster, managers: Vec<RemoteManager>, own: Vec<String>) -> Self {
         let node_id = own_node();
         let key = NodeKey::generate().expect("a key");
@@ -120,7 +117,6 @@ impl Fixture {
     }
 }
 
-/// The node whose session it is.
 fn own_node() -> NodeId {
     NodeId::from_random([1; 16])
 }
@@ -147,7 +143,7 @@ async fn a_session_is_welcome_beats_reports_and_says_goodbye() {
     peer.welcome().await;
     let first = peer.receive().await;
     assert!(matches!(&first, FromAgent::Statuses { seq: 1, reports } if reports.len() == 1), "{first:?}");
-    // What changes while a batch is under way goes with the next one.
+    // Statuses that change while a batch is in flight go into the next batch.
     fixture.tasks.report(2);
     fixture.tasks.report(3);
     peer.send(&FromManager::StatusesAcked { seq: 1 }).await;
@@ -242,7 +238,7 @@ async fn orders_come_through_and_old_ones_do_not() {
 #[tokio::test]
 async fn the_next_manager_is_tried_when_one_is_gone_or_silent() {
     let mut cluster = FakeCluster::start().await;
-    // A port that accepts and never answers.
+    // This port accepts connections and never responds.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let own = silent.local_addr().expect("is bound").to_string();
     let started_at = std::time::Instant::now();
@@ -269,7 +265,7 @@ async fn a_removed_node_is_told_and_asks_no_more() {
     let error = fixture.state.borrow().error.clone();
     assert_eq!(error.split(" node ").next(), words.split(" node ").next());
     assert!(tokio::time::timeout(Duration::from_secs(2), cluster.session_or_never()).await.is_err());
-    // News of managers change nothing about a removal.
+    // A new manager list does not undo the removal.
     fixture.managers.send_replace(vec![]);
     fixture.stop.cancel();
     with_timeout("the end", fixture.session).await.expect("no panic");

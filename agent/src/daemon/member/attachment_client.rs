@@ -1,4 +1,4 @@
-//! Asking managers about containers that are no tasks, over port 2377.
+//! Sends the network attachment requests of standalone containers to the managers, over port 2377.
 
 use crate::{
     network::{AttachmentApi, ManagersUnavailable},
@@ -16,19 +16,17 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// How long managers are asked in turn. The engine waits 15 s for a container's place, and a new leader is there after some.
+/// Long enough for a leader election, and shorter than the 15 s that the engine waits for a network driver.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long they are told what there is: containers that start wait meanwhile.
+/// Short, because starting containers wait for a detach request to finish.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Between two rounds, when none could answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The managers as this node reaches them.
 pub(super) struct AttachmentClient {
     pub(super) identity: Arc<LiveIdentity>,
     pub(super) roots: watch::Receiver<RootBundle>,
     pub(super) managers: watch::Receiver<Vec<RemoteManager>>,
-    /// Tells with which manager there is a session: it is asked first.
+    /// The manager that holds the session is tried first.
     pub(super) session: watch::Receiver<SessionState>,
 }
 
@@ -39,7 +37,7 @@ impl AttachmentClient {
         connection.call_msgpack(path, request).await
     }
 
-    /// Asks one manager after the other until one gives an answer that is `check`, in rounds.
+    /// Tries the managers in rounds until a response passes `check` or the time limit expires.
     async fn call_any<T: Serialize, R: DeserializeOwned>(
         &self,
         time_limit: Duration,

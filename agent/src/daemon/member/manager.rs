@@ -1,4 +1,4 @@
-//! The manager process as the member has it.
+//! Starts the supervisor of the local manager, and derives this node's addresses from its record.
 
 use crate::{
     daemon::host::HostContext,
@@ -14,7 +14,6 @@ use swarm_protocol::Generation;
 use swarm_types::{NodeId, Role};
 use tokio::{sync::watch, task::JoinHandle};
 
-/// A manager process with its supervisor.
 #[derive(Debug)]
 pub(crate) struct RunningManager {
     pub(crate) state: watch::Receiver<ManagerState>,
@@ -38,7 +37,6 @@ impl RunningManager {
     }
 }
 
-/// How to run this host's manager.
 pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: StartMode) -> ManagerCommand {
     let paths = &host.paths;
     ManagerCommand {
@@ -57,14 +55,14 @@ pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: St
     }
 }
 
-/// Runs the manager of a node that is in a cluster. It has state, or joins the others.
+/// Starts the manager of an existing member. A manager without Raft state joins the other managers.
 pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, own: NodeId) -> RunningManager {
     let others = record.managers.iter().filter(|manager| manager.node_id != own);
     let start = StartMode::Join(others.map(|manager| manager.addr.clone()).collect());
     RunningManager::start(manager_command(host, record, start))
 }
 
-/// Stops what an earlier agent left running of a membership that is over.
+/// Stops a manager that a previous agent left running, if there is one.
 pub(crate) async fn stop_orphaned_manager(host: &HostContext) {
     let record = NodeRecord {
         phase: Phase::Leaving,
@@ -80,8 +78,7 @@ pub(crate) async fn stop_orphaned_manager(host: &HostContext) {
     supervisor::stop_orphan(&manager_command(host, &record, StartMode::Join(vec![]))).await;
 }
 
-/// Where this host's own manager can be reached, the address others know first if it is of this host: the manager then
-/// sees the node under that address.
+/// The advertise address comes first if it is local, so that the manager sees the node under that address.
 pub(crate) fn local_manager_addresses(record: &NodeRecord, interfaces: &[Interface]) -> Vec<String> {
     let mut addresses = Vec::new();
     if let Ok(advertise) = record.advertise_addr.parse::<SocketAddr>()
@@ -103,8 +100,10 @@ pub(crate) fn local_manager_addresses(record: &NodeRecord, interfaces: &[Interfa
     addresses
 }
 
-/// Where this host takes packets of cluster networks: what the operator said, else the address told to other nodes. A worker's may have
-/// changed since it joined, say by DHCP; managers then take the one that it comes from. Those of managers stay.
+/// Returns the address for overlay traffic: the configured one, or else the advertise address.
+///
+/// Returns `None` for a worker whose address has changed since it joined, for example by DHCP. The managers then use the source address of
+/// its session. The address of a manager never changes.
 pub(crate) fn data_path_addr(record: &NodeRecord, role: Role, interfaces: Option<&[Interface]>) -> Option<IpAddr> {
     let configured = record.data_path_addr.parse().ok();
     let advertised = || record.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());

@@ -1,7 +1,6 @@
-//! A membership: the loops of a node that is in a swarm, and what they tell one another.
+//! Runs the loops of a node that is in a swarm: session, worker, certificate renewal and the manager's supervisor.
 //!
-//! The loops publish what they know in watches; [`Member::reconcile`] looks at all of it and does what is needed, as often as
-//! it is called.
+//! Each loop publishes its state on a `watch` channel. [`Member::reconcile`] reads all of them and is idempotent.
 
 mod attachment_client;
 mod lifecycle;
@@ -41,10 +40,9 @@ use swarm_types::{LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, 
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long the session may take to say goodbye.
+/// Time for the session to send its `Goodbye`.
 const SESSION_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node that is in a swarm.
 pub(crate) struct Member {
     host: HostContext,
     file: RecordFile,
@@ -55,7 +53,7 @@ pub(crate) struct Member {
     roots: Arc<watch::Sender<RootBundle>>,
     managers: watch::Sender<Vec<RemoteManager>>,
     own: watch::Sender<Vec<String>>,
-    /// What managers are told of this host.
+    /// The description that the session sends to the managers.
     description: watch::Sender<Option<NodeDescription>>,
     orders: Arc<watch::Sender<Option<NodeConfig>>>,
     session_state: Arc<watch::Sender<SessionState>>,
@@ -64,23 +62,21 @@ pub(crate) struct Member {
     worker: Arc<watch::Sender<Option<WorkerHandle>>>,
     subscriptions: Subscriptions,
     manager: ManagerLifecycle,
-    /// The certificate that was looked at last.
+    /// The certificate chain at the last reconciliation.
     chain: String,
-    /// The name of what this node's key is sealed with on the disk, or will be when it was renewed.
+    /// Names the key that seals the node's private key on disk, or will seal it after the pending renewal.
     seal: Option<String>,
     task_defaults: TaskDefaults,
     renewal: JoinHandle<()>,
     session: Option<(JoinHandle<()>, CancellationToken)>,
-    /// Whether the node has been a working member since the agent started.
+    /// Whether the node has been ready at least once since the agent started.
     was_ready: bool,
 }
 
-/// A loop of the member ended without having been told to.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} ended unexpectedly")]
 pub(crate) struct LoopExit(&'static str);
 
-/// Receivers of what the loops publish.
 struct Subscriptions {
     orders: watch::Receiver<Option<NodeConfig>>,
     session: watch::Receiver<SessionState>,
@@ -91,7 +87,7 @@ struct Subscriptions {
 }
 
 impl Member {
-    /// Starts the loops of a member with this record and these certificates. `manager` runs already after an init.
+    /// Starts the loops. The caller passes the `manager` that already runs after an init or an unlock.
     pub(crate) fn start(host: HostContext, record: NodeRecord, node_id: NodeId, stored: Stored, manager: Option<RunningManager>) -> Self {
         let certificates = CertStore::new(&host.paths.state_dir);
         let manager = match manager {
@@ -157,10 +153,7 @@ impl Member {
         member
     }
 
-    /// Waits until one of the loops has news. Cancel-safe.
-    ///
-    /// # Errors
-    /// [`LoopExit`] when a loop ended without having been told to. The member cannot be used any more then.
+    /// Waits until a loop publishes a change. Cancel-safe. The member is unusable after an error.
     pub(crate) async fn changed(&mut self) -> Result<(), LoopExit> {
         let subscriptions = &mut self.subscriptions;
         let manager = async {
@@ -168,7 +161,7 @@ impl Member {
             if manager.state.changed().await.is_ok() {
                 return Ok(());
             }
-            // The supervisor also ends when the manager is no Raft member any more.
+            // The supervisor exits normally when the manager is removed from the Raft membership.
             if *manager.state.borrow() == ManagerState::NotMember {
                 std::future::pending::<()>().await;
             }
@@ -194,7 +187,7 @@ impl Member {
             Ok(()) = subscriptions.orders.changed() => {}
             Ok(()) = subscriptions.session.changed() => {}
             Ok(()) = subscriptions.renewal.changed() => {}
-            // Still news for whoever looks at them.
+            // `publish_description` must still see the change.
             Ok(()) = subscriptions.worker.changed() => subscriptions.worker.mark_changed(),
             Ok(()) = subscriptions.description.changed() => {}
             Ok(()) = subscriptions.roots.changed() => {}
@@ -203,14 +196,13 @@ impl Member {
         Ok(())
     }
 
-    /// Does what the loops' news ask for.
     pub(crate) async fn reconcile(&mut self) {
         self.apply_node_config().await;
         self.apply_renewed_certificate().await;
         self.renew_if_seal_changed();
         self.ensure_manager().await;
         self.publish_description().await;
-        // Last: it takes seconds, and the session needs all of the above.
+        // Runs last, because it can take seconds and the session waits for the steps above.
         if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
             stop_orphaned_manager(&self.host).await;
             self.stop_sealing();
@@ -222,12 +214,11 @@ impl Member {
         }
     }
 
-    /// What the host is to its swarm.
     pub(crate) fn view(&self) -> NodeView {
         let manager_state = self.manager.state();
         let session = self.session_state.borrow().clone();
         let renewal = self.renewal_state.borrow().clone();
-        // The manager of the session knows better than the one that issued the certificate.
+        // The session's clock comparison takes precedence over that of the last renewal.
         let clock_fault = session.clock_fault.or(renewal.clock_fault().filter(|_| session.manager.is_none()));
         let is_expired = clock_fault.is_none() && matches!(renewal, RenewalState::Failing { is_expired: true, .. });
         let error = match (&renewal, &manager_state) {
@@ -259,17 +250,15 @@ impl Member {
         }
     }
 
-    /// The record as it is on the disk.
     pub(crate) fn record(&self) -> &NodeRecord {
         &self.record
     }
 
-    /// Why the node is not ready yet, for a caller that does not wait any longer.
     pub(crate) fn session_error(&self) -> String {
         self.session_state.borrow().error.clone()
     }
 
-    /// Whether the manager of this host answers, or none is due.
+    /// Also true on a worker, which needs no manager.
     pub(crate) fn is_manager_ready(&self) -> bool {
         match self.manager.state() {
             Some(state) => matches!(state, ManagerState::Ready(_)),
@@ -277,7 +266,7 @@ impl Member {
         }
     }
 
-    /// Ends everything; the manager as `mode` says. Containers go on.
+    /// Stops all loops. Containers keep running.
     pub(crate) async fn stop(mut self, mode: StopMode) {
         self.stop_session().await;
         self.renewal.abort();
@@ -290,7 +279,7 @@ impl Member {
         }
     }
 
-    /// Starts the manager anew, alone, with everything that it knows.
+    /// Restarts the manager as the only member of a new Raft group, with its current state.
     pub(crate) async fn force_new_cluster(&mut self) -> Result<NodeId, InitError> {
         if self.manager.state() == Some(ManagerState::Locked) {
             return Err(InitError::Locked);
@@ -300,14 +289,14 @@ impl Member {
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
         marked.map_err(|error| InitError::State(error.to_string()))?;
-        // If it is not valid, the new cluster gives this node another certificate as soon as it is there.
+        // The new cluster replaces an invalid certificate as soon as it is up.
         if !self.identity.current().identity().is_valid_at(SystemTime::now()) {
             self.wish.send_modify(|wish| wish.forced += 1);
         }
         Ok(self.node_id)
     }
 
-    /// Ends the session and removes the containers of this node's tasks. On failure the session is started again.
+    /// Closes the session and removes all task containers. Restarts the session on failure.
     pub(crate) async fn clear(&mut self) -> Result<(), String> {
         self.stop_session().await;
         let opened = self.worker.borrow().clone();
@@ -328,7 +317,7 @@ impl Member {
         cleared
     }
 
-    /// Tells another manager that this node leaves; a hint that shortens the wait for it to be found missing.
+    /// Notifies another manager that this node leaves, so that the cluster does not wait for the heartbeat timeout.
     pub(crate) async fn announce_leave(&self) {
         let roots = self.roots.borrow().clone();
         for manager in self.record.managers.iter().filter(|manager| manager.node_id != self.node_id) {
@@ -379,8 +368,8 @@ impl Member {
         }
     }
 
-    /// Trusts a new root bundle, if our own certificate holds under it: else the next connection would be our last. Whether
-    /// there was one and it is trusted now.
+    /// Trusts a new root bundle only if it verifies this node's certificate; otherwise the node would lock itself out. Returns whether the
+    /// trusted roots changed.
     fn adopt_roots(&self, pem: &str) -> bool {
         if pem.is_empty() || self.roots.borrow().pem() == pem {
             return false;
@@ -405,13 +394,13 @@ impl Member {
     }
 
     async fn apply_renewed_certificate(&mut self) {
-        // By the certificate itself: whoever waited for the news has taken note of them already.
+        // Compares certificates, because `changed` has already consumed the notification.
         let current = self.identity.current();
         if current.chain_pem() == self.chain {
             return;
         }
         current.chain_pem().clone_into(&mut self.chain);
-        // What was in force when it was saved may have been so only for a moment, unseen by us.
+        // The renewal may have used a seal that was in force too briefly for this loop to observe.
         self.seal = seal_of(&self.certificates);
         self.manager.on_certificate_renewed();
         if self.manager.is_running() {
@@ -419,8 +408,8 @@ impl Member {
         }
     }
 
-    /// Where managers are locked, the node's key is sealed on the disk by what the manager says. The key that lay there open is not
-    /// used any more.
+    /// With autolock, the manager provides the seal of the node's private key. A new seal forces a renewal, which retires the key that was
+    /// stored in clear text.
     fn renew_if_seal_changed(&mut self) {
         let ManagerLifecycle::Running(manager) = &self.manager else { return };
         if let ManagerState::Ready(status) = &*manager.state.borrow()
@@ -431,14 +420,14 @@ impl Member {
         }
     }
 
-    /// What a manager knows goes with it, so nothing may be sealed with it any more: after a boot nobody could open it.
+    /// The seal disappears with the manager's state. A key that still used it would be unreadable after a reboot.
     fn stop_sealing(&self) {
         if let Err(error) = self.certificates.stop_sealing() {
             tracing::error!(error = chain(&error), "this node's key may be sealed when it is renewed");
         }
     }
 
-    /// A manager runs exactly if the certificate says that this node is one.
+    /// Starts or stops the manager to match the role in the certificate.
     async fn ensure_manager(&mut self) {
         let is_removed = self.manager.state() == Some(ManagerState::NotMember);
         let should_run = self.role() == Role::Manager;
@@ -461,10 +450,10 @@ impl Member {
         }
     }
 
-    /// Removes the state of a former manager that has stopped; tried again when it fails. A later promotion must not find it.
+    /// Removes the state of a stopped manager. The next reconciliation retries after a failure.
     fn wipe_manager(&mut self) {
         let ManagerLifecycle::PendingWipe { then_await_role } = self.manager else { return };
-        // As long as the node's key is sealed, only what is in that state opens it after a boot.
+        // While the node's key is sealed, only the manager's state can open it after a reboot.
         if matches!(self.certificates.sealed_with(), Ok(None)) {
             match self.host.paths.wipe_manager() {
                 Ok(()) if then_await_role => self.manager = ManagerLifecycle::AwaitingRole,
@@ -480,7 +469,7 @@ impl Member {
         let is_new_worker = self.subscriptions.worker.has_changed().unwrap_or(false);
         self.subscriptions.worker.mark_unchanged();
         let Some(mut description) = base else {
-            // Without an engine there is no session either.
+            // The engine is down. Clearing the description closes the session.
             self.description.send_if_modified(|current| current.take().is_some());
             return;
         };
@@ -497,7 +486,6 @@ impl Member {
             }
         }
         let is_new = send_if_changed(&self.description, Some(description));
-        // A worker that was just opened has to be told too.
         if is_new || is_new_worker {
             self.send_node_context().await;
         }
@@ -546,7 +534,6 @@ impl Member {
     }
 }
 
-/// The name of what this node's key is sealed with on the disk.
 fn seal_of(certificates: &CertStore) -> Option<String> {
     certificates.sealed_with().unwrap_or_else(|error| {
         tracing::warn!(error = chain(&error), "it is not known how this node's key is sealed");
@@ -554,7 +541,7 @@ fn seal_of(certificates: &CertStore) -> Option<String> {
     })
 }
 
-/// The address without its port.
+/// Strips the port.
 pub(crate) fn host_of(addr: &str) -> String {
     addr.parse::<SocketAddr>().map_or_else(|_| addr.to_owned(), |addr| addr.ip().to_string())
 }

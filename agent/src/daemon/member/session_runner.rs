@@ -1,4 +1,4 @@
-//! The agent's side of a member: the worker, and its session with a manager.
+//! Opens the worker, then maintains the session with a manager and serves log requests.
 
 use super::attachment_client::AttachmentClient;
 use crate::{
@@ -22,10 +22,8 @@ use tokio_util::sync::CancellationToken;
 /// Pauses between attempts to open the worker.
 const WORKER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// Calls for logs that wait to be looked at.
 const LOG_CALLS_WAITING_MAX: usize = 64;
 
-/// Opens the worker, then keeps a session and reads logs for managers.
 pub(crate) struct SessionRunner {
     pub(crate) host: HostContext,
     pub(crate) node_id: NodeId,
@@ -85,7 +83,7 @@ impl SessionRunner {
             stop: self.stop,
         };
         let accepted = notify_networks_of_sessions(self.state, Arc::new(calls), self.host.networks);
-        // Readings end with the session's loop, not with one session.
+        // Log streams survive a reconnect. They stop only with the session loop.
         tokio::select! {
             () = session.run() => {}
             () = accepted => {}
@@ -93,7 +91,7 @@ impl SessionRunner {
         }
     }
 
-    /// The worker, once its records can be read. One that an earlier session opened is used again.
+    /// Retries until the worker opens. Reuses the worker of an earlier session.
     async fn open_worker(&self) -> WorkerHandle {
         let opened = self.worker.borrow().clone();
         if let Some(worker) = opened {
@@ -115,7 +113,7 @@ impl SessionRunner {
     }
 }
 
-/// Tells the networks each time that a manager accepts this node.
+/// Notifies the network module each time a manager accepts this node.
 async fn notify_networks_of_sessions(state: Arc<watch::Sender<SessionState>>, calls: Arc<AttachmentClient>, networks: Networks) {
     let mut state = state.subscribe();
     let mut previous = None;
@@ -131,7 +129,6 @@ async fn notify_networks_of_sessions(state: Arc<watch::Sender<SessionState>>, ca
     }
 }
 
-/// Opens the worker of this host for this node.
 pub(crate) async fn open_worker(host: &HostContext, node_id: NodeId) -> Result<WorkerHandle, String> {
     let config = WorkerConfig {
         dir: Some(host.paths.worker.clone()),

@@ -1,4 +1,4 @@
-//! Getting into a swarm: making one, or joining one.
+//! Makes this host a member of a swarm: by init, by join, or after an unlock.
 
 use super::{
     locked::LockedMember,
@@ -26,9 +26,9 @@ use swarm_protocol::{Generation, InitFile, ManagerStatus};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{sync::oneshot, time::Instant};
 
-/// How long an init waits for the first session once the manager is ready; the cluster exists by then.
+/// Time that an init waits for the first session after the cluster exists.
 const INIT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a join is waited for. Docker's number.
+/// Same as in Docker.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl NodeLoop {
@@ -43,7 +43,7 @@ impl NodeLoop {
         }
     }
 
-    /// Makes a cluster of this host's manager alone, when the others are lost.
+    /// Recovers from a lost quorum by making the local manager the only one.
     pub(crate) async fn force_new_cluster(&mut self, reply: oneshot::Sender<Result<NodeId, InitError>>) {
         let forced = match &mut self.state {
             State::Inactive { .. } | State::Joining(_) => Err(InitError::NoSwarm),
@@ -86,7 +86,6 @@ impl NodeLoop {
         Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline: Instant::now() + INIT_TIMEOUT })
     }
 
-    /// The manager has made the cluster: from here on the host is a member.
     pub(crate) async fn finish_init(&mut self, status: &ManagerStatus) {
         let State::Initializing(init) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) else {
             return;
@@ -114,7 +113,6 @@ impl NodeLoop {
         }
     }
 
-    /// Takes an init back.
     pub(crate) async fn roll_back_init(&mut self, error: InitError) {
         tracing::error!(%error, "the swarm could not be made");
         let state = std::mem::replace(&mut self.state, State::Inactive { error: String::new() });
@@ -158,7 +156,6 @@ impl NodeLoop {
         Ok(State::Joining(task))
     }
 
-    /// Goes on as a member if that is possible now.
     pub(super) fn resume_if_unlocked(&mut self) {
         let State::Locked(locked) = &self.state else { return };
         let Some(stored) = locked.certificates(&self.host) else { return };
@@ -169,7 +166,6 @@ impl NodeLoop {
         }
     }
 
-    /// A join got its certificate, or failed for good.
     pub(crate) fn finish_join(&mut self, result: Result<NodeRecord, JoinError>) {
         let result = result.and_then(|record| {
             let node_id = record.node_id.ok_or_else(|| JoinError::State("the record names no node".to_owned()))?;
@@ -186,7 +182,7 @@ impl NodeLoop {
                 if let Err(error) = wipe(&self.host.paths) {
                     tracing::error!(error, "what is left of the attempt could not be removed");
                 }
-                // Whoever still waits is told; else it stays to be seen.
+                // A waiting client receives the error. Otherwise `/info` shows it.
                 let reported_error = match std::mem::replace(&mut self.pending, PendingRequest::None) {
                     PendingRequest::Join { reply, .. } => {
                         self.reply(reply, Err(error));

@@ -1,4 +1,4 @@
-//! Getting out of a swarm.
+//! Takes this host out of its swarm, from any state.
 
 use super::node_loop::{NodeLoop, PendingRequest, State};
 use crate::{
@@ -11,9 +11,7 @@ use crate::{
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long other managers may take to be told of a leave.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two attempts to finish a leave that a crash interrupted.
 const LEAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 const LEAVE_REQUESTED: &str = "this node was told to leave";
@@ -72,11 +70,11 @@ impl NodeLoop {
             }
             tracing::error!(error, "containers of this node's tasks are left behind");
         }
-        // From here on there is no way back: a crash goes on with it.
+        // The saved record commits the leave. The agent resumes it after a crash.
         let record = NodeRecord { phase: Phase::Leaving, ..member.record().clone() };
         let saved = RecordFile::new(&self.host.paths.state_dir).save(&record);
         saved.map_err(|error| LeaveError::State(chain(&error)))?;
-        // While there is still a leader to hear it: that may be the manager of this very host.
+        // The announcement needs a leader, which may be the local manager, so it precedes the manager's stop.
         if timeout(ANNOUNCE_TIMEOUT, member.announce_leave()).await.is_err() {
             tracing::info!("no manager could be told in time that this node leaves");
         }
@@ -101,7 +99,7 @@ impl NodeLoop {
         self.leave_failed(force).await
     }
 
-    /// Leaves with what is left of a membership.
+    /// Leaves when no member loops run.
     pub(crate) async fn leave_failed(&mut self, force: bool) -> Result<(), LeaveError> {
         let State::Failed { record, .. } = &self.state else {
             return Err(LeaveError::NoSwarm);
@@ -146,22 +144,20 @@ impl NodeLoop {
     }
 }
 
-/// Takes away what tasks had in memory, secrets above all: containers may be left behind, what they were told is not.
+/// Removes secrets and configs from memory, even if their containers could not be removed.
 pub(super) async fn remove_task_files(host: &HostContext) {
     if let Err(error) = host.executor.remove_all_files().await {
         tracing::error!(error = chain(&error), "files of this node's tasks, which may be secrets, are left behind");
     }
 }
 
-/// Why a manager should not leave without force. The texts are Docker's.
-///
-/// `counts` is `None` when the manager answers no calls.
+/// Returns Docker's text for a manager that leaves without `--force`. `counts` is `None` if the manager does not respond.
 fn leave_warning(counts: Option<ManagerCounts>) -> String {
     let Some(counts) = counts else {
         return format!("{MANAGER_WARNING}{CONSENSUS_WARNING}{RECOVERY_HINT}");
     };
     let ManagerCounts { is_active, reachable, unreachable } = counts;
-    // What is left after one less has to be more than half.
+    // The remaining managers must be a majority.
     let loses_quorum = reachable <= unreachable + 2;
     if !is_active || !loses_quorum {
         return format!("{MANAGER_WARNING}{RECOVERY_HINT}");

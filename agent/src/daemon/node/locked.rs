@@ -1,5 +1,7 @@
-//! A member that nobody can be told of: its key is sealed on the disk, and what opens it comes with the unlock key. So it is after
-//! a boot of a manager's host while managers are locked. Only the manager runs, and waits for the key.
+//! The state of a manager's host after a reboot with autolock.
+//!
+//! The node's private key is sealed on disk, so the agent cannot open a session. Only the manager runs, and it waits for the unlock key. It
+//! then stores the seal in a tmpfs, where the seal survives restarts of both processes until the next reboot.
 
 use crate::{
     chain,
@@ -16,11 +18,10 @@ use swarm_pki::{CertStore, StoreError, Stored};
 use swarm_types::{LocalNodeState, NodeId};
 use tokio::time::sleep;
 
-/// Between two looks at the key while the manager starts: it says what opens the key long before it has news, if most managers are
-/// still locked. This host's tasks need not wait for them.
+/// An unlocked manager provides the seal at once, but its state changes only when a quorum is unlocked. Polling lets this host's tasks
+/// start earlier.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What there is of the member.
 pub(crate) struct LockedMember {
     pub(super) record: NodeRecord,
     pub(super) node_id: NodeId,
@@ -28,26 +29,24 @@ pub(crate) struct LockedMember {
 }
 
 impl LockedMember {
-    /// Starts the manager.
     pub(super) fn start(host: &HostContext, record: NodeRecord, node_id: NodeId) -> Self {
         tracing::warn!(node = %node_id, "this node's key is sealed; it takes part in its swarm when its manager is unlocked");
         let manager = start_manager(host, &record, node_id);
         Self { record, node_id, manager }
     }
 
-    /// Waits until the manager has news, or may have said what opens the key. Cancel-safe.
+    /// Waits until the manager's state changes or the next poll is due. Cancel-safe.
     pub(super) async fn changed(&mut self) {
         let is_starting = *self.manager.state.borrow() == ManagerState::Starting;
         // Both are cancel-safe.
         tokio::select! {
             Ok(()) = self.manager.state.changed() => {}
             () = sleep(KEY_POLL_INTERVAL), if is_starting => {}
-            // A supervisor ends when told to, and with nothing to come any more.
+            // The supervisor has exited, so the state is final.
             else => std::future::pending().await,
         }
     }
 
-    /// What the host is to its swarm.
     pub(super) fn view(&self) -> NodeView {
         let (state, manager, error) = match &*self.manager.state.borrow() {
             ManagerState::Locked => (LocalNodeState::Locked, ManagerView::Locked, String::new()),
@@ -68,7 +67,7 @@ impl LockedMember {
         }
     }
 
-    /// The certificates, once the manager has said what opens them.
+    /// Returns `None` until the manager has provided the seal.
     pub(super) fn certificates(&self, host: &HostContext) -> Option<Stored> {
         let certificates = CertStore::new(&host.paths.state_dir);
         match certificates.settle().and_then(|()| certificates.load()) {
@@ -81,7 +80,6 @@ impl LockedMember {
         }
     }
 
-    /// Ends the manager's run, or leaves it to the next agent.
     pub(super) async fn stop(self, mode: StopMode) -> NodeRecord {
         self.manager.stop(mode).await;
         self.record

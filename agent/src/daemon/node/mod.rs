@@ -1,7 +1,7 @@
-//! This host's node: what it is to a swarm, and how it gets in and out.
+//! Decides whether this host is in a swarm, and implements init, join, unlock and leave.
 //!
-//! One loop owns the membership ([`node_loop`]). Calls come in as commands and are answered when what they asked for has
-//! come about; what takes long runs beside the loop and is waited for there.
+//! One loop ([`node_loop`]) owns the membership and receives requests as commands. An init or a join runs in the background, and the loop
+//! replies when it completes.
 
 mod init_and_join;
 mod leave;
@@ -25,13 +25,13 @@ use tokio::{
     time::timeout,
 };
 
-/// Commands that wait at most; more callers wait to put theirs in.
+/// Further callers wait.
 const QUEUED_COMMANDS_MAX: usize = 16;
 
-/// How long an unlocked manager is waited for. Docker's number.
+/// Time for an unlocked manager to become ready. Same as in Docker.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Asks the node loop.
+/// A handle to the node loop.
 #[derive(Clone)]
 pub(crate) struct Node {
     commands: mpsc::Sender<Command>,
@@ -40,7 +40,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Reads what is on disk and gives the loop, to be spawned.
+    /// Restores the state from disk. The caller spawns the returned loop.
     pub(crate) async fn start(host: HostContext) -> Result<(Self, impl Future<Output = ()> + Send), NodeStartError> {
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         let (view, view_rx) = watch::channel(NodeView::default());
@@ -50,11 +50,11 @@ impl Node {
         Ok((Self { commands, view: view_rx, paths }, node_loop.run()))
     }
 
-    /// Ends the membership's loops; containers go on.
+    /// Stops the node's loops. Containers keep running.
     pub(crate) async fn stop(&self) {
         let (reply, done) = oneshot::channel();
         if self.commands.send(Command::Stop { reply }).await.is_ok() {
-            // An error means that the loop is gone, which is what was asked for.
+            // An error means that the loop has already exited.
             drop(done.await);
         }
     }

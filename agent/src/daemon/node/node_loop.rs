@@ -1,4 +1,4 @@
-//! The loop that owns this host's membership.
+//! The state machine of this host's membership. `init_and_join` and `leave` hold its transitions.
 
 use super::locked::LockedMember;
 use crate::{
@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// How long a first manager may take to make the cluster.
+/// Time for the first manager to create the cluster.
 pub(crate) const INIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const STOPPING: &str = "the agent is stopping";
 
@@ -30,20 +30,24 @@ pub(super) enum Command {
     Stop { reply: oneshot::Sender<()> },
 }
 
-/// What the host is to a swarm.
 pub(crate) enum State {
-    /// In none. `error` tells why the last attempt in the background failed.
-    Inactive { error: String },
-    /// The first manager is being made.
+    /// The host is not in a swarm. `error` explains why the last background join failed.
+    Inactive {
+        error: String,
+    },
+    /// The first manager is creating the cluster.
     Initializing(Box<InitAttempt>),
-    /// A certificate is being asked for.
+    /// The node is requesting its first certificate.
     Joining(JoinHandle<Result<NodeRecord, JoinError>>),
-    /// In one.
     Member(Box<Member>),
-    /// In one, but its key is sealed.
+    /// The node is a member, but its private key is sealed.
     Locked(Box<LockedMember>),
-    /// It was in one and cannot go on; only leaving helps, which is tried by itself at `retry_at`.
-    Failed { record: Box<NodeRecord>, error: String, retry_at: Option<Instant> },
+    /// The membership is unusable, and the node can only leave. The loop retries the leave at `retry_at`.
+    Failed {
+        record: Box<NodeRecord>,
+        error: String,
+        retry_at: Option<Instant>,
+    },
 }
 
 pub(crate) struct InitAttempt {
@@ -53,63 +57,43 @@ pub(crate) struct InitAttempt {
     pub(crate) deadline: Instant,
 }
 
-/// Who waits for the state to come about.
+/// A client request that waits for a state change.
 pub(crate) enum PendingRequest {
     None,
-    Init {
-        node_id: NodeId,
-        until: Instant,
-        reply: oneshot::Sender<Result<NodeId, InitError>>,
-    },
-    Join {
-        until: Instant,
-        reply: oneshot::Sender<Result<(), JoinError>>,
-    },
-    /// For the manager to lead a cluster of its own.
-    NewCluster {
-        node_id: NodeId,
-        until: Instant,
-        reply: oneshot::Sender<Result<NodeId, InitError>>,
-    },
+    Init { node_id: NodeId, until: Instant, reply: oneshot::Sender<Result<NodeId, InitError>> },
+    Join { until: Instant, reply: oneshot::Sender<Result<(), JoinError>> },
+    NewCluster { node_id: NodeId, until: Instant, reply: oneshot::Sender<Result<NodeId, InitError>> },
 }
 
-/// Owns the membership.
 pub(crate) struct NodeLoop {
     pub(crate) host: HostContext,
     commands: mpsc::Receiver<Command>,
     pub(crate) view: watch::Sender<NodeView>,
     pub(crate) state: State,
     pub(crate) pending: PendingRequest,
-    /// Answers to give once the view shows what they tell.
     replies: Vec<Reply>,
 }
 
-/// An answer with everything in it.
 type Reply = Box<dyn FnOnce() + Send>;
 
-/// What ended the loop's wait.
 enum Event {
     Command(Option<Command>),
-    /// The task of a join has ended.
     Joined(Result<NodeRecord, JoinError>),
-    /// A loop of the member ended unexpectedly.
     Broken(LoopExit),
-    /// Something else to look at.
     Changed,
 }
 
 impl NodeLoop {
-    /// In this state, with these ends of channels.
     pub(super) fn new(host: HostContext, commands: mpsc::Receiver<Command>, view: watch::Sender<NodeView>, state: State) -> Self {
         Self { host, commands, view, state, pending: PendingRequest::None, replies: Vec::new() }
     }
 
-    /// Answers a caller once the view shows what the answer tells. A caller that is gone needs no answer.
+    /// Defers a reply until the view is published, so that the client's next request sees the result.
     pub(crate) fn reply<T: Send + 'static>(&mut self, to: oneshot::Sender<T>, response: T) {
         self.replies.push(Box::new(move || drop(to.send(response))));
     }
 
-    /// Runs until told to stop, until every handle is gone, or until a loop of the member has ended.
+    /// Runs until a stop command arrives, every handle is dropped, or a loop of the member exits.
     pub(crate) async fn run(mut self) {
         loop {
             self.advance().await;
@@ -118,7 +102,7 @@ impl NodeLoop {
             self.complete_pending_request();
             match self.next_event().await {
                 Event::Changed => {}
-                // systemd restarts the agent, which finds the manager and all containers again.
+                // systemd restarts the agent, which then adopts the manager and all containers.
                 Event::Broken(ended) => {
                     tracing::error!(%ended, "the agent stops because it cannot work without this loop");
                     return;
@@ -136,7 +120,6 @@ impl NodeLoop {
                     reply.send(()).ok();
                     return;
                 }
-                // Every handle is gone: nobody can ask for anything any more.
                 Event::Command(None) => return self.stop().await,
             }
         }
@@ -163,7 +146,7 @@ impl NodeLoop {
             match &mut self.state {
                 State::Inactive { .. } | State::Failed { .. } => std::future::pending().await,
                 State::Initializing(init) => {
-                    // A supervisor that broke is found by the time that is given up at.
+                    // The deadline covers a supervisor that panicked.
                     if init.manager.state.changed().await.is_err() {
                         std::future::pending::<()>().await;
                     }
@@ -188,7 +171,7 @@ impl NodeLoop {
         }
     }
 
-    /// Moves the state on as far as its parts have come.
+    /// Performs the transitions that are due.
     async fn advance(&mut self) {
         match &mut self.state {
             State::Inactive { .. } | State::Joining(_) => {}
@@ -204,7 +187,7 @@ impl NodeLoop {
                         let error = format!("the manager did not become ready within {} s", INIT_TIMEOUT.as_secs());
                         self.roll_back_init(InitError::Manager(error)).await;
                     }
-                    // A manager that is just being made is not locked.
+                    // A new manager is never locked.
                     ManagerState::Starting | ManagerState::Locked => {}
                 }
             }
@@ -212,12 +195,12 @@ impl NodeLoop {
             State::Locked(_) => self.resume_if_unlocked(),
             State::Failed { retry_at, .. } => {
                 if retry_at.is_some_and(|at| at <= Instant::now()) {
-                    // It says itself what went wrong, in the state.
+                    // `leave_failed` records its error in the state.
                     drop(self.leave_failed(false).await);
                 }
             }
         }
-        // Also a fresh one, which has things to do at once.
+        // This includes a member that was created above.
         if let State::Member(member) = &mut self.state {
             member.reconcile().await;
         }
@@ -247,7 +230,7 @@ impl NodeLoop {
         send_if_changed(&self.view, view);
     }
 
-    /// Answers whoever waits, if there is something to say.
+    /// Replies to the pending request if it has succeeded or timed out.
     fn complete_pending_request(&mut self) {
         let is_active = self.view.borrow().state == LocalNodeState::Active;
         let now = Instant::now();
@@ -282,7 +265,7 @@ impl NodeLoop {
         }
     }
 
-    /// Stops all loops of the node. The manager runs on; the next agent finds it.
+    /// Stops all loops of the node. The manager keeps running, and the next agent adopts it.
     async fn stop(&mut self) {
         match std::mem::replace(&mut self.pending, PendingRequest::None) {
             PendingRequest::None => {}
@@ -293,7 +276,7 @@ impl NodeLoop {
         }
         match std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
             State::Inactive { .. } | State::Failed { .. } => {}
-            // What an unfinished attempt left is removed when the agent starts again.
+            // The next start removes the files of an unfinished init or join.
             State::Initializing(init) => init.manager.stop(StopMode::StopManager).await,
             State::Joining(task) => task.abort(),
             State::Member(member) => member.stop(StopMode::KeepManager).await,

@@ -1,4 +1,4 @@
-//! What a starting agent makes of what an earlier one left.
+//! Restores the membership from the state directory when the agent starts.
 
 use super::{leave::remove_task_files, locked::LockedMember, node_loop::State};
 use crate::{
@@ -20,28 +20,24 @@ use swarm_pki::{CertStore, LiveIdentity, StoreError, Stored};
 use swarm_types::{NodeId, Role};
 use tokio::time::{Instant, timeout};
 
-/// How long the other managers may take to let this one out of their group.
 const LEAVE_GROUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The node's state on disk cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeStartError {
-    /// The record.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// What is left of an unfinished attempt cannot be removed.
     #[error("could not remove what an unfinished init or join left: {0}")]
     Wipe(String),
 }
 
-/// Reads the state folder, finishes what was interrupted, and starts the loops of a member.
+/// Resumes an interrupted leave, discards an unfinished init or join, or starts the loops of a member.
 pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError> {
     let file = RecordFile::new(&host.paths.state_dir);
     let record = file.load()?;
     let on_disk = record.clone();
     let certificates = CertStore::new(&host.paths.state_dir);
     let stored = certificates.settle().and_then(|()| certificates.load());
-    // The certificate beside a sealed key is the one that was saved with it.
+    // A sealed key cannot be loaded, so the node id comes from the record.
     let locked = record.as_ref().and_then(|record| record.node_id).filter(|_| matches!(stored, Err(StoreError::Locked { .. })));
     let (stored, damage) = match stored {
         Ok(stored) => (stored, "its certificate is missing".to_owned()),
@@ -63,7 +59,7 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
         }
         (Found::Leaving(record), stored, _) => {
             tracing::info!("leaving the swarm was interrupted and goes on");
-            // Of two managers each is needed to let the other go, so the one that may still run is asked before it is stopped.
+            // With two managers the membership change needs both, so a running manager leaves Raft before it is stopped.
             if stored.as_ref().is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager) {
                 supervisor::leave_group(&host.paths.manager_socket).await;
             }
@@ -82,8 +78,7 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
     }
 }
 
-/// Notes what was settled, if that is anything new. A disk that is full keeps no member from its work: the next start settles the
-/// same again.
+/// Saves the record if recovery changed it. A full disk does not stop the member, because the next start recovers the same record.
 fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &NodeRecord) {
     if on_disk == Some(recovered) {
         return;
@@ -93,9 +88,9 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
     }
 }
 
-/// Takes the manager of this host out of the group if an interrupted leave has not: as long as it counts there, the others need
-/// more than half of too many. Asks each of them, since only the one that leads can do it; who is out already is let out again.
-/// A failure is only logged, as in a leave that was not interrupted: the node goes in any case.
+/// Removes the local manager from the Raft membership after an interrupted leave, so that it no longer counts towards the quorum.
+///
+/// Tries every manager, because only the leader can do it. The request is idempotent. The node leaves even if it fails.
 async fn leave_group(record: &NodeRecord, stored: Option<Stored>) {
     let Some(Stored { roots, credentials }) = stored else { return };
     let Ok(own) = NodeId::parse(&credentials.identity().node_id) else { return };

@@ -1,5 +1,7 @@
-//! Pulls with credentials: over a connection of its own, since the client library writes the header in plain base64, and the
-//! engine reads only that for URLs. A password with a `?` or a `~` in the wrong place would count as none.
+//! Pulls an image with credentials, without bollard.
+//!
+//! bollard encodes `X-Registry-Auth` in standard base64, but the engine accepts only the URL-safe alphabet. The engine would ignore some
+//! passwords that contain `?` or `~`.
 
 use super::{
     client::{Engine, EngineClient},
@@ -15,26 +17,23 @@ use std::{error::Error, sync::Arc, time::Duration};
 use swarm_types::RegistryAuth;
 use tokio::time::timeout;
 
-/// Bytes of one line of progress, or of a refusal, at most.
+/// Also limits an error body.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// A line of progress, as far as it matters.
 #[derive(Deserialize)]
 struct ProgressLine {
     error: Option<String>,
 }
 
-/// A refusal.
 #[derive(Deserialize)]
 struct ErrorBody {
     message: String,
 }
 
-/// Has the engine pull an image that the credentials open. Nothing may come for `idle_timeout` at most.
 pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, auth: &RegistryAuth, idle_timeout: Duration) -> PullResult {
     let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(client.lost(engine, error)));
     let endpoint = client.endpoint().map_err(|error| lost(Box::new(error)))?;
-    // Names of images have no character that a query may not have, but for the colon before a tag and the at sign.
+    // `:` and `@` are the only characters of an image reference that need escaping.
     let name = image.replace(':', "%3A").replace('@', "%40");
     let request = Request::builder()
         .method(Method::POST)
@@ -51,7 +50,7 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
         rest.extend_from_slice(&frame.map_err(|error| lost(Box::new(error)))?);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success()) {
             let line = rest.split_to(end + 1);
-            // The engine's own account of a failed download comes inside the stream of its progress.
+            // The engine reports a failed download inside the progress stream.
             if let Some(error) = serde_json::from_slice::<ProgressLine>(&line).ok().and_then(|line| line.error) {
                 return Err(PullError::Rejected(error));
             }

@@ -1,7 +1,7 @@
-//! The connection to the engine: made when it is needed, made anew after the engine was gone.
+//! Connects to the engine on demand, and classifies its errors.
 //!
-//! The agent outlives its engine and may be started before it, so the socket need not exist, and an engine that comes
-//! back may be of another version: the API version is negotiated with each new connection.
+//! The agent may start before the engine, and a restarted engine may have another version. Each new connection therefore negotiates the API
+//! version.
 
 use super::super::ExecutorError;
 use crate::{Endpoint, InvalidEndpoint};
@@ -15,46 +15,41 @@ use std::{
 };
 use swarm_types::ApiVersion;
 
-/// Where an engine without TLS listens if its address names no port.
 const DEFAULT_PORT: u16 = 2375;
 
-/// Longest wait for the engine to answer the first question of a new connection.
 const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest wait for answers that need no work in the engine. A busy two-core machine has needed five seconds.
+/// Applies to cheap requests. A busy two-core machine has needed five seconds.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The address of an engine cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("container engine address {0:?} is neither unix:///path nor tcp://host:port")]
 pub struct InvalidEngineAddress(pub String);
 
-/// A negotiated connection. Each call opens a socket of its own, so it can be used from many loops at once.
+/// A negotiated connection. Each call opens its own socket, so calls can run concurrently.
 #[derive(Clone)]
 pub(super) struct Engine {
     docker: Docker,
     pub(super) api: ApiVersion,
-    /// Tells connections apart, so that a late error does not drop a newer connection.
+    /// Identifies the connection, so that a late error does not drop a newer one.
     serial: u64,
 }
 
 impl Engine {
-    /// For calls that are answered at once.
     pub(super) fn docker(&self) -> &Docker {
         &self.docker
     }
 
-    /// For calls that the engine answers only when their work is done, which takes `duration_max` at most.
+    /// Returns a client for operations that block for up to `duration_max`.
     pub(super) fn slow_client(&self, duration_max: Duration) -> Docker {
         self.docker.clone().with_timeout(duration_max + RESPONSE_TIMEOUT)
     }
 }
 
-/// Where the engine is, and the present connection.
 #[derive(Clone)]
 pub(super) struct EngineClient {
     host: Arc<str>,
-    /// Never held while waiting: a loop may turn to something else in the middle of a negotiation.
+    /// Never locked across an await, because a caller may stop polling during a negotiation.
     current: Arc<Mutex<ConnectionSlot>>,
 }
 
@@ -73,12 +68,12 @@ impl EngineClient {
         Ok(Self { host: host.into(), current: Arc::default() })
     }
 
-    /// Whether paths of the engine's host are paths of this host.
+    /// Whether the engine shares this host's file system.
     pub(super) fn is_local(&self) -> bool {
         self.host.starts_with("unix://")
     }
 
-    /// The present connection, or a new one.
+    /// Returns the current connection or negotiates a new one.
     pub(super) async fn engine(&self) -> Result<Engine, ExecutorError> {
         if let Some(engine) = self.current().engine.clone() {
             return Ok(engine);
@@ -90,16 +85,16 @@ impl EngineClient {
         let mut current = self.current();
         current.serial += 1;
         let serial = current.serial;
-        // Several loops may have negotiated at once; all their connections are good, and the last is kept.
+        // Concurrent negotiations are all valid. The last one is kept.
         Ok(current.engine.insert(Engine { docker, api, serial }).clone())
     }
 
-    /// Where the engine answers, for calls that the client library cannot make.
+    /// Returns the address for requests that bypass bollard.
     pub(super) fn endpoint(&self) -> Result<Endpoint, InvalidEndpoint> {
         Endpoint::parse(&self.host, DEFAULT_PORT)
     }
 
-    /// A container as the engine tells of it; `None` if there is none of this id or name.
+    /// Returns `None` if no container has this id or name.
     pub(super) async fn inspect_container(&self, engine: &Engine, name: &str) -> Result<Option<ContainerInspectResponse>, ExecutorError> {
         let inspected = engine.docker().inspect_container(name, None::<InspectContainerOptions>);
         match inspected.await {
@@ -119,7 +114,7 @@ impl EngineClient {
         tokio::time::timeout(NEGOTIATION_TIMEOUT, docker.negotiate_version()).await.unwrap_or(Err(BollardError::RequestTimeoutError))
     }
 
-    /// What an error of `engine` means. Forgets the connection if it is of no use any more.
+    /// Converts a bollard error, and drops the connection if it is lost.
     pub(super) fn classify_error(&self, engine: &Engine, error: BollardError) -> ExecutorError {
         let class = ErrorClass::of(&error);
         if class == ErrorClass::ConnectionLost {
@@ -134,7 +129,7 @@ impl EngineClient {
         }
     }
 
-    /// What an error of a connection of one's own to `engine` means: the connection that others use is of no use any more.
+    /// Converts the transport error of a request that bypassed bollard, and drops the shared connection.
     pub(super) fn lost(&self, engine: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> ExecutorError {
         self.drop_connection(engine);
         ExecutorError::Unreachable { host: self.host.to_string(), source: error }
@@ -152,14 +147,12 @@ impl EngineClient {
     }
 }
 
-/// What an error of the client library says about the engine.
 #[derive(Debug, PartialEq, Eq)]
 enum ErrorClass {
-    /// The engine understood and said no.
     Rejected,
-    /// The engine answered something that cannot be used; asking again may help.
+    /// The response is unusable, but a retry may succeed.
     Transient,
-    /// The engine may be gone, or be another one than before.
+    /// The engine may have stopped or been replaced.
     ConnectionLost,
 }
 
@@ -167,20 +160,19 @@ impl ErrorClass {
     fn of(error: &BollardError) -> Self {
         match error {
             BollardError::DockerResponseServerError { status_code: 400, message } if message.contains("API version") => {
-                // "client version 1.53 is too new": another engine answers at this address now.
+                // "client version 1.53 is too new" means that the engine was replaced.
                 Self::ConnectionLost
             }
-            // A proxy before the engine, or an engine that is going down.
+            // These come from a proxy, or from an engine that is shutting down.
             BollardError::DockerResponseServerError { status_code: 502..=504, .. } => Self::Transient,
             BollardError::DockerResponseServerError { .. } => Self::Rejected,
             BollardError::JsonDataError { .. } | BollardError::RequestTimeoutError => Self::Transient,
-            // The rest are failures of the transport; an answer cut short shows as one of JSON.
+            // The rest are transport errors. A truncated response appears as a JSON error.
             _ => Self::ConnectionLost,
         }
     }
 }
 
-/// Status of an answer that refuses, if `error` is one.
 pub(super) fn status_of(error: &BollardError) -> Option<u16> {
     match error {
         BollardError::DockerResponseServerError { status_code, .. } => Some(*status_code),

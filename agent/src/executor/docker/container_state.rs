@@ -1,4 +1,4 @@
-//! What the engine says of a container, as the worker needs it.
+//! Converts the engine's inspect and list responses into the executor's container types.
 
 use super::super::{Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus};
 use bollard::models::{
@@ -8,18 +8,16 @@ use bollard::models::{
 use std::collections::BTreeMap;
 use swarm_types::{PortConfig, PublishMode, TaskId};
 
-/// Label that holds the id of a container's task.
 pub(super) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
-/// Label that holds the id of the node that a container's task is for.
 pub(super) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
 
-/// On how many networks a container is to be before it starts; only on those that are to be on more than one.
+/// The number of networks that a container needs before it starts. Set only if it exceeds one.
 pub(super) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
 
-/// The ports that the agent opens on the host for a container, which the engine does not list.
+/// The host ports that the agent publishes for a container. The engine does not know them.
 pub(super) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 
-/// Ports as [`LABEL_PORTS`] holds them: `8080:80/tcp,5353:53/udp`.
+/// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
 pub(super) fn ports_text(ports: &[PortConfig]) -> String {
     let text = |port: &PortConfig| format!("{}:{}/{}", port.published_port, port.target_port, port.protocol);
     ports.iter().map(text).collect::<Vec<_>>().join(",")
@@ -40,15 +38,14 @@ fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = 
     })
 }
 
-/// Whether a container that never ran is not yet on all of its networks: old engines take one when they make it.
+/// Old engines create a container with one network, and the executor connects the others afterwards.
 fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
     let label = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_NETWORKS)?.parse::<usize>().ok());
     let has = inspected.network_settings.as_ref().and_then(|settings| settings.networks.as_ref()).map_or(0, |networks| networks.len());
     label.is_some_and(|wanted| has < wanted)
 }
 
-/// `None` if there is no such container in effect: it is just being removed, or was never made to the end; making it again
-/// finds it.
+/// Returns `None` for a container that is being removed or still lacks networks. A repeated create adopts and completes the latter.
 pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Container> {
     let id = ContainerId::new(inspected.id.clone()?);
     let state = inspected.state.as_ref()?;
@@ -74,19 +71,18 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
     Some(Container { id, phase })
 }
 
-/// Whether a container never ran and nobody has failed to start it.
+/// Whether the container never ran and no start has failed.
 pub(super) fn awaits_start(inspected: &ContainerInspectResponse) -> bool {
     let Some(state) = &inspected.state else { return false };
     state.status == Some(ContainerStateStatusEnum::CREATED) && state.error.as_deref().unwrap_or_default().is_empty()
 }
 
-/// The task in a container's labels.
 pub(super) fn task_of(inspected: &ContainerInspectResponse) -> Option<TaskId> {
     let labels = inspected.config.as_ref()?.labels.as_ref()?;
     TaskId::parse(labels.get(LABEL_TASK_ID)?).ok()
 }
 
-/// `None` if the container carries no task's id or is just being removed.
+/// Returns `None` if the container has no task label or is being removed.
 pub(super) fn listed_container(summary: &ContainerSummary) -> Option<ListedContainer> {
     let task = TaskId::parse(summary.labels.as_ref()?.get(LABEL_TASK_ID)?).ok()?;
     let state = summary.state;
@@ -94,7 +90,7 @@ pub(super) fn listed_container(summary: &ContainerSummary) -> Option<ListedConta
         return None;
     }
     let running = matches!(state, Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED));
-    // Engines below API 1.52 tell the health only in the text for people.
+    // Before API 1.52 the health appears only in the status text.
     let unhealthy = summary.status.as_deref().is_some_and(|text| text.ends_with("(unhealthy)"));
     Some(ListedContainer { id: ContainerId::new(summary.id.clone()?), task, running, unhealthy })
 }
@@ -108,8 +104,7 @@ fn health(state: &ContainerState) -> Health {
     }
 }
 
-/// One entry per port of the container: an engine lists a port once for IPv4 and once for IPv6, and engines of 20.10 may
-/// choose different numbers for the two; then IPv4 counts.
+/// Returns one entry per container port. Engine 20.10 may choose different host ports for IPv4 and IPv6; IPv4 then wins.
 fn open_ports(map: &PortMap) -> Vec<PortConfig> {
     let mut open: BTreeMap<(u32, &str), PortConfig> = BTreeMap::new();
     for (name, bindings) in map {

@@ -1,4 +1,4 @@
-//! A container order in the engine's words. Pure, and the whole of what a service's template does to its containers.
+//! Translates a [`ContainerConfig`] into the body of `POST /containers/create`. Performs no I/O.
 
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
 use super::container_state::{self, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID};
@@ -16,24 +16,20 @@ use std::{
 };
 use swarm_types::{ApiVersion, DnsConfig, PortConfig, Privileges};
 
-/// Engines from this version on take all networks of a container when it is made; older ones take one.
+/// From this version on, the engine accepts several networks when it creates a container.
 pub(super) const MULTI_NETWORK_CREATE_API: ApiVersion = ApiVersion::new(1, 44);
 
-/// How the order's container is on cluster networks.
 #[derive(Debug, Default)]
 pub(super) struct NetworkSetup {
     /// The engine's networks, in the order of the attachments.
     pub(super) names: Vec<String>,
-    /// What the container's resolver is told; `None` off cluster networks.
+    /// `None` for a container without cluster networks.
     pub(super) resolver: Option<Resolver>,
-    /// The file that is the container's `resolv.conf`, where the engine's would not do.
+    /// A file that replaces the engine's `resolv.conf`.
     pub(super) resolv_conf: Option<PathBuf>,
 }
 
-/// What to send for making the order's container in these places on an engine with this API.
-///
-/// # Errors
-/// [`ExecutorError::Rejected`]: the order needs what the engine cannot do, and would silently do otherwise.
+/// Rejects options that an engine with this API version would silently ignore.
 pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) -> Result<ContainerCreateBody, ExecutorError> {
     let spec = &config.spec;
     Ok(ContainerCreateBody {
@@ -57,7 +53,7 @@ pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: A
     })
 }
 
-/// The places that the engine takes now; older engines are told the others before the start.
+/// Older engines accept only one network here. The executor connects the others before the start.
 fn networking(config: &ContainerConfig, networks: &[String], api: ApiVersion) -> Option<NetworkingConfig> {
     let initial = initial_attachments(config, api).iter().zip(networks);
     let extra = config
@@ -68,13 +64,12 @@ fn networking(config: &ContainerConfig, networks: &[String], api: ApiVersion) ->
     (!endpoints.is_empty()).then_some(NetworkingConfig { endpoints_config: Some(endpoints) })
 }
 
-/// The attachments that the engine takes when it makes the container.
 fn initial_attachments(config: &ContainerConfig, api: ApiVersion) -> &[Attachment] {
     let count = if api < MULTI_NETWORK_CREATE_API { 1 } else { config.attachments.len() };
     &config.attachments[..count.min(config.attachments.len())]
 }
 
-/// A container's place on a network, for our driver. Names are not for the engine: it would answer them itself.
+/// Passes the addresses to our driver. Aliases are omitted, because the engine's DNS server would answer them itself.
 pub(super) fn endpoint(attachment: &Attachment) -> EndpointSettings {
     let ipv4 = (OPTION_ADDRESS.to_owned(), attachment.address.to_string());
     let ipv6 = attachment.ipv6.map(|address| (OPTION_ADDRESS_IPV6.to_owned(), address.to_string()));
@@ -83,7 +78,7 @@ pub(super) fn endpoint(attachment: &Attachment) -> EndpointSettings {
     EndpointSettings { driver_opts: Some(options.collect()), ..EndpointSettings::default() }
 }
 
-/// The user's labels, then the system's, which win.
+/// System labels override the user's labels.
 fn labels(config: &ContainerConfig) -> HashMap<String, String> {
     let service_id = config.service_id.map(|id| id.to_string()).unwrap_or_default();
     let system = [
@@ -137,7 +132,7 @@ fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) 
     Ok(host)
 }
 
-/// Limits only: reservations are the scheduler's, and the engine never hears of them.
+/// Reservations concern only the scheduler and never reach the engine.
 fn limits(config: &ContainerConfig, host: &mut HostConfig) {
     let Some(resources) = &config.resources else {
         return;
@@ -147,7 +142,7 @@ fn limits(config: &ContainerConfig, host: &mut HostConfig) {
         host.memory = number(limits.memory_bytes);
         host.pids_limit = number(limits.pids);
     }
-    // The engine's number is memory and swap together, and means nothing without a memory limit.
+    // `MemorySwap` is memory plus swap, and requires a memory limit.
     host.memory_swap = match (host.memory, resources.swap_bytes) {
         (Some(_), Some(-1)) => Some(-1),
         (Some(memory), Some(swap)) => Some(memory.saturating_add(swap)),
@@ -160,7 +155,7 @@ fn port_name(port: &PortConfig) -> String {
     format!("{}/{}", port.target_port, port.protocol)
 }
 
-/// Zero as the published port leaves the number to the engine.
+/// The engine chooses the port if the published port is zero.
 fn port_bindings(ports: &[PortConfig]) -> Option<PortMap> {
     let mut bindings = PortMap::new();
     for port in ports {
@@ -207,7 +202,6 @@ fn mount(mount: &swarm_types::Mount, api: ApiVersion) -> Result<Mount, ExecutorE
     })
 }
 
-/// The file as the container's `resolv.conf`.
 fn resolv_conf(file: &Path) -> Mount {
     Mount {
         target: Some(RESOLV_CONF.to_owned()),
@@ -276,7 +270,7 @@ fn ulimit(limit: &swarm_types::Ulimit) -> ResourcesUlimits {
     ResourcesUlimits { name: Some(limit.name.clone()), soft: Some(limit.soft), hard: Some(limit.hard) }
 }
 
-/// `IP name…` as the engine's `name:IP`; like Docker, only the first name is used.
+/// Converts `IP name…` to `name:IP`. Like Docker, it uses only the first name.
 fn extra_host(line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
     let (ip, name) = (words.next()?, words.next()?);

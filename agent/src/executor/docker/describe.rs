@@ -1,4 +1,4 @@
-//! The host as its engine describes it.
+//! Builds the node description from the engine's `/info` and `/plugins`.
 
 use super::client::{Engine, EngineClient, RESPONSE_TIMEOUT};
 use crate::{backend, error_chain::chain};
@@ -8,13 +8,11 @@ use serde::Deserialize;
 use std::{collections::BTreeSet, error::Error};
 use swarm_types::{EngineDescription, GenericResource, NodeDescription, Platform, PluginDescription, Resources, TlsInfo};
 
-/// The only network driver that spans hosts; every node has it, whether its engine lists it or not.
+/// Every node supports this driver, whether or not its engine lists it.
 const OVERLAY: &str = "overlay";
-/// Bytes of the list of managed plugins at most.
 const PLUGINS_BYTES_MAX: usize = 16 << 20;
 
-/// A plugin that was installed with `docker plugin install`, as far as it matters. The client library's model refuses the whole
-/// list if one plugin has a setting without a value.
+/// A plugin from `docker plugin install`. bollard's model rejects the whole list if one plugin has a setting without a value.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ManagedPlugin {
@@ -37,7 +35,7 @@ struct PluginInterface {
 }
 
 impl ManagedPlugin {
-    /// What it is in a description, for each thing that it does.
+    /// Returns one description per capability of an enabled plugin.
     fn descriptions(&self) -> impl Iterator<Item = PluginDescription> {
         let types = self.config.interface.types.iter().flatten().filter(|_| self.enabled);
         types.filter_map(|of_type| {
@@ -48,14 +46,13 @@ impl ManagedPlugin {
                 "authz" => "Authorization",
                 _ => return None,
             };
-            // With its tag, as Docker tells it; who names a plugin may leave `:latest` out.
+            // The name includes the tag, as in Docker. A service may omit `:latest`.
             Some(PluginDescription { kind: kind.into(), name: self.name.clone() })
         })
     }
 }
 
-/// The plugins that the engine manages, which its `/info` leaves out. None where they cannot be had: the host is described all
-/// the same, and asked again soon.
+/// Lists the plugins that `/info` omits. Returns none on failure; the next refresh retries.
 pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> Vec<ManagedPlugin> {
     let request = async {
         let path = format!("/v{}/plugins", engine.api);
@@ -97,7 +94,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
 fn plugins(info: PluginsInfo, managed: &[ManagedPlugin]) -> Vec<PluginDescription> {
     let network = info.network.unwrap_or_default().into_iter().chain([OVERLAY.to_owned()]);
     let of_kind = |kind: &'static str, names: Vec<String>| names.into_iter().map(move |name| PluginDescription { kind: kind.into(), name });
-    // A set: sorted by kind and name, each once, so that equal hosts have equal descriptions.
+    // The set sorts and deduplicates, so that equal hosts have equal descriptions.
     of_kind("Network", network.collect())
         .chain(of_kind("Volume", info.volume.unwrap_or_default()))
         .chain(of_kind("Log", info.log.unwrap_or_default()))
@@ -148,7 +145,7 @@ mod tests {
         let plugins: Vec<_> = got.engine.plugins.iter().map(|p| format!("{}/{}", p.kind, p.name)).collect();
         assert_eq!(plugins, ["Log/json-file", "Log/local", "Network/bridge", "Network/host", "Network/overlay", "Volume/local"]);
     }
-    /// Only what is enabled can be used, and a setting without a value spoils nothing.
+    /// Disabled plugins are omitted, and a setting without a value is accepted.
     #[test]
     fn managed_plugins_are_told_beside_the_others() {
         let plugin = |name: &str, enabled: bool, types: serde_json::Value| {

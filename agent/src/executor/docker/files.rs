@@ -1,7 +1,7 @@
-//! Files of tasks in memory: a tmpfs of the agent's own, with a folder per task, from where the engine binds them read-only.
+//! Stores secrets and configs in a tmpfs, with one directory per task. The engine bind-mounts the files read-only.
 //!
-//! Nothing of them reaches a disk: the folder is covered by a tmpfs, unswappable where the kernel can do that, before the
-//! first file is written.
+//! The contents never reach a disk. The agent mounts the tmpfs before it writes the first file, and disables swapping for it if the kernel
+//! supports that.
 
 use super::super::{ExecutorError, TaskFile};
 use bollard::models::{Mount, MountType};
@@ -16,15 +16,13 @@ use std::{
 use swarm_pki::in_memory;
 use swarm_types::TaskId;
 
-/// Ending of a folder whose files are being written.
 const TEMP_EXTENSION: &str = "new";
 
-/// The folder of the files of all tasks. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub(super) struct TaskFiles {
     root: PathBuf,
-    /// Tasks whose files were written in this life of the agent and not removed. Held while anything in the folder is
-    /// touched, so that nothing is written while its tmpfs is taken away, nor taken for a leftover.
+    /// The tasks whose files this process wrote and has not removed. The lock also guards the directory, so that a write never races with
+    /// an unmount or with the cleanup of stale files.
     written: Arc<Mutex<BTreeSet<TaskId>>>,
 }
 
@@ -33,7 +31,7 @@ impl TaskFiles {
         Self { root, written: Arc::default() }
     }
 
-    /// Writes the files of a task, over those of an earlier try, and gives the mounts that bring them into its container.
+    /// Writes or replaces the files of a task, and returns their bind mounts.
     pub(super) async fn write(&self, task: TaskId, files: &[TaskFile]) -> Result<Vec<Mount>, ExecutorError> {
         let files = files.to_vec();
         let writing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
@@ -43,13 +41,11 @@ impl TaskFiles {
         self.with_lock("the files of secrets and configs cannot be written", writing).await
     }
 
-    /// Whether the files of a task are there.
     pub(super) async fn has(&self, task: TaskId) -> Result<bool, ExecutorError> {
         let checking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
         self.with_lock("the files of a task cannot be looked for", checking).await
     }
 
-    /// Removes the files of a task. None is no error.
     pub(super) async fn remove(&self, task: TaskId) -> Result<(), ExecutorError> {
         let removing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
             remove_directory(&root.join(task.as_str()))?;
@@ -59,7 +55,7 @@ impl TaskFiles {
         self.with_lock("the files of a task cannot be removed", removing).await
     }
 
-    /// Removes what an earlier life of the agent left of all tasks but these.
+    /// Removes the files that a previous agent process wrote, except those of `tasks`.
     pub(super) async fn retain(&self, tasks: &BTreeSet<TaskId>) -> Result<(), ExecutorError> {
         let tasks = tasks.clone();
         let removing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
@@ -73,7 +69,7 @@ impl TaskFiles {
         self.with_lock("files of tasks that are gone cannot be removed", removing).await
     }
 
-    /// Removes the files of all tasks, and the file system that they were in.
+    /// Removes all files and unmounts the tmpfs.
     pub(super) async fn clear(&self) -> Result<(), ExecutorError> {
         let clearing = |root: &Path, written: &mut BTreeSet<TaskId>| {
             for (_, directory) in task_directories(root)? {
@@ -85,7 +81,7 @@ impl TaskFiles {
         self.with_lock("the files of secrets and configs cannot be taken away", clearing).await
     }
 
-    /// Does something with the folder that nothing else touches meanwhile. Goes on to its end when dropped.
+    /// Runs `act` on a blocking thread. Dropping the future does not cancel it.
     async fn with_lock<T: Send + 'static>(
         &self,
         what: &'static str,
@@ -98,7 +94,7 @@ impl TaskFiles {
     }
 }
 
-/// The folders of tasks that are there, unfinished ones too.
+/// Includes unfinished directories.
 fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
     let entries = match fs::read_dir(root) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -124,7 +120,7 @@ fn write_all(root: &Path, task: TaskId, files: &[TaskFile]) -> io::Result<Vec<Mo
     if in_memory::cover(root)? {
         tracing::info!(path = %root.display(), "mounted a file system in memory for secrets and configs");
     }
-    // In another place first: a folder in its place is whole, also after a crash.
+    // The rename ensures that a task's directory is complete, even after a crash.
     let directory = root.join(task.as_str());
     let unfinished = directory.with_extension(TEMP_EXTENSION);
     remove_directory(&unfinished)?;
@@ -141,7 +137,7 @@ fn write_one(path: &Path, file: &TaskFile) -> io::Result<()> {
     let mut opened = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     io::Write::write_all(&mut opened, file.contents.bytes())?;
     chown(path, Some(Uid::from_raw(file.uid)), Some(Gid::from_raw(file.gid)))?;
-    // After the owner: changing that clears bits.
+    // The mode comes last, because `chown` clears the setuid and setgid bits.
     opened.set_permissions(fs::Permissions::from_mode(file.mode))
 }
 
@@ -188,7 +184,7 @@ mod tests {
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert_eq!(fs::read(&source).expect("readable"), b"hidden");
         assert!(in_memory::is_covered(&files.root).expect("a folder"));
-        // A later life of the agent has the same file system, and removes what no task needs.
+        // A restarted agent reuses the tmpfs and removes stale files.
         let later = TaskFiles::new(files.root.clone());
         later.write(task(2), &[file("/a", 0, 0o444)]).await.expect("written");
         later.write(task(3), &[file("/a", 0, 0o444)]).await.expect("written");

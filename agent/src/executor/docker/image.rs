@@ -1,8 +1,7 @@
-//! Images: when to ask a registry, for how long, and what to do when none answers.
+//! Decides when to pull an image and how long to wait for the registry.
 //!
-//! A tag may have moved, so it is looked up; a digest cannot, so an image that is on the host is used at once. A look-up
-//! that fails or stalls never stops a task whose image is on the host. Tasks that want the same image at the same time
-//! share one look-up.
+//! A tag can move, so it is pulled. A digest is pulled only if the image is missing. A failed or stalled pull never stops a task whose
+//! image is on the host. Concurrent tasks share one pull.
 
 use super::super::{ContainerConfig, ExecutorError};
 use super::{
@@ -22,17 +21,16 @@ use std::{
 use swarm_types::RegistryAuth;
 use tokio::time::Instant;
 
-/// Longest silence of a look-up while the host has a copy to go on with. An unreachable registry costs this once.
+/// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this time once.
 const IDLE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(5);
 
-/// Longest silence of a download that the task cannot do without. The engine writes its progress several times a second,
-/// except while a big layer is unpacked by an old engine.
+/// The engine reports progress several times a second, but an old engine is silent while it unpacks a large layer.
 const IDLE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
 
-/// How long a failed look-up is not repeated: the tasks of one scale-up come within seconds of each other.
+/// Covers one scale-up, whose tasks arrive within seconds of each other.
 const FAILURE_CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// The image as the engine prints it: without the default registry, with `latest` where neither tag nor digest is given.
+/// Normalizes a reference as the engine prints it: no default registry, and `latest` if it has neither tag nor digest.
 pub(super) fn familiar_reference(image: &str) -> String {
     if is_image_id(image) {
         return image.to_owned();
@@ -62,7 +60,6 @@ fn is_image_id(image: &str) -> bool {
     hex.len() == 64 && hex.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
 }
 
-/// Why an image was not pulled.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum PullError {
     #[error("{0}")]
@@ -77,7 +74,7 @@ pub(super) type PullResult = Result<(), PullError>;
 type Pull = Shared<BoxFuture<'static, PullResult>>;
 
 enum PullState {
-    /// Ends when the last task that waits for it gives up.
+    /// The pull is cancelled when the last waiting task drops it.
     InProgress(WeakShared<BoxFuture<'static, PullResult>>),
     Failed {
         at: Instant,
@@ -85,20 +82,17 @@ enum PullState {
     },
 }
 
-/// An image and what it is pulled with: whoever has no credentials learns nothing from the look-up of those who have.
+/// Includes the credentials, so that a task without them never shares an authenticated pull.
 type PullKey = (String, Option<Arc<RegistryAuth>>);
 
-/// Look-ups under way, and failed ones for a moment; by image.
 #[derive(Default)]
 pub(super) struct ImagePuller {
     pulls: Mutex<HashMap<PullKey, PullState>>,
 }
 
 impl ImagePuller {
-    /// Makes sure that the order's image is on the host, as far as that is possible.
-    ///
-    /// # Errors
-    /// Only temporary ones, of the engine. A failed look-up is logged; creating the container tells the rest.
+    /// Pulls the image if necessary. Returns only engine errors. A failed pull is logged, and the creation of the container then reports a
+    /// missing image.
     pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
         let image = familiar_reference(&config.spec.image);
         if is_image_id(&image) {
@@ -163,7 +157,7 @@ impl ImagePuller {
 async fn has_copy(client: &EngineClient, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
     match engine.docker().inspect_image(image).await {
         Ok(_) => Ok(true),
-        // Not there, or no name at all: creating the container gives the engine's text.
+        // The image is missing or its name is invalid. The creation of the container returns the engine's message.
         Err(error) if matches!(status_of(&error), Some(400 | 404)) => Ok(false),
         Err(error) => Err(client.classify_error(engine, error)),
     }
@@ -181,7 +175,7 @@ async fn pull(client: EngineClient, engine: Engine, (image, auth): PullKey, idle
             Err(_) => return Err(PullError::Stalled(idle_timeout)),
             Ok(None) => return Ok(()),
             Ok(Some(Ok(_))) => {}
-            // The engine's own account of a failed download comes inside the stream of its progress.
+            // The engine reports a failed download inside the progress stream.
             Ok(Some(Err(bollard::errors::Error::DockerStreamError { error }))) => {
                 return Err(PullError::Rejected(error));
             }

@@ -1,9 +1,8 @@
-//! What containers wrote, over a connection of its own for each log.
+//! Reads the log of a container over a dedicated HTTP/1.0 connection.
 //!
-//! It speaks HTTP/1.0. The engine writes every line by itself, in HTTP/1.1 as a chunk, and client libraries hand on chunk by
-//! chunk, which costs more than all else that is done with a line. In HTTP/1.0 the body is whatever comes until the connection
-//! ends, so many lines are read at once. The price: an answer that was cut off looks like one that ended. So the engine is
-//! asked at the end whether it is there, and whether the container has ended where its log was followed.
+//! In HTTP/1.1 the engine sends each line as one HTTP chunk, and handling those would dominate the cost. HTTP/1.0 lets one read return many
+//! lines, but a truncated body looks like a complete one. At EOF the reader therefore checks that the engine responds, and that a followed
+//! container has exited.
 
 use super::{
     super::{ContainerId, ExecutorError, LogChunks, Phase},
@@ -29,38 +28,35 @@ use tokio::{
     time::{timeout, timeout_at},
 };
 
-/// Bytes of the head of an answer, or of a refusal, at most.
+/// Also limits an error body.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Entries wait for further ones so long, lest each makes its way through the cluster alone.
+/// Entries wait this long for more, so that they cross the cluster in batches.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
-/// Where a container has a terminal, the engine cuts what it writes without a line feed after so many bytes, and frames nothing.
+/// With a TTY the engine adds no framing, and splits a long line after this many bytes.
 const TTY_CUT_BYTES: usize = 16 << 10;
-/// Between two looks at a container that was not started yet, should somebody else than this agent start or remove it.
+/// Detects a container that another client starts or removes.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(30);
-/// How entries of the engine's own errors begin.
 const ENGINE_ERROR_PREFIX: &str = "Error grabbing logs: ";
 
-/// Waits until a container was started, or will not be: the engine ends the log of one that never ran at once, followed or not.
-/// `started_or_removed` tells of containers whose start or removal has ended.
+/// Waits until a container has started or never will. The engine closes the log of a container that never ran at once, even with `follow`.
 pub(super) async fn until_started(
     client: &EngineClient,
     started_or_removed: &broadcast::Sender<ContainerId>,
     id: &ContainerId,
 ) -> Result<(), ExecutorError> {
-    // Before the engine is asked, so that no start falls between.
+    // Subscribes before the inspection, so that no start is missed.
     let mut started_or_removed = started_or_removed.subscribe();
     loop {
         let engine = client.engine().await?;
         if !client.inspect_container(&engine, id.as_str()).await?.is_some_and(|container| container_state::awaits_start(&container)) {
             return Ok(());
         }
-        // Who lags behind may have missed it, and looks again.
+        // A lagging receiver may have missed the id, so it also inspects again.
         let this_one = async { while started_or_removed.recv().await.is_ok_and(|started_or_removed| started_or_removed != *id) {} };
         let _ = timeout(INSPECT_INTERVAL, this_one).await;
     }
 }
 
-/// Reads a container's log.
 pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
     let engine = client.engine().await?;
     let lost = |error: io::Error| client.lost(&engine, Box::new(error));
@@ -72,7 +68,7 @@ pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogO
     let head = timeout(RESPONSE_TIMEOUT, head(&mut socket, &mut raw)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     match head.map_err(lost)? {
         200 => {}
-        // It is gone, or just going.
+        // The container is removed or being removed.
         404 | 409 => return Ok(stream::empty().boxed()),
         status => return Err(read_error(status, &mut socket, raw).await),
     }
@@ -99,7 +95,7 @@ fn query(options: &LogOptions) -> String {
     format!("timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}&tail={tail}{since}")
 }
 
-/// The status of an answer. What comes after the head stays in `raw`.
+/// Reads the response head and returns its status. The start of the body stays in `raw`.
 async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Result<u16> {
     loop {
         if let Some(end) = raw.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
@@ -121,7 +117,7 @@ async fn read_error(status: u16, socket: &mut Box<dyn ByteStream>, mut text: Byt
     struct ErrorBody {
         message: String,
     }
-    // What has come by then is what there is to tell.
+    // After the timeout the partial body is used.
     let rest = async { while text.len() < HEAD_BYTES_MAX && socket.read_buf(&mut text).await.is_ok_and(|read| read > 0) {} };
     let _ = timeout(RESPONSE_TIMEOUT, rest).await;
     let message = serde_json::from_slice::<ErrorBody>(&text).map_or_else(|_| format!("status {status}"), |refusal| refusal.message);
@@ -131,22 +127,20 @@ async fn read_error(status: u16, socket: &mut Box<dyn ByteStream>, mut text: Byt
     }
 }
 
-/// A log that is being read.
 struct LogStream {
     client: EngineClient,
     id: ContainerId,
     options: LogOptions,
     socket: Box<dyn ByteStream>,
-    /// Came and not looked at.
+    /// Received bytes that are not parsed yet.
     raw: BytesMut,
-    /// Whole entries to be handed on.
+    /// Complete entries that are not returned yet.
     chunk: BytesMut,
-    /// Nothing more comes.
     is_eof: bool,
 }
 
 impl LogStream {
-    /// The next piece; `None` at the end. Not cancel-safe: dropped with the log only.
+    /// Returns the next chunk, or `None` at the end. Not cancel-safe.
     async fn next(&mut self) -> Result<Option<Bytes>, ExecutorError> {
         let mut until: Option<tokio::time::Instant> = None;
         loop {
@@ -177,7 +171,7 @@ impl LogStream {
         }
     }
 
-    /// Moves whole entries to the piece. Whether it is full.
+    /// Moves complete entries into the chunk. Returns whether the chunk is full.
     fn fill(&mut self) -> Result<bool, ExecutorError> {
         while let Some((output, text)) = self.peek_entry()? {
             if output == 0 || output > 2 {
@@ -197,12 +191,12 @@ impl LogStream {
         Ok(false)
     }
 
-    /// The output and the text of the first entry that came; `None` as long as it is not there whole.
+    /// Returns the stream number and the text range of the first entry, or `None` if it is incomplete.
     fn peek_entry(&self) -> Result<Option<(u8, Range<usize>)>, ExecutorError> {
         let unreadable = || ExecutorError::Rejected("the engine's answer is not readable".to_owned());
         if self.options.tty {
             let end = tty_entry(&self.raw, self.options.details, self.is_eof).map_err(|_| unreadable())?;
-            // An error of the engine's own has no time before it.
+            // An engine error has no timestamp.
             let is_failure = self.raw.starts_with(ENGINE_ERROR_PREFIX.as_bytes());
             return Ok(end.map(|end| (if is_failure { 3 } else { 1 }, 0..end)));
         }
@@ -214,7 +208,7 @@ impl LogStream {
         }))
     }
 
-    /// Whether the answer ended because the log did.
+    /// Distinguishes the end of the log from a truncated response.
     async fn check_end(&mut self) -> Result<(), ExecutorError> {
         let truncated = |what: &str| ExecutorError::Transient { what: what.to_owned(), source: None };
         if !self.raw.is_empty() {
@@ -235,10 +229,9 @@ impl LogStream {
     }
 }
 
-/// Too long for an entry.
 struct EntryTooLong;
 
-/// Bytes of the first entry of a container with a terminal: a line, or a part of a long one. Each begins with its time.
+/// Returns the length of the first TTY entry: a line or a part of a long line. Each entry starts with a timestamp.
 fn tty_entry(raw: &[u8], details: bool, is_eof: bool) -> Result<Option<usize>, EntryTooLong> {
     let mut text = 0;
     for _ in 0..if details { 2 } else { 1 } {
@@ -255,7 +248,7 @@ fn tty_entry(raw: &[u8], details: bool, is_eof: bool) -> Result<Option<usize>, E
     }
 }
 
-/// Whether the text begins with a time as the engine writes it, such as `2026-01-02T03:04:05.000000006Z`.
+/// Whether the text starts with a timestamp such as `2026-01-02T03:04:05.000000006Z`.
 fn is_time(text: &[u8]) -> bool {
     let form = b"0000-00-00T00:00:00.000000000";
     text.len() > form.len() && form.iter().zip(text).all(|(form, byte)| if *form == b'0' { byte.is_ascii_digit() } else { form == byte })
@@ -338,7 +331,7 @@ mod tests {
         assert_eq!(lengths, [line.len(), long.len(), line.len(), 200]);
     }
 
-    /// The manager asks as soon as there is a container, and that one may wait for its turn.
+    /// The manager requests the log as soon as the container exists, which can be long before it starts.
     #[tokio::test]
     async fn a_log_that_is_followed_is_read_from_the_container_s_start_on() {
         let (requested_tx, mut requested_rx) = tokio::sync::watch::channel(false);

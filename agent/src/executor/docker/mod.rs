@@ -1,8 +1,9 @@
-//! Containers made by a Docker Engine, 20.10 (API 1.41) or newer.
+//! The [`Executor`] for Docker Engine 20.10 (API 1.41) or newer.
 //!
-//! Everything that only the client library knows stops here. What matters of it: it opens a connection for each call,
-//! so calls do not wait for one another; its models refuse words they do not know, so an unreadable answer is a temporary
-//! error and no verdict on a task; and what a model has no room for is lost, so [`create_body`] is tested field by field.
+//! bollard's types stay inside this module. Three properties of bollard matter:
+//! - It opens a connection per call, so calls do not block each other.
+//! - Its models reject unknown enum values, so an unreadable response is a transient error and never fails a task.
+//! - Its models drop unknown fields, so `create_body` is tested field by field.
 
 mod authenticated_pull;
 mod client;
@@ -49,55 +50,44 @@ use tokio::{
     time::timeout,
 };
 
-/// Containers made or started at a time. Measured with dockerd 20.10 on two cores: 16 containers of one engine take
-/// 2.8 s one by one, 2.3 s by twos, 1.8 s by threes or fours, and 2.0 s by sixes and more; three engines that share the
-/// two cores take the same 3.4 s whatever the number. Reached: the rest wait in order of their coming.
+/// Limits concurrent creations and starts; the rest wait in FIFO order. With dockerd 20.10 on two cores, 16 containers take 2.8 s at a
+/// limit of 1, 2.3 s at 2, 1.8 s at 3 or 4, and 2.0 s at 6 or more. Three engines on the same cores take 3.4 s at any limit.
 const CONCURRENT_STARTS_MAX: usize = 4;
 
-/// How long a container that is being made, started, stopped or removed counts as work. One that takes longer waits for something
-/// (a volume or network driver, or its own process to end) and must not keep others from their turn.
+/// A slower operation is waiting for a driver or for a process to exit, and must not block other operations.
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(2);
 
-/// Containers of which the engine begins the end at a time. The bound protects the engine; waiting for those that take their grace
-/// costs it nothing, so they do not count for longer than [`PERMIT_HOLD_MAX`].
+/// Protects the engine from a burst of stops and removals. A grace period holds a permit for [`PERMIT_HOLD_MAX`] at most.
 const CONCURRENT_STOPS_MAX: usize = 32;
 
-/// Longest wait for the engine to make, start or remove a container. Drivers have 15 s per call and some calls to make.
+/// Applies to create, start and remove. Each can include several driver calls of up to 15 s.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Containers that were just started or removed, for who waits for one of them. Who is further behind asks the engine.
+/// A log reader that lags further inspects its container instead.
 const NOTIFICATIONS_MAX: usize = 256;
 
-/// How far back a new stream of events reaches: over the time in which the subscription is made.
+/// A new event stream starts this far in the past, which covers the time to subscribe.
 const EVENTS_OVERLAP_S: u64 = 2;
 
-/// Makes containers with a Docker Engine.
 pub struct DockerExecutor {
     client: EngineClient,
     images: image::ImagePuller,
     files: Option<files::TaskFiles>,
     start_permits: Semaphore,
     stop_permits: Semaphore,
-    /// Tells which containers this agent started, or tried to, and which it removed: followed logs wait for that.
+    /// Announces each attempted start or removal to the readers of followed logs.
     started_or_removed: broadcast::Sender<ContainerId>,
-    /// Name of the driver of cluster networks.
+    /// The name under which the engine knows the agent's network driver.
     driver: String,
-    /// Where the files are that some containers have for their `resolv.conf`.
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
-    /// Whether containers run on while dockerd is away.
     live_restore: AtomicBool,
-    /// What this host carries of cluster networks.
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
 }
 
 impl DockerExecutor {
-    /// For the engine at `docker_host`: `unix:///path` or `tcp://host:port`, which knows this agent as the network driver
-    /// `driver`. Files of containers' resolvers are kept in `resolver_dir`. Does not connect yet, for the engine may come
-    /// later.
-    ///
-    /// # Errors
-    /// [`InvalidEngineAddress`] on any other text.
+    /// Accepts `unix:///path` or `tcp://host:port`. Connects lazily, because the engine may start later. `resolver_dir` receives the
+    /// generated `resolv.conf` files.
     pub fn connect(docker_host: &str, driver: &str, resolver_dir: &Path) -> Result<Self, InvalidEngineAddress> {
         Ok(Self {
             client: EngineClient::new(docker_host)?,
@@ -114,20 +104,17 @@ impl DockerExecutor {
         })
     }
 
-    /// The same with a folder for the files of secrets and configs, which this process must be able to mount on. Without one,
-    /// tasks that have such files are refused.
+    /// Sets the mount point for secrets and configs. Without one, the executor rejects tasks that use them.
     #[must_use]
     pub fn with_files(self, directory: PathBuf) -> Self {
         Self { files: Some(files::TaskFiles::new(directory)), ..self }
     }
 
-    /// Where to see what this host carries of cluster networks, which is known only after this was made. Said once.
+    /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
     pub fn watch_networks(&self, applied: watch::Receiver<NetworkStatus>) {
-        // A second one would be of the same networks.
         self.network_status_rx.get_or_init(|| applied);
     }
 
-    /// Brings the order's files to where the engine can bind them.
     async fn file_mounts(&self, config: &ContainerConfig) -> Result<Vec<Mount>, ExecutorError> {
         match &self.files {
             _ if config.files.is_empty() => Ok(Vec::new()),
@@ -136,7 +123,7 @@ impl DockerExecutor {
         }
     }
 
-    /// Docker's check, which an engine elsewhere has to make itself.
+    /// Docker Swarm performs the same check. A remote engine has to check the paths itself.
     async fn check_bind_sources(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
         if !self.client.is_local() {
             return Ok(());
@@ -186,7 +173,7 @@ impl DockerExecutor {
         }
     }
 
-    /// The name is taken. Before a crash this agent may have made the container without noting it.
+    /// Handles a name conflict. The agent may have created the container and crashed before it recorded the id.
     async fn adopt(
         &self,
         config: &ContainerConfig,
@@ -220,11 +207,10 @@ impl DockerExecutor {
     }
 
     fn notify_log_readers(&self, id: &ContainerId) {
-        // An error means that nobody waits.
+        // An error means that no reader waits.
         let _ = self.started_or_removed.send(id.clone());
     }
 
-    /// Ends in success if the engine did it or there was nothing to do.
     fn ignore_not_found(&self, engine: &Engine, result: Result<(), BollardError>) -> Result<(), ExecutorError> {
         match result {
             Ok(()) => Ok(()),
@@ -283,7 +269,7 @@ impl Executor for DockerExecutor {
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
             let docker = engine.slow_client(OPERATION_TIMEOUT);
             let mut removed = docker.remove_container(id.as_str(), Some(options.clone())).await;
-            // Somebody else is removing it just now. What became of that, the engine says when it is asked again.
+            // Another client is removing the container. A second request reveals whether that succeeded.
             if removed.as_ref().is_err_and(|error| status_of(error) == Some(409)) {
                 until_removed(&docker, id).await;
                 removed = docker.remove_container(id.as_str(), Some(options)).await;
@@ -390,20 +376,19 @@ impl Executor for DockerExecutor {
     }
 }
 
-/// Whether a container was refused because there is one of its name. The status alone does not say so: a volume that another driver
-/// has is a conflict too.
+/// The status alone is ambiguous, because a volume of another driver is also a conflict.
 fn is_name_taken(error: &BollardError) -> bool {
     matches!(error, BollardError::DockerResponseServerError { status_code: 409, message } if message.contains("container name"))
 }
 
-/// Waits for the end of a removal that is under way, but not for ever: the engine does not tell of each that failed.
+/// Waits with a timeout, because the engine does not report every failed removal.
 async fn until_removed(docker: &Docker, id: &ContainerId) {
     let options = WaitContainerOptionsBuilder::new().condition("removed").build();
     let mut ended = std::pin::pin!(docker.wait_container(id.as_str(), Some(options)));
     let _ = timeout(RESPONSE_TIMEOUT, ended.next()).await;
 }
 
-/// Server-side filters: without them every run of a health check would come as two events.
+/// Filters on the server. Otherwise every health check would produce two events.
 fn events_options(node: NodeId) -> bollard::query_parameters::EventsOptions {
     let since =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
@@ -432,7 +417,7 @@ fn container_event(message: &EventMessage) -> Option<ContainerEvent> {
     Some(ContainerEvent { task, kind })
 }
 
-/// Runs `work` under the bound, which counts it for [`PERMIT_HOLD_MAX`] at most.
+/// Runs `work` with a permit, and releases the permit after [`PERMIT_HOLD_MAX`] at the latest.
 async fn throttled<T>(semaphore: &Semaphore, work: impl Future<Output = T>) -> T {
     let permit = semaphore.acquire().await.ok(); // Never closed; were it, the bound would be gone and nothing else.
     let mut work = std::pin::pin!(work);

@@ -1,8 +1,8 @@
-//! The engine's networks behind which cluster networks are: made when the first task of the node needs one, by our driver.
+//! Creates the engine network that backs a cluster network when the first local container needs it.
 //!
-//! The engine manages no addresses on them (the driver `null`): they are decided with the tasks, several agents may have one
-//! network on one engine, and no subnet of the engine's own is in the way. That driver refuses networks with IPv6, so it is off
-//! on all of them; containers get their IPv6 addresses from our driver all the same.
+//! These networks use our network driver and the `null` IPAM driver. The managers assign the addresses, several agents can share one
+//! engine, and the engine's own subnets cannot conflict. The `null` driver rejects IPv6, so IPv6 is off on the engine network and our
+//! driver assigns IPv6 addresses itself.
 
 use super::{
     DockerExecutor,
@@ -31,17 +31,16 @@ use std::{
 use swarm_protocol::NodeNetwork;
 use swarm_types::NetworkId;
 
-/// How long a network that a node was just told of may take until it is there or known to be impossible.
+/// Time for the data plane to set up or reject a new network.
 const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Names the engine's own kind of network in its list.
+/// Marks the engine networks that back cluster networks.
 const LABEL: &str = "com.docker.swarm.network";
 
 impl DockerExecutor {
-    /// Makes sure of everything that an order's container needs for being on cluster networks.
+    /// Creates the engine networks and the `resolv.conf` that a container needs.
     pub(super) async fn ensure_network_setup(&self, engine: &Engine, config: &ContainerConfig) -> Result<NetworkSetup, ExecutorError> {
         let names = self.ensure_networks(engine, config).await?;
         let Some(first) = config.attachments.first() else { return Ok(NetworkSetup::default()) };
-        // Without the file there is nothing that it adds.
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
         let resolv_conf = match &resolver.file {
@@ -51,14 +50,14 @@ impl DockerExecutor {
         Ok(NetworkSetup { names, resolver: Some(resolver), resolv_conf })
     }
 
-    /// Refuses what needs an encrypted network that this host cannot carry: there is no other way for its packets.
+    /// Rejects a container whose encrypted network this host cannot set up. There is no unencrypted fallback.
     pub(super) async fn check_encrypted_networks(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
         let Some(applied) = self.network_status_rx.get() else { return Ok(()) };
         for attachment in config.attachments.iter().filter(|attachment| attachment.encrypted) {
             let id = attachment.network.to_string();
             let mut applied = applied.clone();
             let status = applied.wait_for(|applied| applied.refused.contains_key(&id) || applied.carried.contains(&id));
-            // Longer than that is no matter of encryption; the link that the container asks for tells what is wrong.
+            // A timeout has another cause than encryption. The network driver reports it when the container starts.
             let Ok(Ok(status)) = tokio::time::timeout(NETWORK_READY_TIMEOUT, status).await else { continue };
             if let Some(reason) = status.refused.get(&id) {
                 return Err(ExecutorError::Rejected(format!("network {}: {reason}", attachment.name)));
@@ -67,7 +66,7 @@ impl DockerExecutor {
         Ok(())
     }
 
-    /// A file with this content. Containers with the same content share one, so there are few, and they stay.
+    /// Containers with the same content share one file, so the few files need no cleanup.
     async fn write_resolv_conf(&self, content: &str) -> Result<PathBuf, ExecutorError> {
         let mut hasher = DefaultHasher::new();
         content.hash(&mut hasher);
@@ -75,7 +74,7 @@ impl DockerExecutor {
         if tokio::fs::read_to_string(&path).await.is_ok_and(|present| present == content) {
             return Ok(path);
         }
-        // Containers that are made at a time may want the same content.
+        // Concurrent creations may write the same content.
         static TEMP_FILE_COUNT: AtomicU64 = AtomicU64::new(0);
         let temp_path = path.with_extension(format!("new{}", TEMP_FILE_COUNT.fetch_add(1, Ordering::Relaxed)));
         let written = async {
@@ -89,13 +88,13 @@ impl DockerExecutor {
         Ok(path)
     }
 
-    /// Makes sure of the engine's networks for an order; their names, in the order of its attachments.
+    /// Returns the names of the engine networks in the order of the attachments.
     async fn ensure_networks(&self, engine: &Engine, config: &ContainerConfig) -> Result<Vec<String>, ExecutorError> {
         let mut names = Vec::new();
         if config.attachments.is_empty() {
             return Ok(names);
         }
-        // One at a time: the engine would make two of a name.
+        // The engine allows duplicate names, so creations are serialized.
         let _guard = self.network_lock.lock().await;
         let present = self.list_networks(engine).await?;
         for Attachment { network, name, internal, .. } in &config.attachments {
@@ -121,19 +120,19 @@ impl DockerExecutor {
         let is_other = |network: &Network, id: &str| network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id);
         if !present.iter().any(|network| is_other(network, "")) {
             let id = self.create_network(engine, &desired, desired.name).await?;
-            // Another agent of this engine may have made one meanwhile; the engine takes both, and finds neither by name.
+            // Another agent may have created the same name concurrently. The engine then resolves neither network by name.
             if !self.list_networks(engine).await?.iter().any(|network| is_other(network, &id)) {
                 return Ok(desired.name.to_owned());
             }
             engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
         }
-        // Somebody else's of that name stays what it is: a network of the engine, or of another agent beside us.
+        // A local network or another agent has the name, so ours gets a suffix.
         let name = format!("{}.{}", desired.name, self.driver);
         self.create_network(engine, &desired, &name).await?;
         Ok(name)
     }
 
-    /// The new network's id.
+    /// Returns the id of the new network.
     async fn create_network(&self, engine: &Engine, desired: &DesiredNetwork<'_>, name: &str) -> Result<String, ExecutorError> {
         let request = NetworkCreateRequest {
             name: name.to_owned(),
@@ -150,7 +149,7 @@ impl DockerExecutor {
         }
     }
 
-    /// Connects a container with the networks that it was not made with, if it never ran.
+    /// Does nothing if the container has already run.
     pub(super) async fn connect_remaining_networks(
         &self,
         engine: &Engine,
@@ -179,7 +178,7 @@ impl DockerExecutor {
         Ok(())
     }
 
-    /// Whether no container that is no task would miss a network; `evict` ones leave it.
+    /// Returns whether no standalone container depends on the network. With `evict`, disconnects the running ones and returns true.
     async fn release_network(&self, engine: &Engine, id: &str, evict: bool) -> Result<bool, ExecutorError> {
         let networks = self.list_networks(engine).await?;
         let Some(network) = networks.iter().find(|network| network.id.as_deref() == Some(id)) else { return Ok(true) };
@@ -201,7 +200,7 @@ impl DockerExecutor {
         engine.docker().list_networks(None::<ListNetworksOptions>).await.map_err(|error| self.client.classify_error(engine, error))
     }
 
-    /// The network as one of ours, if it is.
+    /// Returns `None` unless the network uses this agent's driver.
     fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
         if network.driver.as_ref() != Some(&self.driver) {
             return None;
@@ -222,7 +221,7 @@ impl EngineNetworks for DockerExecutor {
             let options = ListContainersOptionsBuilder::new().all(true).build();
             let containers =
                 engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
-            // The engine still shows the endpoints of those that ended while it was dead.
+            // The engine still lists the endpoints of containers that exited while it was down.
             let ended = |state| matches!(state, Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD));
             let live = containers.into_iter().filter(|container| !ended(container.state));
             let settings = live.filter_map(|container| container.network_settings?.networks).flatten();
@@ -249,9 +248,9 @@ impl EngineNetworks for DockerExecutor {
     fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), evict: bool) -> ExecutorFuture<'a, bool> {
         Box::pin(async move {
             let engine = self.client.engine().await?;
-            // Not while one is being made: it may be about to be found.
+            // The lock excludes a concurrent creation that is about to reuse this network.
             let _guard = self.network_lock.lock().await;
-            // In this order: who is making a container says so until the engine has it.
+            // The order matters: `is_needed` stays true until the engine lists the new container.
             if is_needed() || !self.release_network(&engine, id, evict).await? {
                 return Ok(false);
             }
@@ -263,7 +262,6 @@ impl EngineNetworks for DockerExecutor {
     }
 }
 
-/// A cluster network that the engine is to have.
 #[derive(Clone, Copy)]
 struct DesiredNetwork<'a> {
     id: NetworkId,
@@ -271,14 +269,14 @@ struct DesiredNetwork<'a> {
     internal: bool,
 }
 
-/// Whether a container that is no task would miss this network: it is on it, or would be when it is started.
+/// Whether the container is standalone and is attached to the network, or will be when it starts.
 fn depends_on(container: &ContainerSummary, network: &Network) -> bool {
     if container.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_TASK_ID)) {
         return false;
     }
     let is_match = |text: Option<&String>| text.is_some() && (text == network.name.as_ref() || text == network.id.as_ref());
     let settings = container.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
-    // The engine names the network of a container that never ran, and no more.
+    // For a container that never ran, the engine reports only the network's name.
     let is_on = settings
         .is_some_and(|networks| networks.iter().any(|(name, endpoint)| is_match(Some(name)) || is_match(endpoint.network_id.as_ref())));
     is_on || is_match(container.host_config.as_ref().and_then(|config| config.network_mode.as_ref()))

@@ -1,14 +1,14 @@
-//! An engine for tests that answers what the test says.
+//! An HTTP server with scripted responses, for the unit tests of the Docker executor.
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::UnixListener,
 };
 
-/// The status of a request that is never answered.
+/// This status makes the request hang.
 pub(super) const SILENT: u16 = 0;
 
-/// An engine that answers each request so. Gives the folder of its socket, and its address.
+/// Starts the server. Returns the directory of its socket and its address.
 pub(super) fn engine(mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");

@@ -15,7 +15,7 @@ fn at(name: &str) -> FileTarget {
     FileTarget { name: name.into(), uid: "12".into(), gid: String::new(), mode: 0o640 }
 }
 
-/// A secret `key` and a config `settings`, at these places; the config is a template if it says so.
+/// Builds the files of a secret `key` and a config `settings`. `golang` makes the config a template.
 fn build_files(secret: FileTarget, config: FileTarget, text: &str, golang: bool) -> Result<Vec<TaskFile>, FilesError> {
     let (secret_id, config_id) = (SecretId::from_random([5; 16]), ConfigId::from_random([6; 16]));
     let spec = ContainerSpec {

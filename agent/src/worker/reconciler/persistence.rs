@@ -1,7 +1,7 @@
-//! Keeps the records on the disk as long as that takes them. Tasks never wait for it, and go on without.
+//! Flushes the task records and recovers from disk errors. Tasks never wait for the disk.
 //!
-//! After one failed write the database refuses all others until it is opened again. So the records are then given up, removed
-//! from the disk where they would only grow old, and some time later begun anew with all that is known.
+//! After one failed write, sled rejects all writes until it is reopened. The reconciler then deletes the database, which would become
+//! stale, and later rewrites it from memory.
 
 use super::Reconciler;
 use crate::{
@@ -16,21 +16,16 @@ use swarm_protocol::AgentView;
 use swarm_types::NodeId;
 use tokio::{task::JoinError, time::Instant};
 
-/// How long records that the disk refused are in memory only. A full disk stays full until somebody clears it up, and each try
-/// writes everything.
+/// Long, because a full disk needs an operator and each attempt rewrites all records.
 pub(super) const REOPEN_DELAY: Duration = Duration::from_secs(30);
 
-/// What became of work that blocks on the disk.
 pub(super) enum DiskJobResult {
     Flushed(Result<(), RecordStoreError>),
     Opened(Result<RecordStore, RecordStoreError>),
     Discarded,
 }
 
-/// Opens the records that are kept in `dir`; without it, or if the disk does not let them be opened, they are in memory only.
-///
-/// # Errors
-/// Another agent uses them.
+/// Fails if another agent uses `dir`. Any other disk error disables persistence.
 pub(super) async fn open_records(dir: Option<PathBuf>, owner: NodeId) -> Result<(RecordStore, StoredState), WorkerError> {
     let Some(dir) = dir else { return Ok((RecordStore::disabled(), StoredState::default())) };
     let opening = tokio::task::spawn_blocking(move || match RecordStore::open(&dir, owner) {
@@ -45,15 +40,14 @@ pub(super) async fn open_records(dir: Option<PathBuf>, owner: NodeId) -> Result<
 }
 
 impl Reconciler {
-    /// Sees to it that what was just written reaches the disk. A failure must not stop the tasks: everything in the records can be
-    /// found again.
+    /// Handles the result of a write. An error never stops tasks, because the records are only a cache.
     pub(super) fn schedule_flush(&mut self, written: Result<(), RecordStoreError>) {
         match written {
             _ if !self.records.is_persistent() => {} // Given up already, or never kept.
             Ok(()) => {
                 self.disk_job_due.get_or_insert_with(|| Instant::now() + FLUSH_DELAY);
             }
-            // A matter of that value, not of the disk.
+            // The value is at fault, not the disk.
             Err(error @ RecordStoreError::Encode(_)) => tracing::error!(error = %chain(&error), "a task record is not kept"),
             Err(error) => self.disable_persistence(&chain(&error)),
         }
@@ -72,7 +66,7 @@ impl Reconciler {
         }
     }
 
-    /// Brings the records to the disk: what was written last, or, after they were given up, all anew.
+    /// Flushes the store, or reopens it if persistence is disabled.
     pub(super) fn start_disk_job(&mut self) {
         self.disk_job_due = None;
         if self.records.is_persistent() {
@@ -93,14 +87,13 @@ impl Reconciler {
                 self.records = records;
                 self.schedule_flush(self.write_all());
             }
-            // Its old writer is not quite gone.
+            // The previous database instance has not released its lock yet.
             Ok(DiskJobResult::Opened(Err(RecordStoreError::Locked { .. }))) => self.disk_job_due = Some(Instant::now() + REOPEN_DELAY),
             Ok(DiskJobResult::Opened(Err(error))) => self.disable_persistence(&chain(&error)),
             Err(panic) => self.disable_persistence(&panic.to_string()),
         }
     }
 
-    /// Waits for what is under way.
     pub(super) async fn await_disk_jobs(&mut self) {
         while let Some(done) = self.disk_jobs.join_next().await {
             self.on_disk_job_done(done);
@@ -110,7 +103,7 @@ impl Reconciler {
     fn write_all(&self) -> Result<(), RecordStoreError> {
         self.records.clear(self.context.node_id)?;
         self.records.save_node(&self.node.borrow())?;
-        // Before the records: one whose task is in no assignment is of a task that is being removed.
+        // The assignment comes first, because a record without an assigned task means that the task is being removed.
         self.records.save_view(&AgentView::default(), &self.view)?;
         self.tasks.iter().try_for_each(|(id, entry)| self.records.save_record(*id, &entry.record))
     }

@@ -1,4 +1,4 @@
-//! Ends: of the actors, of all containers when the node leaves, of the worker itself.
+//! Halts the actors when the worker shuts down, and removes all containers when the node leaves.
 
 use super::Reconciler;
 use crate::network::NetworkConfig;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use swarm_protocol::{AgentView, Generation, PayloadCache};
 use tokio::time::Instant;
 
-/// Longest wait for actors that are to halt. Making or starting a container is not cut short before.
+/// After this time an actor is aborted, even during a create or a start.
 const HALT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Lists of the node's containers that a clearing goes through: one, and one more for what was being made meanwhile.
+/// Further rounds catch containers whose creation was still in progress.
 const CLEARING_ROUNDS_MAX: usize = 5;
 
 impl Reconciler {
-    /// Ends all actors between two steps, and takes their last reports.
+    /// Stops all actors between two actions, and applies their last reports.
     async fn halt_actors(&mut self) {
         self.halting = true;
         for entry in self.tasks.values() {

@@ -88,7 +88,7 @@ fn a_health_check_has_to_pass_before_a_task_runs() {
     let starting = TaskState::Starting;
     assert_eq!(next(starting, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
     assert_eq!(next(starting, TaskGoal::Running, &running(Health::Healthy)), moves(TaskState::Running, "started"));
-    // A running task whose container was restarted by somebody keeps its state.
+    // A running task keeps its state when another client restarts its container.
     assert_eq!(next(TaskState::Running, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
 }
 
@@ -103,7 +103,7 @@ fn an_unhealthy_container_is_put_down_and_its_task_fails() {
         }
         let text = "task: non-zero exit (137): dockerexec: unhealthy container";
         assert_eq!(step(&record, &input(TaskGoal::Running, &ended(137))), fails_after_start(text));
-        // Docker calls this one complete, and does not replace it where only failures are replaced.
+        // Docker reports this task as complete, so the restart condition `on-failure` does not replace it.
         assert_eq!(step(&record, &input(TaskGoal::Running, &ended(0))), fails_after_start("dockerexec: unhealthy container"));
     }
 }
@@ -155,16 +155,16 @@ fn a_task_that_is_over_is_left_alone_unless_its_container_runs() {
 
 #[test]
 fn an_agent_without_records_adopts_what_it_finds() {
-    // The managers know the task as running, the agent knows nothing but that.
+    // The agent knows only that the managers recorded the task as running.
     let mut lost = record(TaskState::Running);
     lost.status.container_status = None;
     let observed = running(Health::Unchecked);
     assert_eq!(step(&lost, &input(TaskGoal::Running, &observed)), moves(TaskState::Running, "started"));
-    // Neither do the managers: the container was found when it was to be created.
+    // The managers have no report either, and `create` adopted the container.
     for (state, observed) in [(TaskState::Preparing, running(Health::Unchecked)), (TaskState::Ready, ended(1))] {
         assert_eq!(next(state, TaskGoal::Running, &observed), moves(TaskState::Starting, "starting"));
     }
-    // It cannot have been started twice: the task has had its run.
+    // A task that has run is never started again.
     assert_eq!(next(TaskState::Running, TaskGoal::Running, &present(Phase::Created)), fails("No such container: web.1.id"));
 }
 
@@ -187,13 +187,13 @@ fn desired_states_of_the_managers() {
     }
 }
 
-/// A world with one task, in which anything may happen at any time. See `any_history_ends_well`.
+/// One task under random faults.
 struct World {
     record: TaskRecord,
     goal: TaskGoal,
     observed: Observation,
     image_ready: bool,
-    /// What the engine really has.
+    /// The container's real state.
     truth: Option<Phase>,
     starts: u32,
     seed: u64,
@@ -230,7 +230,7 @@ impl World {
         }
     }
 
-    /// False when the task is forgotten.
+    /// Returns false when the task is removed.
     fn advance(&mut self) -> bool {
         let before = self.record.status.state;
         let fails = self.chance(8); // The engine does not answer.
@@ -297,7 +297,7 @@ fn any_history_ends_well() {
             known = known && world.advance();
         }
         assert!(world.starts <= 1, "seed {seed}: started {} times", world.starts);
-        // Then it is quiet, and the task is to go.
+        // Without further faults the removal must complete.
         world.goal = TaskGoal::Removed;
         for _ in 0..60 {
             known = known && world.advance();

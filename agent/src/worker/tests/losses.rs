@@ -1,4 +1,4 @@
-//! What a restart, a reboot or a full disk takes from the worker, and how it does without.
+//! Tests how the worker recovers from a restart, a reboot and a full disk.
 
 use super::*;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -11,7 +11,6 @@ fn secret() -> Arc<Secret> {
     Arc::new(PayloadObject { id: SecretId::from_random([5; 16]), version: Version::default(), created_at, updated_at, spec })
 }
 
-/// Number 3 of the templates that tasks have.
 pub(super) fn spec_with_secret() -> SharedSpec {
     let mut shared = spec(3, 0);
     let file = Some(FileTarget { name: "key".into(), ..FileTarget::default() });
@@ -58,7 +57,7 @@ async fn a_prepared_container_gets_the_files_back_that_a_reboot_took() {
         if reboots {
             fixture.engine.state().lost_files.insert(task(1).id);
         }
-        // What a restarted agent hears first may leave the secret for the next message.
+        // The first assignment after a restart may defer the secret to the next message.
         fixture.assign(std::slice::from_ref(&with_secret)).await;
         if reboots {
             fixture.settle().await;
@@ -69,7 +68,6 @@ async fn a_prepared_container_gets_the_files_back_that_a_reboot_took() {
     }
 }
 
-/// A file system of its own that is soon full.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
@@ -124,14 +122,14 @@ async fn a_full_disk_costs_the_records_only_as_long_as_it_is_full() {
         fixture.write_much().await;
         let newest = fixture.worker.generation();
         fixture.restart(true).await;
-        // Without the old records there may be room for new ones.
+        // Deleting the old records may free enough space for new ones.
         let found = fixture.worker.generation();
         assert!(found == newest || found == Generation::default(), "old records are found: {found:?}");
     }
 }
 
 impl Fixture {
-    /// More than what is left of the pages that the database has already.
+    /// Writes more than fits into the database's allocated pages.
     async fn write_much(&mut self) {
         let many: Vec<AssignedTask> = (1..200).map(task).collect();
         for _ in 0..10 {

@@ -1,4 +1,4 @@
-//! The agent as a process, with a manager process that this test program plays itself.
+//! Runs the agent as a process. The test binary itself acts as the manager process.
 
 use super::{
     cluster::FakeCluster,
@@ -24,7 +24,6 @@ use swarm_types::{ClusterId, NodeId};
 /// Name of the ignored test that is the manager process.
 pub(crate) const MANAGER_TEST: &str = "node::the_manager_process";
 
-/// A folder with an agent in it.
 pub(crate) struct AgentFixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) socket: PathBuf,
@@ -33,7 +32,7 @@ pub(crate) struct AgentFixture {
 }
 
 impl AgentFixture {
-    /// Prepares a folder; nothing runs yet.
+    /// Prepares the directory without starting the agent.
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let exe = std::env::current_exe().expect("this program");
@@ -49,7 +48,7 @@ impl AgentFixture {
         Self { dir, socket, state, child: None }
     }
 
-    /// How the manager process is to behave from now on: `fail`, `hang`, `leave`, or nothing special.
+    /// Sets the behavior of the next manager process: `fail`, `hang`, `leave`, or empty for normal.
     pub(crate) fn manager_mode(&self, mode: &str) {
         fs::write(self.dir.path().join("mode"), mode).expect("writes");
     }
@@ -58,7 +57,6 @@ impl AgentFixture {
         self.command_in("state")
     }
 
-    /// An agent on another state folder, otherwise the same.
     pub(crate) fn command_in(&self, state: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_swarm-agent"));
         let path = |name: &str| self.dir.path().join(name).display().to_string();
@@ -78,14 +76,12 @@ impl AgentFixture {
         self.start_with(&[]).await;
     }
 
-    /// As [`AgentFixture::start`], with these environment variables.
     pub(crate) async fn start_with(&mut self, variables: &[(&str, &str)]) {
         let mut command = self.command();
         command.envs(variables.iter().copied());
         self.start_command(command).await;
     }
 
-    /// As [`AgentFixture::start_with`], with a unit that runs the manager.
     pub(crate) async fn start_with_unit(&mut self, unit: &str, variables: &[(&str, &str)]) {
         let mut command = self.command();
         command.envs(variables.iter().copied()).args(["--manager-unit", unit]);
@@ -98,7 +94,7 @@ impl AgentFixture {
         until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok()).await;
     }
 
-    /// As [`AgentFixture::start`], with a socket that a service manager made before.
+    /// Starts the agent with systemd's socket activation.
     pub(crate) async fn start_on(&mut self, socket: std::os::unix::net::UnixListener) {
         let agent = self.command();
         let script = "exec 3<&0 </dev/null; export LISTEN_FDS=1 LISTEN_PID=$$; exec \"$0\" \"$@\"";
@@ -114,7 +110,7 @@ impl AgentFixture {
         nix::unistd::Pid::from_raw(i32::try_from(id).expect("process ids are small"))
     }
 
-    /// Sends a signal and waits for the end; the exit code.
+    /// Sends a signal and returns the agent's exit code.
     pub(crate) async fn end(&mut self, signal: nix::sys::signal::Signal) -> Option<i32> {
         nix::sys::signal::kill(self.pid(), signal).expect("the agent runs");
         let mut child = self.child.take().expect("the agent runs");
@@ -131,7 +127,7 @@ impl AgentFixture {
         call(&self.socket, "GET", path, "").await
     }
 
-    /// The swarm part of `/info`.
+    /// Returns the `Swarm` section of `/info`.
     pub(crate) async fn swarm(&self) -> serde_json::Value {
         let (head, body) = self.get("/info").await;
         assert_eq!(head.status, 200, "{body}");
@@ -139,7 +135,6 @@ impl AgentFixture {
         info["Swarm"].clone()
     }
 
-    /// Waits until `/info` shows this state.
     pub(crate) async fn until_state(&self, state: &str) -> serde_json::Value {
         let end = tokio::time::Instant::now() + super::DEADLINE;
         loop {
@@ -156,7 +151,7 @@ impl AgentFixture {
         fs::read_to_string(self.dir.path().join("agent.log")).unwrap_or_default()
     }
 
-    /// Process ids of managers of this agent.
+    /// Returns the process ids of this agent's managers.
     pub(crate) fn managers(&self) -> Vec<i32> {
         let socket = self.state.join("manager.sock").display().to_string();
         let pids = fs::read_dir("/proc").expect("proc").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
@@ -167,7 +162,6 @@ impl AgentFixture {
         .collect()
     }
 
-    /// Kills the only manager, and waits until it is gone.
     pub(crate) async fn kill_manager(&self) {
         let managers = self.managers();
         assert_eq!(managers.len(), 1);
@@ -175,7 +169,7 @@ impl AgentFixture {
         until("the end of the manager", || !self.managers().contains(&managers[0])).await;
     }
 
-    /// Names in the state folder, without the lock and the manager's log.
+    /// Lists the state directory, except the lock and the manager's log.
     pub(crate) fn leftover_files(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.state).expect("a state folder");
         let names = entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
@@ -197,13 +191,11 @@ impl Drop for AgentFixture {
     }
 }
 
-/// A port that nobody uses.
 pub(crate) fn free_port() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
     listener.local_addr().expect("is bound").port()
 }
 
-/// The manager process: what the agent started with its usual flags.
 pub(crate) async fn run_fake_manager() {
     let Some(dir) = std::env::var_os("FAKE_MANAGER_DIR") else {
         return;
@@ -227,7 +219,7 @@ pub(crate) async fn run_fake_manager() {
         create_cluster(&state, &certificates, &file);
     }
     let socket = PathBuf::from(flag("--socket").expect("a socket"));
-    // As the manager does, for as long as it runs.
+    // The real manager also holds this lock while it runs.
     let lock = fs::OpenOptions::new().write(true).create(true).truncate(false).open(socket.with_extension("lock")).expect("opens");
     let whole = libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 };
     nix::fcntl::fcntl(&lock, nix::fcntl::FcntlArg::F_SETLK(&whole)).expect("the only manager");

@@ -1,4 +1,4 @@
-//! A stand-in for the managers of a cluster: real certificates, tokens, TLS and frames, and no state.
+//! A fake cluster of one manager, with real certificates, tokens, TLS and frames but no replicated state.
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -25,10 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Life of the certificates it issues.
 pub(crate) const VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 
-/// A cluster with one manager.
 pub(crate) struct FakeCluster {
     pub(crate) addr: SocketAddr,
     pub(crate) shared: Arc<ServerState>,
@@ -36,16 +34,14 @@ pub(crate) struct FakeCluster {
     stop: CancellationToken,
 }
 
-/// What the cluster is, and what it was asked.
 pub(crate) struct ServerState {
     pub(crate) ca: RootCa,
     pub(crate) cluster_id: ClusterId,
     pub(crate) manager_id: NodeId,
     pub(crate) worker_token: JoinToken,
     pub(crate) manager_token: JoinToken,
-    /// Role that renewals give.
     pub(crate) renew_as: Mutex<Role>,
-    /// Answers certificate requests with this refusal, if there is one.
+    /// If set, certificate and session requests fail with this error.
     pub(crate) refusal: Mutex<Option<(StatusCode, String, Option<ErrorCode>)>>,
     /// How far the manager's clock is behind that of this host.
     pub(crate) behind: Mutex<Duration>,
@@ -73,7 +69,6 @@ impl SessionPeer {
         self.welcome_with_clock(None).await;
     }
 
-    /// Accepts the session as a manager whose clock says this.
     pub(crate) async fn welcome_with_clock(&mut self, clock: Option<Timestamp>) {
         let hello = self.receive().await;
         assert!(matches!(hello, FromAgent::Hello(_)), "{hello:?}");
@@ -125,7 +120,7 @@ impl FakeCluster {
         self.shared.requests()
     }
 
-    /// The next session that an agent opens.
+    /// Waits for the next session that an agent opens.
     pub(crate) async fn session(&mut self) -> SessionPeer {
         super::with_timeout("a session", self.sessions.recv()).await.expect("the cluster runs")
     }
@@ -139,7 +134,6 @@ impl FakeCluster {
         RemoteManager { node_id: self.shared.manager_id, addr: self.addr.to_string() }
     }
 
-    /// Accepts every session and gives orders with this role, as long as the cluster lives.
     pub(crate) async fn accept_all_sessions(mut self, role: swarm_types::Role) {
         while let Some(mut peer) = self.sessions.recv().await {
             let orders = self.orders(1, role);

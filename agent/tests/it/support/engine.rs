@@ -1,4 +1,4 @@
-//! A stand-in for dockerd.
+//! A fake dockerd on the HTTP level, with streams, uploads and upgrades.
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -27,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// What it says of itself, and what it was asked.
 pub(crate) struct FakeDockerd {
     pub(crate) socket: PathBuf,
     stop: CancellationToken,
@@ -61,12 +60,11 @@ impl FakeDockerd {
         Self { socket: socket.to_owned(), stop, shared }
     }
 
-    /// Every request so far: method and path.
+    /// Returns the method and path of every request so far.
     pub(crate) fn requests(&self) -> Vec<String> {
         self.shared.requests.lock().expect("no test panicked with it").clone()
     }
 
-    /// Streams that are being written.
     pub(crate) fn open_streams(&self) -> usize {
         self.shared.open_streams.load(Ordering::SeqCst)
     }
@@ -119,7 +117,7 @@ impl ServerState {
             (Method::GET, "/events") => Arc::clone(&self).stream(),
             (Method::POST, "/upload") => upload(request).await,
             (Method::POST, "/refuse") => {
-                // Answers at once and never reads the body.
+                // Responds without reading the body.
                 let mut response = text(r#"{"message":"refused"}"#);
                 *response.status_mut() = StatusCode::BAD_REQUEST;
                 response
@@ -141,7 +139,7 @@ impl ServerState {
         response
     }
 
-    /// A line now, and the next one only when the stream is closed.
+    /// Sends one line and stays open until the client disconnects.
     fn stream(self: Arc<Self>) -> Response<Body> {
         let (lines, queue) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
         self.open_streams.fetch_add(1, Ordering::SeqCst);
@@ -163,7 +161,7 @@ async fn upload(request: Request<Incoming>) -> Response<Body> {
     text(length.to_string())
 }
 
-/// After the switch: gives back what it reads, in capitals, and a farewell once the other side has ended its half.
+/// After the upgrade, echoes in upper case, and sends `bye` when the client half-closes.
 fn hijack(mut request: Request<Incoming>) -> Response<Body> {
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
@@ -187,7 +185,6 @@ fn hijack(mut request: Request<Incoming>) -> Response<Body> {
     response
 }
 
-/// As much of an engine's info as agents and clients look at.
 const INFO: &str = r#"{"ID":"X","Name":"engine-host","NCPU":2,"MemTotal":1073741824,"OSType":"linux","Architecture":"x86_64",
 "ServerVersion":"20.10.24","Driver":"overlay2","Labels":["zone=a"],
 "Plugins":{"Volume":["local"],"Network":["bridge","host"],"Authorization":null,"Log":["json-file"]},

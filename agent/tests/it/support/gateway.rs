@@ -1,4 +1,4 @@
-//! A gateway with stand-ins on all sides.
+//! Runs a gateway between a fake node, a fake dockerd and fake managers.
 
 use super::{engine::FakeDockerd, raw::call};
 use http::{Request, Response, StatusCode};
@@ -19,7 +19,6 @@ use swarm_protocol::{ManagerStatus, headers};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// A node whose view the test sets.
 #[derive(Default)]
 pub(crate) struct FakeNode {
     pub(crate) view: Mutex<NodeView>,
@@ -106,7 +105,7 @@ impl Drop for Fixture {
     }
 }
 
-/// A manager that tells what it was asked.
+/// Serves a manager, and returns its request log.
 pub(crate) fn fake_manager(fixture: &Fixture) -> Arc<Mutex<Vec<String>>> {
     let requests = Arc::new(Mutex::new(Vec::new()));
     let listener = tokio::net::UnixListener::bind(fixture.dir.path().join("manager.sock")).expect("binds");
@@ -126,8 +125,7 @@ pub(crate) fn fake_manager(fixture: &Fixture) -> Arc<Mutex<Vec<String>>> {
     requests
 }
 
-/// A manager that counts connections and calls, until it is stopped. It answers `/tasks/hold` once four of those wait, and ends
-/// the connection on `/services/break`.
+/// Counts connections and requests. Holds `/tasks/hold` until four requests wait, and closes the connection on `/services/break`.
 pub(crate) struct CountingManager {
     counts: Arc<Mutex<(usize, usize)>>,
     stop: CancellationToken,
@@ -172,12 +170,11 @@ impl CountingManager {
         manager
     }
 
-    /// Connections and calls so far.
+    /// Returns the numbers of connections and requests.
     pub(crate) fn counts(&self) -> (usize, usize) {
         *self.counts.lock().expect("not poisoned")
     }
 
-    /// Ends it with its connections.
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         self.connections.close();
@@ -197,7 +194,7 @@ pub(crate) async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<
     response
 }
 
-/// A server on this socket that answers each request, told as `GET /path?query`, with a status and a text, or never.
+/// Serves scripted responses. The callback receives `GET /path?query`, and `None` makes the request hang.
 pub(crate) fn serve_text(socket: PathBuf, answer: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static) {
     let listener = tokio::net::UnixListener::bind(socket).expect("binds");
     let answer = Arc::new(answer);

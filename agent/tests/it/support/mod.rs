@@ -1,4 +1,4 @@
-//! Stand-ins for what an agent talks to, and a client that shows every byte.
+//! Fakes of the agent's peers, a raw HTTP client, and helpers that wait with a deadline.
 
 #![allow(dead_code, reason = "each test program uses its part")]
 
@@ -10,10 +10,8 @@ pub(crate) mod raw;
 
 use std::time::Duration;
 
-/// How long anything in a test may take before it counts as hanging.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Waits for a condition.
 pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let end = tokio::time::Instant::now() + DEADLINE;
     while !condition() {
@@ -22,7 +20,6 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Waits for a future that must not hang.
 pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(DEADLINE, future).await {
         Ok(value) => value,

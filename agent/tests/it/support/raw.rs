@@ -1,4 +1,4 @@
-//! An HTTP/1.1 client on the level of bytes.
+//! A byte-level HTTP/1.1 client.
 
 use super::with_timeout;
 use std::path::Path;
@@ -7,13 +7,11 @@ use tokio::{
     net::UnixStream,
 };
 
-/// A connection, and what was read beyond what was asked for.
 pub(crate) struct RawConnection {
     pub(crate) stream: UnixStream,
     rest: Vec<u8>,
 }
 
-/// An answer's head.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) status: u16,
@@ -21,7 +19,6 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// The value of a header, by its lower-case name.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.text.lines().skip(1).find_map(|line| {
             let (key, value) = line.split_once(':')?;
@@ -63,7 +60,6 @@ impl RawConnection {
         }
     }
 
-    /// Exactly so many bytes.
     pub(crate) async fn take(&mut self, length: usize) -> Vec<u8> {
         while self.rest.len() < length {
             assert_ne!(self.more().await, 0, "the connection ended early");
@@ -71,7 +67,7 @@ impl RawConnection {
         self.rest.drain(..length).collect()
     }
 
-    /// One chunk of a chunked body; empty at its end.
+    /// Reads one chunk of a chunked body. The last one is empty.
     pub(crate) async fn chunk(&mut self) -> Vec<u8> {
         let length = loop {
             if let Some(end) = self.rest.windows(2).position(|two| two == b"\r\n") {
@@ -86,13 +82,11 @@ impl RawConnection {
         chunk
     }
 
-    /// Everything until the other side ends.
     pub(crate) async fn read_all(&mut self) -> Vec<u8> {
         while self.more().await != 0 {}
         std::mem::take(&mut self.rest)
     }
 
-    /// The body of an answer with this head.
     pub(crate) async fn body(&mut self, head: &Head) -> String {
         let bytes = match head.header("content-length") {
             Some(length) => self.take(length.parse().expect("a number")).await,
@@ -111,7 +105,6 @@ impl RawConnection {
     }
 }
 
-/// One request with a body of known length; status, head and body of the answer.
 pub(crate) async fn call(socket: &Path, method: &str, path: &str, body: &str) -> (Head, String) {
     let mut raw = RawConnection::connect(socket).await;
     let length = body.len();
@@ -121,7 +114,7 @@ pub(crate) async fn call(socket: &Path, method: &str, path: &str, body: &str) ->
     (head, body)
 }
 
-/// The message of an error answer.
+/// Extracts the message of an error response.
 pub(crate) fn message(body: &str) -> String {
     let value: serde_json::Value = serde_json::from_str(body).expect("an error is JSON");
     value["message"].as_str().expect("an error has a message").to_owned()

@@ -1,4 +1,4 @@
-//! What of a service's template reaches its containers.
+//! Tests that the fields of a task template reach the container.
 
 use super::fixture::{Fixture, shell, spec_of, task, with_ports};
 use swarm_types::{

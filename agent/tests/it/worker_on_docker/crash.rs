@@ -1,4 +1,4 @@
-//! Agents that are killed, at moments that a test chooses. The agent is a process of its own: this test binary, started again for one case.
+//! Kills the agent at chosen moments. The agent is a second instance of this test binary.
 
 use super::fixture::{Fixture, docker_host, spec, task};
 use std::{
@@ -13,7 +13,7 @@ const SEED: u8 = 130;
 const TASKS: u8 = 6;
 const SCRIPT: &str = "exec sleep 600";
 
-/// Not a test: the agent that is killed. Does nothing unless it was started as such.
+/// Not a test: the agent to kill. Does nothing without `SWARM_TEST_AGENT_DIR`.
 #[tokio::test]
 async fn agent_process() {
     let (Ok(dir), Some(host)) = (std::env::var("SWARM_TEST_AGENT_DIR"), docker_host()) else {
@@ -37,9 +37,9 @@ fn start_agent(dir: &Path) -> Child {
     command.stdout(Stdio::piped()).spawn().expect("starts")
 }
 
-/// Kills the agent as soon as it has said `word` and `later` has passed.
+/// Kills the agent `later` after it prints `word`.
 fn kill_after(mut agent: Child, word: &str, later: Duration) {
-    // Held until the end: an agent that cannot speak would not end by the kill.
+    // The pipe stays open, because the agent would otherwise exit on a failed write.
     let mut lines = BufReader::new(agent.stdout.take().expect("piped")).lines();
     let is_printed = lines.by_ref().map_while(Result::ok).any(|line| line.ends_with(word));
     assert!(is_printed, "the agent ended without saying {word}");
@@ -56,7 +56,7 @@ async fn a_killed_agent_adopts_what_runs_and_doubles_nothing() {
         return;
     }
     let directory = tempfile::tempdir().expect("a folder");
-    // Right after the order, while containers are made and started, and when all run.
+    // Covers the assignment, the creations, the starts and the steady state.
     let moments = [0, 30, 200, 700, 1_500].map(|ms| ("ASSIGNED", ms));
     for (round, (word, delay_ms)) in moments.into_iter().chain([("RUNNING", 0)]).enumerate() {
         let dir = directory.path().join(format!("worker{round}"));
@@ -64,7 +64,7 @@ async fn a_killed_agent_adopts_what_runs_and_doubles_nothing() {
         let kill = move || kill_after(agent, word, Duration::from_millis(delay_ms));
         tokio::task::spawn_blocking(kill).await.expect("killed");
         let before = started_at(&host).await;
-        // Records that were not yet on disk are lost; the order then comes from the managers again.
+        // Unflushed records are lost, and the managers resend the assignment.
         let mut fixture = Fixture::at(&host, SEED, &dir).await;
         let spec = spec(SEED, SCRIPT);
         let tasks: Vec<_> = (1..=TASKS).map(|n| task(&spec, n)).collect();
@@ -82,7 +82,7 @@ async fn a_killed_agent_adopts_what_runs_and_doubles_nothing() {
     }
 }
 
-/// When each running container of the node was started, by name.
+/// Returns the start time of each running container by name.
 async fn started_at(host: &str) -> std::collections::BTreeMap<String, String> {
     let label = format!("label=com.docker.swarm.node.id={}", swarm_types::NodeId::from_random([SEED; 16]));
     let docker = |args: &[&str]| {

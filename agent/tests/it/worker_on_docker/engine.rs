@@ -1,5 +1,4 @@
-//! An engine that is stopped and started. Runs only where `SWARM_TEST_DOCKER_STOP` and `SWARM_TEST_DOCKER_START` are
-//! shell commands that do that and return when it is done.
+//! Restarts the engine under a worker. Runs only if `SWARM_TEST_DOCKER_STOP` and `SWARM_TEST_DOCKER_START` hold blocking shell commands.
 
 use super::fixture::{Fixture, spec, task};
 use std::{process::Command, time::Instant};

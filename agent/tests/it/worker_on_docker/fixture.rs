@@ -1,4 +1,4 @@
-//! A worker on the engine under test.
+//! Runs a worker on a real engine.
 
 use bollard::{
     API_DEFAULT_VERSION, Docker, body_full,
@@ -19,13 +19,12 @@ use swarm_agent::{
 use swarm_protocol::{AssignedTask, Assignment, Generation, PayloadDelta, SharedSpec};
 use swarm_types::{ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
 
-/// Longest wait for anything; a loaded two-core machine has needed a tenth of it.
+/// A loaded two-core machine has needed a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// An image with a shell, made from this machine's busybox.
+/// Built from this machine's busybox.
 pub(crate) const IMAGE: &str = "swarm-agent-test:1";
 
-/// The engine under test, or `None` and a word that nothing was tested.
 pub(crate) fn docker_host() -> Option<String> {
     let host = std::env::var("SWARM_TEST_DOCKER_HOST").ok();
     if host.is_none() {
@@ -45,7 +44,7 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// A node whose id and tasks are made from `seed`; `None` where there is no engine.
+    /// Derives the node id from `seed`. Returns `None` if no engine is configured.
     pub(crate) async fn new(seed: u8) -> Option<Self> {
         let host = docker_host()?;
         let directory = tempfile::tempdir().expect("a folder");
@@ -56,7 +55,7 @@ impl Fixture {
         Some(fixture)
     }
 
-    /// The same with records in `dir`, which may be those of an earlier life.
+    /// Uses the records in `dir`, which may come from an earlier process.
     pub(crate) async fn at(host: &str, seed: u8, dir: &Path) -> Self {
         let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
         let docker = docker.negotiate_version().await.expect("the engine answers");
@@ -67,12 +66,10 @@ impl Fixture {
         Self { docker, worker, node_id, dir: dir.to_owned(), host: host.to_owned(), generation, _directory: None }
     }
 
-    /// Another life of the agent with the same records.
     pub(crate) async fn restart(&mut self) {
         self.restart_with(true).await;
     }
 
-    /// Another life of the agent, which asks registries for images or not.
     pub(crate) async fn restart_with(&mut self, prefer_offline_images: bool) {
         self.worker.shutdown().await;
         self.worker = open(&self.host, self.node_id, &self.dir, prefer_offline_images).await;
@@ -93,7 +90,7 @@ impl Fixture {
         self.worker.assign(assign).await.expect("taken");
     }
 
-    /// Waits until the task's newest status is this.
+    /// Waits until the worker reports `state` for the task.
     pub(crate) async fn reaches(&self, task: TaskId, state: TaskState) -> TaskStatus {
         let mut changed = self.worker.reports_changed();
         let waited = tokio::time::timeout(DEADLINE, async {
@@ -117,12 +114,11 @@ impl Fixture {
         inspected.expect("the container is there")
     }
 
-    /// How many containers carry this node's id.
     pub(crate) async fn containers(&self) -> usize {
         list_own(&self.docker, self.node_id).await.len()
     }
 
-    /// Ends the case: the node leaves no container.
+    /// Removes the node's containers and stops the worker.
     pub(crate) async fn close(self) {
         self.worker.clear().await.expect("clears");
         assert_eq!(self.containers().await, 0);
@@ -144,7 +140,7 @@ async fn list_own(docker: &Docker, node_id: NodeId) -> Vec<ContainerSummary> {
     docker.list_containers(Some(options)).await.expect("lists")
 }
 
-/// Containers of an earlier run that failed.
+/// Removes the containers of an earlier failed run.
 async fn remove_leftovers(host: &str, node_id: NodeId) {
     let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
     let docker = docker.negotiate_version().await.expect("the engine answers");
@@ -176,7 +172,6 @@ async fn ensure_image(docker: &Docker) {
     }
 }
 
-/// A template whose containers run `script`.
 pub(crate) fn spec(seed: u8, script: &str) -> SharedSpec {
     spec_of(seed, ContainerSpec { args: shell(script), ..ContainerSpec::default() })
 }
@@ -185,7 +180,6 @@ pub(crate) fn shell(script: &str) -> Vec<String> {
     ["sh", "-c", script].map(str::to_owned).into()
 }
 
-/// A template of this container, on the image of the bed unless it names one.
 pub(crate) fn spec_of(seed: u8, mut container: ContainerSpec) -> SharedSpec {
     if container.image.is_empty() {
         container.image = IMAGE.into();
@@ -202,7 +196,6 @@ pub(crate) fn with_ports(spec: SharedSpec, ports: Vec<PortConfig>) -> SharedSpec
     SharedSpec { endpoint: Some(EndpointSpec { mode: None, ports }), ..spec }
 }
 
-/// The task `n` of a template.
 pub(crate) fn task(spec: &SharedSpec, n: u8) -> AssignedTask {
     let mut random = [n; 16];
     random[..8].copy_from_slice(&spec.id.as_str().as_bytes()[17..]);

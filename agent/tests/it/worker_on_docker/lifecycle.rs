@@ -1,4 +1,4 @@
-//! The ways of tasks.
+//! Tests the task life cycle with real containers.
 
 use super::fixture::{Fixture, IMAGE, desired, spec, spec_of, task, with_ports};
 use std::time::{Duration, Instant};
@@ -149,7 +149,7 @@ async fn ten_tasks_run_soon() {
     let Some(mut fixture) = Fixture::new(111).await else {
         return;
     };
-    // Nothing that would compete with the engine for the processor.
+    // The containers must not compete with the engine for CPU.
     let spec = spec(111, "exec sleep 600");
     let tasks: Vec<_> = (1..=10).map(|n| task(&spec, n)).collect();
     let began = Instant::now();
@@ -167,7 +167,7 @@ async fn an_image_on_the_host_needs_no_registry() {
         return;
     };
     fixture.restart_with(false).await;
-    // Addresses for documentation: nobody answers there, and on some hosts not even with a refusal.
+    // A documentation address never responds. On some hosts the connection hangs.
     let options = bollard::query_parameters::TagImageOptionsBuilder::new().repo("192.0.2.1:5000/app").tag("1").build();
     fixture.docker.tag_image(IMAGE, Some(options)).await.expect("tags");
     let container =

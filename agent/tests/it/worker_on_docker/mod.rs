@@ -1,5 +1,5 @@
-//! The worker with real containers. Runs only where `SWARM_TEST_DOCKER_HOST` names an engine to use, such as
-//! `unix:///tmp/d/docker.sock`; each case has a node id of its own, so that they share the engine.
+//! Tests the worker with real containers. Runs only if `SWARM_TEST_DOCKER_HOST` names an engine, such as `unix:///tmp/d/docker.sock`. Each
+//! test has its own node id, so the tests can share the engine.
 
 mod containers;
 mod crash;

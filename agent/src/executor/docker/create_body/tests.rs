@@ -29,7 +29,6 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
     }
 }
 
-/// The engine's networks of an order: called as the cluster's.
 fn setup(config: &ContainerConfig) -> NetworkSetup {
     NetworkSetup { names: config.attachments.iter().map(|attachment| attachment.name.clone()).collect(), ..NetworkSetup::default() }
 }
@@ -39,7 +38,6 @@ fn sent(config: &ContainerConfig, api: ApiVersion) -> Value {
     serde_json::to_value(body).expect("serializes")
 }
 
-/// What is sent, without the labels of the system.
 fn sent_but_labels(config: &ContainerConfig) -> Value {
     let mut body = sent(config, API_NEW);
     body.as_object_mut().expect("an object").remove("Labels");
