@@ -93,9 +93,9 @@ pub(crate) enum BackendError {
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
-    #[error("{endpoint} did not answer within {} ms", .after.as_millis())]
+    #[error("{endpoint} did not respond within {} ms", .after.as_millis())]
     Timeout { endpoint: Endpoint, after: Duration },
-    #[error("the answer of {endpoint} is longer than {bytes_max} bytes")]
+    #[error("the response of {endpoint} is longer than {bytes_max} bytes")]
     TooLong { endpoint: Endpoint, bytes_max: usize },
 }
 
@@ -169,7 +169,7 @@ pub(crate) async fn fetch(
         .uri(path)
         .header(header::HOST, "localhost")
         .body(Full::<Bytes>::default())
-        .expect("callers give paths that are URIs");
+        .expect("callers pass valid paths");
     exchange(endpoint, request, time_limit, bytes_max).await
 }
 
@@ -184,7 +184,7 @@ pub(crate) async fn post_json(
         .header(header::HOST, "localhost")
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::from(body.to_string()))
-        .expect("callers give paths that are URIs");
+        .expect("callers pass valid paths");
     exchange(endpoint, request, time_limit, bytes_max).await
 }
 

@@ -38,7 +38,7 @@ pub struct Flags {
 #[derive(Debug, Clone, Default, clap::Args, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct Settings {
-    /// Folder of this host's state [default: /var/lib/swarm]
+    /// Directory of this host's state [default: /var/lib/swarm]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Where to serve the API: unix://PATH or tcp://IP:PORT; may be repeated [default: unix:///run/swarm/swarm.sock]
@@ -59,10 +59,10 @@ struct Settings {
     /// Key of the API's certificate [default: ~/.docker/key.pem]
     #[arg(long, value_name = "FILE")]
     tlskey: Option<PathBuf>,
-    /// Where dockerd answers [default: unix:///var/run/docker.sock]
+    /// Address of dockerd [default: unix:///var/run/docker.sock]
     #[arg(long, value_name = "HOST")]
     docker_host: Option<String>,
-    /// Folder where dockerd looks for network drivers [default: /run/docker/plugins]
+    /// Directory where dockerd looks for network drivers [default: /run/docker/plugins]
     #[arg(long, value_name = "DIR")]
     plugin_dir: Option<PathBuf>,
     /// Name of this host in the swarm [default: the system's]
@@ -71,25 +71,25 @@ struct Settings {
     /// Label added to those of the engine; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Generic resource of this host: KIND=COUNT, or KIND=NAME for each piece; may be repeated
+    /// Generic resource of this host: KIND=COUNT, or KIND=NAME for each named unit; may be repeated
     #[arg(long, value_name = "KIND=VALUE")]
     node_generic_resource: Vec<String>,
-    /// The manager's program [default: swarm-manager beside this program, then in PATH]
+    /// Manager binary [default: swarm-manager next to this binary, then in PATH]
     #[arg(long, value_name = "FILE")]
     manager_bin: Option<PathBuf>,
     /// systemd unit that runs the manager [default: the agent runs the manager itself]
     #[arg(long, value_name = "UNIT")]
     manager_unit: Option<String>,
-    /// IP address or interface told to other nodes when init or join names none
+    /// IP address or interface advertised to other nodes when init or join names none
     #[arg(long, value_name = "ADDR")]
     default_advertise_addr: Option<String>,
     /// UDP port that other nodes send packets of encrypted networks to [default: 51820]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     encrypted_port: Option<u16>,
-    /// Least severity that is logged [default: info]
+    /// Minimum log level [default: info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<LogLevel>,
-    /// Form of log lines [default: text]
+    /// Log format [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
 }
@@ -97,13 +97,13 @@ struct Settings {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
-    /// Only what stops something from working.
+    /// Failures only.
     Error,
-    /// Also what an operator should look at.
+    /// Also problems that need an operator's attention.
     #[value(alias = "warning")]
     #[serde(alias = "warning")]
     Warn,
-    /// Also what changes the host's part in a swarm.
+    /// Also membership and task changes.
     #[default]
     Info,
     /// Also single steps.
@@ -128,7 +128,7 @@ impl LogLevel {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable lines.
     #[default]
     Text,
     /// One JSON object per line.
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn without_anything_it_is_dockers_neighbour() {
+    fn defaults_point_at_the_local_dockerd() {
         let config = complete(settings(&[])).expect("completes");
         assert_eq!(config.state_dir, Path::new("/var/lib/swarm"));
         assert_eq!(config.hosts, [Endpoint::Unix("/run/swarm/swarm.sock".into())]);

@@ -114,7 +114,7 @@ pub enum InitError {
     Manager(String),
     #[error("could not save this node's state: {0}")]
     State(String),
-    #[error("the operation was broken off because {0}")]
+    #[error("the operation was interrupted because {0}")]
     Interrupted(&'static str),
 }
 
@@ -144,7 +144,7 @@ pub enum JoinError {
     Timeout,
     #[error("could not save this node's state: {0}")]
     State(String),
-    #[error("the operation was broken off because {0}")]
+    #[error("the operation was interrupted because {0}")]
     Interrupted(&'static str),
 }
 
@@ -153,7 +153,7 @@ pub enum UnlockError {
     /// Carries the manager's HTTP status and message.
     #[error("{message}")]
     Refused { status: u16, message: String },
-    #[error("the manager of this node does not answer: {0}")]
+    #[error("the manager of this node does not respond: {0}")]
     Unavailable(String),
 }
 

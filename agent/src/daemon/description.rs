@@ -48,7 +48,7 @@ impl DescriptionLoop {
             let pause = match result {
                 Ok(description) => {
                     if std::mem::take(&mut is_failing) {
-                        tracing::info!("the engine answers again");
+                        tracing::info!("the engine responds again");
                     }
                     last_response = Instant::now();
                     self.publish(description);
@@ -56,7 +56,7 @@ impl DescriptionLoop {
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!(error = %chain(&error), "the engine does not describe this host; trying again");
+                        tracing::warn!(error = %chain(&error), "could not read the node description from the engine; retrying");
                     }
                     if last_response.elapsed() >= ENGINE_TIMEOUT {
                         self.mark_engine_down();
@@ -79,7 +79,7 @@ impl DescriptionLoop {
                 tracing::error!("the engine does not respond; this host gets no new tasks until it does");
             }
         } else if self.description.send_if_modified(|current| current.take().is_some()) {
-            tracing::error!("the engine stays away; this host takes no part in its swarm until it is back");
+            tracing::error!("the engine is down; this node closes its session until the engine responds");
         }
     }
 

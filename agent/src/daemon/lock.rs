@@ -11,7 +11,7 @@ use std::{
 
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    #[error("another agent{holder} uses the state folder {dir}")]
+    #[error("another agent{holder} uses the state directory {dir}")]
     Held {
         dir: PathBuf,
         /// ` (process N)`, or empty if the lock file holds no process id.
@@ -54,7 +54,7 @@ impl StateLock {
         // The process id is only a diagnostic.
         let text = std::process::id().to_string();
         if let Err(error) = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(text.as_bytes())) {
-            tracing::warn!(path = %path.display(), %error, "could not note in the lock file who holds it");
+            tracing::warn!(path = %path.display(), %error, "could not write the process id to the lock file");
         }
         Ok(Self { _file: file })
     }
@@ -79,8 +79,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_agent_is_told_who_is_there() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn a_second_agent_reports_the_lock_holder() {
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("agent.lock");
         let first = StateLock::acquire(&path).expect("is free");
         let refused = StateLock::acquire(&path).expect_err("is held").to_string();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_takes_no_text_is_locked_all_the_same() {
+    fn an_unwritable_file_can_be_locked() {
         StateLock::acquire(Path::new("/dev/full")).expect("is free");
     }
 }

@@ -20,6 +20,6 @@ pub(super) fn init(level: LogLevel, format: LogFormat) {
         LogFormat::Json => subscriber.json().flatten_event(true).finish().with(filter).try_init(),
     };
     if set.is_err() {
-        tracing::debug!("logging was set up before");
+        tracing::debug!("logging is already initialized");
     }
 }

@@ -48,7 +48,7 @@ const STICKY: u32 = 0o1000;
 pub enum DaemonError {
     #[error("could not start")]
     Start(#[source] io::Error),
-    #[error("could not make the state folder {path}")]
+    #[error("could not create the state directory {path}")]
     StateDir {
         path: PathBuf,
         #[source]
@@ -168,7 +168,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 fn create_state_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(STATE_DIR_MODE).create(dir)?;
     if fs::metadata(dir)?.mode() & STICKY != 0 {
-        return Err(io::Error::other("it is a folder that all users share; choose one for the agent alone"));
+        return Err(io::Error::other("all users share this directory; choose a dedicated one"));
     }
     fs::set_permissions(dir, fs::Permissions::from_mode(STATE_DIR_MODE))
 }
@@ -206,13 +206,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_folder_is_for_its_owner_alone_and_a_shared_one_is_left_as_it_is() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn the_state_directory_is_private_and_a_shared_one_is_rejected() {
+        let dir = tempfile::tempdir().expect("a directory");
         let mode = |path: &Path| fs::metadata(path).expect("is there").mode() & 0o7777;
         for (name, before, after) in [("new", None, 0o700), ("open", Some(0o755), 0o700), ("shared", Some(0o1777), 0o1777)] {
             let path = dir.path().join(name);
             if let Some(before) = before {
-                fs::create_dir(&path).expect("a folder");
+                fs::create_dir(&path).expect("a directory");
                 fs::set_permissions(&path, fs::Permissions::from_mode(before)).expect("sets the mode");
             }
             assert_eq!(create_state_dir(&path).is_ok(), name != "shared", "{name}");

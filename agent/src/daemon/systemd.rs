@@ -11,7 +11,7 @@ pub(super) fn socket(path: &Path) -> Option<UnixListener> {
     let inherited = match sd_notify::listen_fds() {
         Ok(inherited) => inherited,
         Err(error) => {
-            tracing::warn!(%error, "the service manager's sockets cannot be taken");
+            tracing::warn!(%error, "could not inherit the sockets from systemd");
             return None;
         }
     };
@@ -41,6 +41,6 @@ pub(super) async fn feed_watchdog() {
 
 fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "the service manager could not be told");
+        tracing::warn!(%error, "could not notify systemd");
     }
 }

@@ -312,7 +312,7 @@ impl TemplateContext {
 
     fn text(&self, text: &str) -> Result<String, String> {
         if !text.contains("{{") {
-            return Ok(text.to_owned()); // Nearly every text; parsing it would give the same.
+            return Ok(text.to_owned()); // Most texts contain no template.
         }
         self.with(text, &Functions::new())
     }

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_clients_send_is_read() {
+    fn bodies_from_go_clients_are_decoded() {
         let text = r#"{"ListenAddr":"a","DefaultAddrPool":null,"Spec":{"Labels":null,"CAConfig":{}},"Other":1} {"#;
         let request: InitRequest = decode(text.as_bytes()).expect("reads");
         assert_eq!((request.listen_addr.as_str(), request.spec.labels.len()), ("a", 0));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_name_their_place() {
+    fn errors_name_the_field() {
         assert_eq!(
             refused::<JoinRequest>(r#"{"ListenAddr":5}"#),
             "invalid request body: ListenAddr: invalid type: integer `5`, expected a string"

@@ -56,7 +56,7 @@ impl Gateway {
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) = found.iter().find(|(requested, ..)| *requested == mode).unwrap_or(&found[0]);
         let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
-        tracing::debug!(container = attachment.name, network = first, "a container is made on a cluster network");
+        tracing::debug!(container = attachment.name, network = first, "creating a container on a cluster network");
         for (requested, name, _) in &found {
             attach_to_network(&mut config, requested, name, &attachment);
         }
@@ -189,7 +189,7 @@ fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment
 /// aliases itself.
 fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
-    let fields = endpoint.as_object_mut().expect("it is one");
+    let fields = endpoint.as_object_mut().expect("the value is an object");
     let (aliases, ipam) = (fields.remove("Aliases").unwrap_or_default(), fields.remove("IPAMConfig").unwrap_or_default());
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
     let addresses = given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn only_named_networks_are_looked_for() {
+    fn only_user_defined_networks_are_resolved() {
         let config = json!({
             "HostConfig": {"NetworkMode": "blue"},
             "NetworkingConfig": {"EndpointsConfig": {"blue": {}, "red": null, "bridge": {}}},
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_engine_would_decide_goes_to_the_driver() {
+    fn addresses_and_aliases_move_into_driver_options() {
         let mut config = json!({
             "Image": "i",
             "HostConfig": {"NetworkMode": "blue", "Memory": 9_007_199_254_740_993_i64},

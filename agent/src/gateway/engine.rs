@@ -138,7 +138,7 @@ impl Engine {
         }
         let timed_out = |_| BackendError::Timeout { endpoint: self.endpoint.clone(), after: PROBE_TIMEOUT };
         let info = timeout(PROBE_TIMEOUT, self.probe()).await.map_err(timed_out)??;
-        tracing::info!(endpoint = %self.endpoint, api = %info.newest, "the engine answers");
+        tracing::info!(endpoint = %self.endpoint, api = %info.newest, "the engine responds");
         Ok(info)
     }
 
@@ -154,7 +154,7 @@ impl Engine {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(error = %chain(&error), "the engine does not answer yet");
+                    tracing::debug!(error = %chain(&error), "the engine does not respond yet");
                     sleep(PROBE_RETRY_INTERVAL).await;
                 }
             }
@@ -210,7 +210,7 @@ impl Engine {
             if cache.epoch == epoch { cache.current.take() } else { None }
         };
         if previous.is_some() {
-            tracing::info!(endpoint = %self.endpoint, "the engine went away");
+            tracing::info!(endpoint = %self.endpoint, "the engine disconnected");
             self.disconnects.send_modify(|count| *count += 1);
         }
     }

@@ -82,7 +82,7 @@ impl Gateway {
                 Ok(Some(response))
             }
             Err(error) => {
-                tracing::debug!(error = %chain(&error), "the manager's events cannot be had now");
+                tracing::debug!(error = %chain(&error), "could not subscribe to the manager's events");
                 Ok(None)
             }
         }
@@ -121,7 +121,7 @@ impl ClusterEvents {
                 () = self.engine_closed.cancelled(), if !has_end => return None,
             };
             let Some(Ok(received)) = received else {
-                tracing::debug!("the manager's events ended; they go on when it answers");
+                tracing::debug!("the manager closed its event stream; resubscribing");
                 (self.lines, self.is_resubscribed) = (None, true);
                 continue;
             };
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_come_whole_whatever_the_pieces() {
+    async fn lines_are_reassembled_from_chunks() {
         let chunks = ["{\"a\":", "1}\n{\"b\":2}\n{", "\"c\":3}\n", "rest"];
         let chunks = chunks.map(|chunk| Ok(Frame::data(Bytes::from_static(chunk.as_bytes()))));
         let body = StreamBody::new(stream::iter(chunks)).boxed_unsync();

@@ -28,7 +28,7 @@ impl Gateway {
         let info = match self.engine.info().await {
             Ok(info) => info,
             Err(error) => {
-                tracing::debug!(%error, "the engine does not answer a ping");
+                tracing::debug!(%error, "the engine does not respond to a ping");
                 self.engine.last_info()
             }
         };
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_ready_manager_controls() {
+    fn control_is_available_only_with_a_ready_manager() {
         let view = NodeView { state: LocalNodeState::Active, ..NodeView::default() };
         let info = swarm_info(&view, Some(manager()));
         assert_eq!((info.control_available, info.nodes, info.managers), (true, 3, 1));

@@ -35,9 +35,9 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    #[error("{0} is in use by another process that answers; is another agent running?")]
+    #[error("{0} is in use by another process; is another agent running?")]
     InUse(Endpoint),
-    #[error("{0} is in the way: it is not a socket")]
+    #[error("{0} exists and is not a socket")]
     NotSocket(PathBuf),
     #[error("could not listen on {endpoint}")]
     Io {
@@ -123,7 +123,7 @@ impl Listener {
         }
         connections.close();
         if timeout(STOP_GRACE, connections.wait()).await.is_err() {
-            tracing::debug!(endpoint = %self.endpoint, open = connections.len(), "open calls are cut off");
+            tracing::debug!(endpoint = %self.endpoint, open = connections.len(), "aborting open requests");
         }
     }
 }
@@ -194,9 +194,9 @@ async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), Bin
 
 /// Binds a temporary path and renames it, so that the socket never appears with the wrong mode or group.
 fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
-    let directory = path.parent().ok_or_else(|| io::Error::other("a socket lies in a folder"))?;
+    let directory = path.parent().ok_or_else(|| io::Error::other("the socket path has no parent directory"))?;
     fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
-    let mut name = path.file_name().ok_or_else(|| io::Error::other("a socket has a name"))?.to_owned();
+    let mut name = path.file_name().ok_or_else(|| io::Error::other("the socket path has no file name"))?.to_owned();
     name.push(".new");
     let temp_path = directory.join(name);
     match fs::remove_file(&temp_path) {
@@ -228,8 +228,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_living_socket_is_not_stolen_and_a_stale_one_is_replaced() {
-        let dir = tempfile::tempdir().expect("a folder");
+    async fn an_active_socket_is_kept_and_a_stale_one_is_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
         let endpoint = Endpoint::Unix(dir.path().join("run/a.sock"));
         let Endpoint::Unix(path) = &endpoint else { unreachable!() };
         let first = Listener::bind(&endpoint, None).await.expect("binds");

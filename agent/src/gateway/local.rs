@@ -54,7 +54,7 @@ mod tests {
     use super::is_set;
 
     #[test]
-    fn truth_is_dockers() {
+    fn boolean_parameters_follow_docker() {
         for set in ["?force=1", "?force=true", "?a=b&force=xx", "?force=TRUE", "?%66orce=%31"] {
             assert!(is_set(set, "force"), "{set}");
         }

@@ -81,7 +81,7 @@ impl Gateway {
         let mut response = match self.dispatch(request).await {
             Ok(response) => response,
             Err(failure) => {
-                tracing::debug!(%method, path, status = failure.status.as_u16(), error = failure.message, "a call failed");
+                tracing::debug!(%method, path, status = failure.status.as_u16(), error = failure.message, "a request failed");
                 reply::error(failure.status, &failure.message)
             }
         };
@@ -128,10 +128,13 @@ impl Gateway {
         let uri = target.uri("")?;
         let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
         let mut response = forwarded.map_err(|error| {
-            tracing::warn!(error = %chain(&error), "the local manager does not answer");
+            tracing::warn!(error = %chain(&error), "the local manager does not respond");
             match error {
                 BackendError::Connect { .. } => status::no_manager(&self.membership.view()),
-                _ => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the manager of this node broke off: {error}")),
+                _ => ApiError::new(
+                    StatusCode::INTERNAL_SERVER_ERROR,
+                    format!("the manager of this node did not complete the request: {error}"),
+                ),
             }
         })?;
         // `handle` adds the engine's headers instead, so that clients see one consistent server.
@@ -168,14 +171,17 @@ impl Gateway {
     }
 
     fn engine_failure(&self, error: &BackendError) -> ApiError {
-        tracing::warn!(error = %chain(error), "the engine does not answer");
+        tracing::warn!(error = %chain(error), "the engine does not respond");
         let endpoint = self.engine.endpoint();
         match error {
             BackendError::Connect { .. } => ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?"),
             ),
-            _ => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the Docker daemon at {endpoint} broke off: {error}")),
+            _ => ApiError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                format!("the Docker daemon at {endpoint} did not complete the request: {error}"),
+            ),
         }
     }
 }

@@ -62,7 +62,7 @@ impl Gateway {
         let mut list = match &cluster {
             // The engine's networks are listed even if the cluster is unavailable.
             Some(response) if response.status.is_success() => read_list(&response.body)?,
-            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(cluster.expect("it is there"))),
+            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(cluster.expect("the match arm checked it"))),
             _ => Vec::new(),
         };
         let has_cluster_list = cluster.is_some_and(|response| response.status.is_success());
@@ -237,7 +237,7 @@ impl Gateway {
             let is_leaderless = self.membership.manager_status().await.is_some_and(|status| !status.has_leader);
             self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
             if is_leaderless {
-                tracing::debug!(path = target.path, "there is no leader to ask; telling what the engine knows");
+                tracing::debug!(path = target.path, "the cluster has no leader; using only the engine's networks");
                 return None;
             }
             pause = LEADER_WAIT;
@@ -259,7 +259,7 @@ impl Gateway {
         match call.await {
             Ok(response) => Some(response),
             Err(error) => {
-                tracing::warn!(error = %chain(&error), "the manager's networks cannot be had");
+                tracing::warn!(error = %chain(&error), "could not query the manager's networks");
                 None
             }
         }
@@ -365,7 +365,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn whole_ids_and_names_win_over_beginnings() {
+    fn full_ids_and_names_take_precedence_over_prefixes() {
         let found = |id, name| Some(NetworkRef { id, name });
         let (engine, cluster) = (found("abc1", "front"), found("abd2", "back"));
         assert_eq!(owner("abc1", engine, cluster), Owner::Engine);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stand_in_is_shown_as_what_it_stands_for() {
+    fn a_backing_network_is_shown_as_its_cluster_network() {
         let inspected = as_cluster_network(json!({
             "Id": "e", "Name": "net", "Driver": "sw012345", "Scope": "local",
             "Options": {"swarm.network": "c"}, "Labels": {"com.docker.swarm.network": "c"},
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_is_asked_whatever_the_scope() {
+    fn lookups_drop_the_scope_parameter() {
         assert_eq!(without_scope("?scope=local&verbose=1"), "?verbose=1");
     }
 }

@@ -85,7 +85,7 @@ async fn join(client: OnUpgrade, server: OnUpgrade) {
     let (client, server) = match tokio::try_join!(client, server) {
         Ok(both) => both,
         Err(error) => {
-            tracing::debug!(%error, "an upgraded connection broke before it was joined");
+            tracing::debug!(%error, "a connection broke during its upgrade");
             return;
         }
     };
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_one_connection_stay_on_it() {
+    fn hop_by_hop_headers_are_stripped() {
         let headers = || {
             let mut headers = HeaderMap::new();
             for name in ["connection", "upgrade", "transfer-encoding", "expect", "x-registry-auth"] {

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_keeps_stand_ins_in_the_form_that_the_client_chose() {
+    fn the_backing_network_filter_uses_the_format_of_the_client() {
         let excluded = |filters: &Filters| query_pairs(&filters.query_with("label!", BACKING_NETWORK_LABEL)).remove(0).1;
         assert_eq!(excluded(&Filters::of("").expect("none")), r#"{"label!":{"com.docker.swarm.network":true}}"#);
         let maps = filters(r#"{"until":{"1h":true}}"#);
@@ -155,7 +155,7 @@ mod tests {
         let now = Timestamp::parse("2026-01-02T00:00:00Z").expect("a time");
         let network = |more: Value| {
             let mut network = json!({"Name": "n", "Created": "2026-01-01T12:00:00+01:00", "Labels": {"keep": "a", "x": ""}, "Options": {}});
-            network.as_object_mut().expect("it is one").extend(more.as_object().cloned().unwrap_or_default());
+            network.as_object_mut().expect("the value is an object").extend(more.as_object().cloned().unwrap_or_default());
             network
         };
         let is_pruned = |text: &str, more: Value| {

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_path_has_its_answerer() {
+    fn every_kind_of_path_has_a_route() {
         let get = |path| route(&Method::GET, path);
         let post = |path| route(&Method::POST, path);
         assert_eq!((get("/_ping"), route(&Method::HEAD, "/_ping"), post("/_ping")), (Route::Ping, Route::Ping, Route::NotFound));

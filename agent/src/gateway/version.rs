@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_is_asked_in_what_it_speaks() {
+    fn versions_are_clamped_to_the_range_of_the_engine() {
         let version = |minor| ApiVersion { major: 1, minor };
         assert_eq!(clamp(version(56), version(12), version(41)), version(41));
         assert_eq!(clamp(version(24), version(44), version(52)), version(44));

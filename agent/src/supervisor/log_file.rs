@@ -42,7 +42,7 @@ impl LogFile {
         match moved {
             Ok(()) => self.begin = 0,
             Err(error) => {
-                tracing::warn!(%error, path = %self.path.display(), "the manager's log could not be moved aside")
+                tracing::warn!(%error, path = %self.path.display(), "could not rotate the manager's log")
             }
         }
     }
@@ -67,8 +67,8 @@ mod tests {
     use std::io::Write as _;
 
     #[test]
-    fn only_this_runs_last_line_is_told_and_long_files_are_moved_aside() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn the_last_line_is_from_this_run_and_large_files_are_rotated() {
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("manager.log");
         fs::write(&path, "of an earlier run\n").expect("writes");
         let mut log = LogFile::new(&path);

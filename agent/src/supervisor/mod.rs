@@ -136,7 +136,7 @@ impl Supervisor {
             match self.run_once().await {
                 RunOutcome::Stopped => return,
                 RunOutcome::NotMember => {
-                    tracing::info!("the manager of this host is no member of the managers any more");
+                    tracing::info!("the manager of this host was removed from the Raft membership");
                     self.state.send_replace(ManagerState::NotMember);
                     return;
                 }
@@ -240,7 +240,7 @@ pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let response = match backend::fetch(&endpoint, Method::GET, paths::INTERNAL_STATUS, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
         Ok(response) => response,
         Err(error) => {
-            tracing::trace!(%error, "the manager does not answer");
+            tracing::trace!(%error, "the manager does not respond");
             return None;
         }
     };
@@ -289,9 +289,9 @@ pub async fn leave_group(socket: &std::path::Path) {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {
             let reason = String::from_utf8_lossy(&response.body).into_owned();
-            tracing::warn!(status = %response.status, reason, "this manager could not leave the group of managers");
+            tracing::warn!(status = %response.status, reason, "this manager could not leave the Raft membership");
         }
-        Err(error) => tracing::warn!(%error, "this manager could not leave the group of managers"),
+        Err(error) => tracing::warn!(%error, "this manager could not leave the Raft membership"),
     }
 }
 
@@ -313,10 +313,10 @@ pub async fn certificates_changed(socket: &std::path::Path) {
     match result {
         Ok(response) if response.status.is_success() => {}
         Ok(response) => {
-            tracing::warn!(status = %response.status, "the manager did not take the new certificate")
+            tracing::warn!(status = %response.status, "the manager rejected the new certificate")
         }
         Err(error) => {
-            tracing::debug!(%error, "the manager could not be told of the new certificate")
+            tracing::debug!(%error, "could not notify the manager of the new certificate")
         }
     }
 }
@@ -324,7 +324,7 @@ pub async fn certificates_changed(socket: &std::path::Path) {
 /// Stops a manager that a previous agent left running, if there is one.
 pub async fn stop_orphan(command: &ManagerCommand) {
     if let Some(mut process) = ManagerProcess::find(command) {
-        tracing::info!("stopping a manager that an earlier agent left");
+        tracing::info!("stopping a manager that a previous agent left running");
         process.stop(STOP_TIMEOUT).await;
     }
 }

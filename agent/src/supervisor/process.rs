@@ -154,7 +154,8 @@ impl ManagerProcess {
         }
         let spawn = |source| StartError::Spawn { bin: command.bin.clone(), source };
         let child = process.spawn().map_err(spawn)?;
-        let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).ok_or_else(|| spawn(io::Error::other("it ended at once")))?;
+        let pid =
+            child.id().and_then(|pid| i32::try_from(pid).ok()).ok_or_else(|| spawn(io::Error::other("the process exited immediately")))?;
         // The child is not reaped yet, so its id cannot have been reused. A zombie gets the start time zero.
         let start_time = ProcessIdentity::of(pid).map_or(0, |identity| identity.start_time);
         let identity = ProcessIdentity { pid, start_time };
@@ -212,13 +213,13 @@ fn lock_holder(lock: &Path) -> Option<i32> {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => {
-            tracing::warn!(%error, path = %lock.display(), "could not find out whether a manager runs");
+            tracing::warn!(%error, path = %lock.display(), "could not check whether a manager runs");
             return None;
         }
     };
     let mut held = WHOLE_FILE;
     if let Err(errno) = fcntl(&file, FcntlArg::F_GETLK(&mut held)) {
-        tracing::warn!(%errno, path = %lock.display(), "could not find out whether a manager runs");
+        tracing::warn!(%errno, path = %lock.display(), "could not check whether a manager runs");
         return None;
     }
     // Zero means that no process holds the lock, or a process of another PID namespace. In the second case the new manager refuses to run.
@@ -230,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_known_by_number_and_start() {
+    fn a_process_is_identified_by_id_and_start_time() {
         let own = i32::try_from(std::process::id()).expect("a process id");
         let identity = ProcessIdentity::of(own).expect("this process runs");
         assert!(identity.is_alive());

@@ -41,7 +41,7 @@ pub(super) enum UnitError {
     },
     #[error("could not run systemctl")]
     Run(#[source] io::Error),
-    #[error("systemd did not answer within {} s", SYSTEMCTL_TIMEOUT.as_secs())]
+    #[error("systemd did not respond within {} s", SYSTEMCTL_TIMEOUT.as_secs())]
     Timeout,
     #[error("systemctl {command}: {reason}")]
     Refused { command: String, reason: String },

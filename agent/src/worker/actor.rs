@@ -88,7 +88,7 @@ impl Actor {
         loop {
             let directive = self.directives.borrow_and_update().clone();
             if directive.halt || self.directives.has_changed().is_err() {
-                return; // Told to, or there is nobody left to tell.
+                return;
             }
             if self.record.catch_up(directive.recorded) {
                 self.report_record().await;
@@ -150,7 +150,7 @@ impl Actor {
                 self.report_record().await;
             }
             Err(StepError::Temporary { error, is_reported }) => {
-                tracing::debug!(task = %self.id, error = %crate::error_chain::chain(&error), "a step is tried again");
+                tracing::debug!(task = %self.id, error = %crate::error_chain::chain(&error), "retrying a container operation");
                 self.observed = Observation::Stale;
                 if is_reported {
                     self.report_transient_error(error.to_string()).await;
@@ -326,7 +326,7 @@ impl Actor {
     /// After a failure, the next agent start removes the files.
     async fn remove_files(&self) {
         if let Err(error) = self.context.executor.remove_files(self.id).await {
-            tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "files of a task are left");
+            tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "could not remove the files of a task");
         }
     }
 
@@ -370,7 +370,7 @@ impl Actor {
             }
             state if state.is_terminal() => tracing::info!(%task, %name, %state, "task ended"),
             TaskState::Running => tracing::info!(%task, %name, "task runs"),
-            state => tracing::debug!(%task, %name, %state, "task goes on"),
+            state => tracing::debug!(%task, %name, %state, "task changed state"),
         }
     }
 
@@ -380,7 +380,7 @@ impl Actor {
 
     async fn report(&self, report: Report) {
         if self.context.reports.send(report).await.is_err() {
-            tracing::debug!(task = %self.id, "nobody listens to a task any more");
+            tracing::debug!(task = %self.id, "dropped a task report because the reconciler has exited");
         }
     }
 }

@@ -170,7 +170,7 @@ impl Reconciler {
                 request = requests.recv() => match request {
                     Some(Request::Shutdown(reply_tx)) => {
                         self.shutdown().await;
-                        let _ = reply_tx.send(()); // Who asked may have gone.
+                        let _ = reply_tx.send(()); // The caller may have stopped waiting.
                         return;
                     }
                     Some(request) => self.serve(request).await,
@@ -237,7 +237,7 @@ impl Reconciler {
             Request::Clear(reply_tx) => {
                 let _ = reply_tx.send(self.clear().await);
             }
-            Request::Shutdown(_) => unreachable!("the loop serves it itself"),
+            Request::Shutdown(_) => unreachable!("the run loop handles a shutdown"),
         }
     }
 
@@ -421,7 +421,7 @@ impl Reconciler {
             };
             let matches_record = match entry.record.status.state {
                 TaskState::Running => container.running && !container.unhealthy,
-                TaskState::Starting => false, // Its health may have changed unheard.
+                TaskState::Starting => false, // A health event may have been lost.
                 state if state.is_terminal() => !container.running,
                 _ => true,
             };
@@ -455,7 +455,7 @@ impl Reconciler {
         let executor = Arc::clone(&self.context.executor);
         self.file_cleanups.spawn(async move {
             if let Err(error) = executor.remove_stale_files(&known).await {
-                tracing::warn!(error = %chain(&error), "files of tasks that are gone are left");
+                tracing::warn!(error = %chain(&error), "could not remove stale task files");
             }
         });
     }

@@ -102,7 +102,7 @@ impl RecordStore {
             Err(LoadError::Io(error)) => return Err(refused(error.into())),
             Err(LoadError::Corrupt(why)) => {
                 let destination = dir.with_extension("broken");
-                tracing::error!(error = %why, destination = %destination.display(), "task records are unreadable, beginning anew");
+                tracing::error!(error = %why, destination = %destination.display(), "task records are unreadable; starting with an empty database");
                 quarantine(dir, &destination).map_err(|error| refused(error.into()))?;
             }
         }
@@ -337,7 +337,7 @@ fn make_private(dir: &Path) -> std::io::Result<()> {
 pub(super) fn discard(dir: &Path) {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::error!(dir = %dir.display(), %error, "old task records are left");
+            tracing::error!(dir = %dir.display(), %error, "could not delete the stale task records");
         }
         _ => {}
     }

@@ -166,7 +166,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 if unchanged {
                     Action::Wait
                 } else {
-                    Action::Transition(Transition::to(TaskState::Running, "started")) // Somebody restarted it.
+                    Action::Transition(Transition::to(TaskState::Running, "started")) // Another client restarted the container.
                 }
             }
         },

@@ -58,7 +58,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        Self::in_directory(tempfile::tempdir().expect("a folder")).await
+        Self::in_directory(tempfile::tempdir().expect("a directory")).await
     }
 
     async fn in_directory(dir: TempDir) -> Self {
@@ -84,7 +84,7 @@ impl Fixture {
             networks: swarm_protocol::NetworkDelta::default(),
             payloads,
         };
-        self.worker.assign(assign).await.expect("taken");
+        self.worker.assign(assign).await.expect("the worker accepts the assignment");
     }
 
     /// Waits until the worker reports `state` for the task.
@@ -98,10 +98,10 @@ impl Fixture {
                 if let Some(report) = found {
                     return report.status;
                 }
-                changed.changed().await.expect("the worker lives");
+                changed.changed().await.expect("the worker runs");
             }
         });
-        let Ok(status) = waited.await else { panic!("{task} does not reach {state}; told: {:?}", self.worker.unreported().await) };
+        let Ok(status) = waited.await else { panic!("{task} does not reach {state}; reported: {:?}", self.worker.unreported().await) };
         status
     }
 
@@ -121,7 +121,7 @@ impl Fixture {
     async fn restart(&mut self, keep_records: bool) {
         self.worker.shutdown().await;
         if !keep_records {
-            self.dir = tempfile::tempdir().expect("a folder");
+            self.dir = tempfile::tempdir().expect("a directory");
         }
         self.worker = open(&self.engine, &self.dir).await;
     }
@@ -224,7 +224,7 @@ async fn a_bad_template_rejects_the_task() {
     let mut fixture = Fixture::new().await;
     fixture.generation += 1;
     let mut bad = spec(1, 0);
-    bad.template.container_spec.as_mut().expect("there").hostname = "{{.Nope}}".into();
+    bad.template.container_spec.as_mut().expect("the field is set").hostname = "{{.Nope}}".into();
     let assign = Assignment {
         from: None,
         generation: Generation::of(1),
@@ -235,14 +235,14 @@ async fn a_bad_template_rejects_the_task() {
         networks: swarm_protocol::NetworkDelta::default(),
         payloads: PayloadDelta::default(),
     };
-    fixture.worker.assign(assign).await.expect("taken");
+    fixture.worker.assign(assign).await.expect("the worker accepts the assignment");
     let status = fixture.reaches(task(1).id, TaskState::Rejected).await;
     assert_eq!(status.message, "resolving controller failed");
     assert!(status.err.starts_with("expanding hostname failed: "), "{}", status.err);
 }
 
 #[tokio::test(start_paused = true)]
-async fn ends_and_vanishings_are_failures() {
+async fn exits_and_removed_containers_end_their_tasks() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1), task(2), task(3)]).await;
     for n in 1..=3 {
@@ -259,7 +259,7 @@ async fn ends_and_vanishings_are_failures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_decides_when_a_task_runs_and_whether_it_goes_on() {
+async fn health_decides_when_a_task_runs_and_fails() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().initial_health = Health::Starting;
     let one = task(1);
@@ -274,7 +274,7 @@ async fn health_decides_when_a_task_runs_and_whether_it_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_engine_that_is_away_fails_no_task() {
+async fn an_unreachable_engine_fails_no_task() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1), task(2)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
@@ -296,7 +296,7 @@ async fn an_engine_that_is_away_fails_no_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_event_is_made_good_by_the_next_list() {
+async fn the_next_list_recovers_a_lost_event() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1), task(2)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
@@ -330,7 +330,7 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         fixture
             .assign(&[
                 recorded(task(1), TaskState::Running),
-                recorded(task(2), TaskState::Assigned), // The managers had not heard yet.
+                recorded(task(2), TaskState::Assigned), // The managers have no report yet.
                 recorded(task(3), TaskState::Ready),
             ])
             .await;
@@ -354,7 +354,7 @@ async fn an_agent_without_records_does_not_run_a_task_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_managers_gave_up_is_stopped() {
+async fn a_task_that_the_managers_recorded_as_terminal_is_stopped() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
@@ -362,11 +362,11 @@ async fn what_the_managers_gave_up_is_stopped() {
     fixture
         .until("the container is stopped", |engine| engine.take_operations().contains(&format!("stop {}", &task(1).id.as_str()[..4])))
         .await;
-    assert_eq!(fixture.worker.unreported().await, [], "they know better than this node");
+    assert_eq!(fixture.worker.unreported().await, [], "the state of the managers takes precedence");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_of_an_ended_task_that_somebody_starts_is_stopped() {
+async fn a_restarted_container_of_a_terminal_task_is_stopped() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
@@ -377,7 +377,7 @@ async fn a_container_of_an_ended_task_that_somebody_starts_is_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn containers_of_unknown_tasks_go_only_after_a_complete_set() {
+async fn orphan_containers_are_removed_only_after_a_full_assignment() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().containers.insert(task(9).id, running());
     fixture.settle().await;
@@ -387,7 +387,7 @@ async fn containers_of_unknown_tasks_go_only_after_a_complete_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removal_goes_on_after_a_restart() {
+async fn a_removal_resumes_after_a_restart() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
@@ -435,7 +435,7 @@ async fn a_task_that_is_to_stop_is_found_without_its_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_newest_status_is_reported_until_it_is_taken() {
+async fn only_the_newest_status_is_reported_until_it_is_acknowledged() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
@@ -445,7 +445,7 @@ async fn only_the_newest_status_is_reported_until_it_is_taken() {
     fixture.reaches(task(1).id, TaskState::Failed).await;
     fixture.worker.taken(&reports).await;
     let newer = fixture.worker.unreported().await;
-    assert_eq!(newer.len(), 1, "an older status was taken");
+    assert_eq!(newer.len(), 1, "only an older status was acknowledged");
     fixture.worker.taken(&newer).await;
     assert_eq!(fixture.worker.unreported().await, []);
     fixture.worker.report_all_again().await;
@@ -472,7 +472,7 @@ async fn assignments_that_do_not_fit_change_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clearing_removes_all_containers_or_goes_on() {
+async fn clearing_removes_all_containers_or_leaves_the_tasks_running() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1), task(2)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;

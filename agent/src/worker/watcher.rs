@@ -48,7 +48,7 @@ pub(super) async fn watch_engine(
             Disconnect::WorkerStopped => return,
             Disconnect::EngineLost(error) if !was_lost => {
                 let error = error.map_or_else(|| "it closed the connection".into(), |e| crate::error_chain::chain(&e));
-                tracing::warn!(%error, "the container engine is lost; containers that run go on");
+                tracing::warn!(%error, "the container engine disconnected; task states stay unchanged until it returns");
                 was_lost = true;
             }
             Disconnect::EngineLost(_) => {}

@@ -17,7 +17,7 @@ use swarm_agent::{
 use swarm_types::{LocalNodeState, NodeId};
 
 #[tokio::test]
-async fn the_engine_is_asked_in_a_version_it_speaks() {
+async fn requests_use_a_version_that_the_engine_supports() {
     let fixture = Fixture::new().await;
     let engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.30");
     for (requests, passed) in [("1.56", "1.41"), ("1.41", "1.41"), ("1.40", "1.40"), ("1.24", "1.30")] {
@@ -34,7 +34,7 @@ async fn the_engine_is_asked_in_a_version_it_speaks() {
 }
 
 #[tokio::test]
-async fn another_engine_is_met_anew_and_a_missing_one_named() {
+async fn a_replaced_engine_is_probed_and_a_missing_one_is_reported() {
     let fixture = Fixture::new().await;
     let (status, body) = fixture.get("/v1.40/containers/json").await;
     let socket = fixture.dir.path().join("docker.sock");
@@ -62,7 +62,7 @@ async fn another_engine_is_met_anew_and_a_missing_one_named() {
 }
 
 #[tokio::test]
-async fn a_ping_tells_the_swarm_and_the_engine() {
+async fn a_ping_reports_the_swarm_and_the_engine() {
     let fixture = Fixture::new().await;
     let _engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     for method in ["GET", "HEAD"] {
@@ -212,7 +212,7 @@ async fn no_spelling_of_a_cluster_path_reaches_the_engine() {
     for path in ["/swarm%2Finit", "/%73warm/init", "/v1.41/swarm%2finit", "/v1%2E41/swarm/init", "/%76%31.41%2Fswarm%2Finit"] {
         assert_eq!(fixture.post(path, "{}").await.0, 200, "{path}");
     }
-    assert_eq!(fixture.node.calls.lock().expect("not poisoned").len(), 5, "the node answers each");
+    assert_eq!(fixture.node.calls.lock().expect("not poisoned").len(), 5, "the node handles each request");
     fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
     assert_eq!(fixture.post("/service%73%2Fcreate", "{}").await.0, 201);
     assert_eq!(fixture.get("/nodes/a%252Fb").await.0, 201);
@@ -247,22 +247,22 @@ async fn calls_share_a_connection_to_the_manager_and_outlive_its_restarts() {
 }
 
 #[tokio::test]
-async fn a_write_under_way_when_the_manager_dies_is_not_repeated_and_a_read_is() {
+async fn a_write_is_never_sent_twice_and_a_read_is_retried_once() {
     let fixture = Fixture::new().await;
     fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
     let manager = CountingManager::start(&fixture);
     assert_eq!(fixture.get("/nodes").await.0, 201);
     let (status, body) = fixture.post("/services/break", "{}").await;
     assert_eq!(status, 500);
-    assert!(message(&body).starts_with("the manager of this node broke off"), "{body}");
-    assert_eq!(manager.counts(), (1, 2), "the write came once");
+    assert!(message(&body).starts_with("the manager of this node did not complete the request"), "{body}");
+    assert_eq!(manager.counts(), (1, 2), "the write is not retried");
     assert_eq!(fixture.get("/nodes").await.0, 201);
-    assert_eq!(fixture.get("/services/break").await.0, 500, "each time it is asked, the connection breaks");
-    assert_eq!(manager.counts(), (3, 5), "the read came twice");
+    assert_eq!(fixture.get("/services/break").await.0, 500, "the retry also fails");
+    assert_eq!(manager.counts(), (3, 5), "the read is retried once");
 }
 
 #[tokio::test]
-async fn without_a_manager_the_words_are_dockers() {
+async fn errors_without_a_manager_match_docker() {
     let fixture = Fixture::new().await;
     let outside =
         "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
@@ -292,7 +292,7 @@ async fn without_a_manager_the_words_are_dockers() {
 }
 
 #[tokio::test]
-async fn calls_about_the_node_are_answered_here() {
+async fn membership_requests_go_to_the_node() {
     let fixture = Fixture::new().await;
     let (status, body) = fixture.post("/v1.41/swarm/init", r#"{"ListenAddr":"a","Spec":{"Labels":null}}"#).await;
     assert_eq!((status, body), (200, format!("\"{}\"", NodeId::from_random([1; 16]))));
@@ -305,7 +305,7 @@ async fn calls_about_the_node_are_answered_here() {
 }
 
 #[tokio::test]
-async fn bad_bodies_are_refused_and_reach_nobody() {
+async fn invalid_bodies_never_reach_the_node() {
     let fixture = Fixture::new().await;
     for (body, expected) in [
         ("", "got EOF while reading request body"),
@@ -329,7 +329,7 @@ async fn bad_bodies_are_refused_and_reach_nobody() {
 }
 
 #[tokio::test]
-async fn tls_with_client_certificates_lets_in_only_those_who_have_one() {
+async fn mutual_tls_rejects_clients_without_a_certificate() {
     let fixture = Fixture::new().await;
     let _engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
     let now = std::time::SystemTime::now();

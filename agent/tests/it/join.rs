@@ -36,7 +36,7 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         let joined = join(&cluster, token).await.expect("joins");
         assert_eq!((joined.issued.role, joined.issued.cluster_id), (role, cluster.shared.cluster_id));
 
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (file, certificates) = (RecordFile::new(dir.path()), CertStore::new(dir.path()));
         let record = save(&file, &certificates, &plan("x:1", token), &joined).expect("saves");
         assert_eq!(record.advertise_addr, "127.0.0.1:2377");
@@ -45,7 +45,7 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         let id = NodeId::parse(&stored.credentials.identity().node_id).expect("an id");
         assert_eq!(settle(file.load().expect("loads"), Some(id)), Found::Member(record));
     }
-    assert_eq!(cluster.requests()[..2], ["GET /ca/root by nobody", "POST /ca/issue by nobody"]);
+    assert_eq!(cluster.requests()[..2], ["GET /ca/root by anonymous", "POST /ca/issue by anonymous"]);
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn nothing_is_sent_to_a_cluster_with_another_root() {
     let refused = join(&cluster, &other.shared.worker_token).await.expect_err("is refused").to_string();
     let expected = other.shared.ca.roots().digest().hex();
     assert_eq!(refused, format!("remote CA does not match fingerprint. Expected: {expected}"));
-    assert_eq!(cluster.requests(), ["GET /ca/root by nobody"]);
+    assert_eq!(cluster.requests(), ["GET /ca/root by anonymous"]);
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn a_closed_port_is_named_after_five_attempts() {
 }
 
 #[tokio::test]
-async fn something_else_than_a_manager_is_no_manager() {
+async fn a_server_that_is_not_a_manager_is_rejected() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let addr = listener.local_addr().expect("is bound").to_string();
     tokio::spawn(async move {

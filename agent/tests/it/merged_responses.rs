@@ -62,9 +62,10 @@ async fn a_cluster_network_is_found_by_the_id_that_is_listed_and_shows_this_host
     engine(&fixture);
     assert_eq!(read(&fixture.get("/networks").await)[2]["Id"], "c3c3");
     // A worker uses the engine's data. A manager uses the cluster's data.
-    for (id, driver) in [("c3c3", "overlay"), ("c3", "overlay"), ("front", "overlay"), ("c3c3", "told"), ("front", "told")] {
-        if driver == "told" && fixture.node.view.lock().expect("not poisoned").manager == ManagerView::None {
-            let network = json!({"Id": "c3c3", "Name": "front", "Driver": "told", "Containers": null});
+    for (id, driver) in [("c3c3", "overlay"), ("c3", "overlay"), ("front", "overlay"), ("c3c3", "from-manager"), ("front", "from-manager")]
+    {
+        if driver == "from-manager" && fixture.node.view.lock().expect("not poisoned").manager == ManagerView::None {
+            let network = json!({"Id": "c3c3", "Name": "front", "Driver": "from-manager", "Containers": null});
             serve_table(&fixture, "manager.sock", vec![("GET /networks/c3c3", 200, network)]);
             promote(&fixture);
         }
@@ -77,7 +78,7 @@ async fn a_cluster_network_is_found_by_the_id_that_is_listed_and_shows_this_host
 }
 
 #[tokio::test]
-async fn a_removed_network_is_gone_though_the_engine_still_has_what_stood_for_it() {
+async fn a_removed_network_is_hidden_while_its_backing_network_remains() {
     let fixture = Fixture::new().await;
     engine(&fixture);
     serve_table(&fixture, "manager.sock", vec![("GET /networks", 200, json!([]))]);
@@ -89,10 +90,10 @@ async fn a_removed_network_is_gone_though_the_engine_still_has_what_stood_for_it
 }
 
 #[tokio::test]
-async fn pruning_is_the_engine_s_whatever_the_cluster_says() {
+async fn a_cluster_error_does_not_fail_a_prune() {
     let fixture = Fixture::new().await;
     let seen = engine(&fixture);
-    serve_table(&fixture, "manager.sock", vec![("POST /networks/prune", 500, json!({"message": "no room"}))]);
+    serve_table(&fixture, "manager.sock", vec![("POST /networks/prune", 500, json!({"message": "disk full"}))]);
     promote(&fixture);
     let pruned = (200, r#"{"NetworksDeleted":["idle"]}"#.to_owned());
     assert_eq!(fixture.post("/networks/prune", "").await, pruned);
@@ -104,7 +105,7 @@ async fn pruning_is_the_engine_s_whatever_the_cluster_says() {
 }
 
 #[tokio::test]
-async fn a_name_is_for_a_network_of_the_host_or_of_the_cluster() {
+async fn network_names_are_unique_across_engine_and_cluster() {
     let fixture = Fixture::new().await;
     engine(&fixture);
     let network = |name: &str| json!({"Id": "c3c3", "Name": name});
@@ -128,7 +129,7 @@ async fn a_name_is_for_a_network_of_the_host_or_of_the_cluster() {
 }
 
 #[tokio::test]
-async fn without_a_leader_the_host_s_own_networks_are_told() {
+async fn local_networks_are_served_without_a_leader() {
     let fixture = Fixture::new().await;
     engine(&fixture);
     serve_text(fixture.dir.path().join("manager.sock"), |_| None);

@@ -48,7 +48,7 @@ async fn init(fixture: &AgentFixture) -> String {
 }
 
 #[tokio::test]
-async fn a_first_manager_comes_and_goes() {
+async fn a_first_manager_initializes_restarts_and_leaves() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     fixture.start().await;
@@ -131,9 +131,9 @@ async fn a_process_that_only_looks_like_the_manager_does_not_keep_it_from_starti
 }
 
 #[tokio::test]
-async fn a_node_goes_on_as_soon_as_its_key_can_be_opened() {
+async fn a_node_resumes_when_its_key_is_unsealed() {
     if !nix::unistd::Uid::effective().is_root() {
-        return; // Mounting is for root only, and so is the agent.
+        return; // Mounting requires root.
     }
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
@@ -151,8 +151,8 @@ async fn a_node_goes_on_as_soon_as_its_key_can_be_opened() {
     fixture.manager_mode("hang");
     fixture.start().await;
     assert_eq!(fixture.until_state("pending").await["NodeID"], node);
-    let is_open = || fixture.log().contains("this node's key is open again");
-    until("the manager's answer", || fixture.state.join("manager.sock").exists()).await;
+    let is_open = || fixture.log().contains("this node's key is unsealed");
+    until("the manager's socket", || fixture.state.join("manager.sock").exists()).await;
     assert!(!is_open(), "{}", fixture.log());
     certificates.keep_seals(&seals, true).expect("mounts");
     until("a member", is_open).await;
@@ -187,7 +187,7 @@ async fn a_crash_in_the_middle_of_an_init_leaves_a_host_without_a_swarm() {
     until("a manager", || !fixture.managers().is_empty() && fixture.state.join("certificates/swarm-node.crt").exists()).await;
     assert_eq!(fixture.swarm().await["LocalNodeState"], "pending");
     fixture.end(Signal::SIGKILL).await;
-    assert!(hanging.await.is_err(), "nobody was told of a swarm");
+    assert!(hanging.await.is_err(), "the init request gets no response");
     assert_eq!(fixture.managers().len(), 1);
     fixture.manager_mode("");
     fixture.start().await;
@@ -274,7 +274,7 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
 }
 
 #[tokio::test]
-async fn a_manager_that_is_no_member_is_not_restarted_as_one() {
+async fn a_manager_removed_from_raft_is_not_restarted() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     let cluster = FakeCluster::start().await;
@@ -292,23 +292,23 @@ async fn a_manager_that_is_no_member_is_not_restarted_as_one() {
 }
 
 #[tokio::test]
-async fn two_agents_do_not_share_a_folder_or_a_socket() {
+async fn two_agents_do_not_share_a_directory_or_a_socket() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     fixture.start().await;
     let output = fixture.command().stderr(std::process::Stdio::piped()).output().expect("runs");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
-    assert!(text.contains("another agent (process ") && text.contains("uses the state folder"), "{text}");
+    assert!(text.contains("another agent (process ") && text.contains("uses the state directory"), "{text}");
     let output = fixture.command_in("other").stderr(std::process::Stdio::piped()).output().expect("runs");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
-    assert!(text.contains("swarm.sock is in use by another process that answers"), "{text}");
+    assert!(text.contains("swarm.sock is in use by another process"), "{text}");
     assert_eq!(fixture.swarm().await["LocalNodeState"], "inactive");
 }
 
 #[tokio::test]
-async fn a_join_that_takes_long_goes_on_in_the_background_and_a_crash_ends_it() {
+async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     let cluster = FakeCluster::start().await;
@@ -344,7 +344,7 @@ async fn a_join_that_takes_long_goes_on_in_the_background_and_a_crash_ends_it() 
 }
 
 #[tokio::test]
-async fn leaving_breaks_a_join_off() {
+async fn a_leave_interrupts_a_join() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     let cluster = FakeCluster::start().await;
@@ -357,14 +357,14 @@ async fn leaving_breaks_a_join_off() {
     until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
     assert_eq!(fixture.post("/swarm/leave", "").await.0, 200);
     let (head, response) = joining.await.expect("no panic");
-    let expected = "the operation was broken off because this node was told to leave";
+    let expected = "the operation was interrupted because this node is leaving the swarm";
     assert_eq!((head.status, message(&response).as_str()), (503, expected));
     assert_eq!(fixture.swarm().await["LocalNodeState"], "inactive");
     assert_eq!(fixture.leftover_files(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn a_removed_node_says_so_until_it_leaves() {
+async fn a_removed_node_reports_an_error_until_it_leaves() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     let mut cluster = FakeCluster::start().await;
@@ -422,11 +422,11 @@ async fn systemd_runs_the_manager_where_it_has_a_unit_for_it() {
     assert_eq!(calls().matches("start swarm-manager.service").count(), 1, "{}", calls());
     // The supervisor reads the exit code from systemd: 3 means that the manager is no member.
     fixture.kill_manager().await;
-    until("the end of the supervisor", || fixture.log().contains("is no member of the managers any more")).await;
+    until("the end of the supervisor", || fixture.log().contains("was removed from the Raft membership")).await;
 }
 
 #[tokio::test]
-async fn the_service_manager_is_told() {
+async fn systemd_is_notified() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     let path = fixture.dir.path().join("notify.sock");
@@ -452,10 +452,10 @@ async fn the_service_manager_is_told() {
 
 /// At boot the engine calls the driver before the agent runs.
 #[tokio::test]
-async fn a_driver_socket_made_by_the_service_manager_is_served() {
+async fn a_socket_activated_driver_socket_is_served() {
     let mut fixture = AgentFixture::new();
     let plugins = fixture.dir.path().join("plugins");
-    std::fs::create_dir(&plugins).expect("a folder");
+    std::fs::create_dir(&plugins).expect("a directory");
     let socket = plugins.join(format!("{}.sock", swarm_agent::network::driver_name(&fixture.state)));
     let listener = UnixListener::bind(&socket).expect("a socket");
     let requests = tokio::spawn(async move { call(&socket, "POST", "/Plugin.Activate", "").await });

@@ -39,7 +39,7 @@ impl Fixture {
     }
 
     fn issued(cluster: &FakeCluster, role: Role, at: SystemTime) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let certificates = CertStore::new(dir.path());
         let (key, node) = (NodeKey::generate().expect("a key"), node());
         let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.shared.cluster_id.as_str(), issued_from: None };
@@ -129,7 +129,7 @@ async fn a_fresh_certificate_is_left_alone_until_the_role_changes() {
     fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Worker), ..Wish::default() });
     // The cluster issues the old role at first. The node retries until it receives the new one.
     fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Manager), ..Wish::default() });
-    fixture.until_state("a first answer", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
+    fixture.until_state("the first renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
     *cluster.shared.renew_as.lock().expect("not poisoned") = Role::Manager;
     let manager = swarm_types::Role::Manager;
     fixture.until_state("the new role", |state| matches!(state, RenewalState::Renewed { role, .. } if *role == manager)).await;
@@ -149,7 +149,7 @@ async fn a_renewal_that_is_forced_before_the_loop_runs_is_done() {
 }
 
 #[tokio::test]
-async fn a_manager_whose_certificate_has_ended_gets_one_from_its_own_host() {
+async fn a_manager_renews_an_expired_certificate_locally() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::of(&cluster, Role::Manager, 100 * DAY);
     fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { role: swarm_types::Role::Manager, .. })).await;
@@ -182,7 +182,7 @@ async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
 }
 
 #[tokio::test]
-async fn an_ended_certificate_and_a_removal_are_told() {
+async fn expiry_and_removal_are_reported() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, 100 * DAY);
     fixture.until_state("the end of the certificate", |state| matches!(state, RenewalState::Failing { is_expired: true, .. })).await;

@@ -135,7 +135,7 @@ fn assign(from: Option<u64>, generation: u64) -> FromManager {
 }
 
 #[tokio::test]
-async fn a_session_is_welcome_beats_reports_and_says_goodbye() {
+async fn a_session_sends_statuses_heartbeats_and_a_goodbye() {
     let mut cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     fixture.tasks.report(1);
@@ -221,7 +221,7 @@ async fn a_gap_in_assignments_brings_a_new_session() {
 }
 
 #[tokio::test]
-async fn orders_come_through_and_old_ones_do_not() {
+async fn stale_node_configurations_are_ignored() {
     let mut cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     let mut orders = fixture.orders.subscribe();
@@ -231,7 +231,7 @@ async fn orders_come_through_and_old_ones_do_not() {
     with_timeout("orders", orders.changed()).await.expect("the session runs");
     peer.send(&FromManager::Node(cluster.orders(8, swarm_types::Role::Worker))).await;
     peer.send(&FromManager::Node(cluster.orders(10, swarm_types::Role::Manager))).await;
-    until("the newest orders come", || orders.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))).await;
+    until("the newest node configuration", || orders.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))).await;
     fixture.stop.cancel();
 }
 
@@ -248,13 +248,13 @@ async fn the_next_manager_is_tried_when_one_is_gone_or_silent() {
     assert!(started_at.elapsed() >= Duration::from_secs(4), "the own manager comes first");
     peer.welcome().await;
     peer.send(&FromManager::Close(CloseReason::TryAnotherManager("stopping".into()))).await;
-    until("the end is told", || fixture.state.borrow().error.contains("stopping")).await;
+    until("the close reason", || fixture.state.borrow().error.contains("stopping")).await;
     assert_eq!(fixture.state.borrow().manager, None);
     fixture.stop.cancel();
 }
 
 #[tokio::test]
-async fn a_removed_node_is_told_and_asks_no_more() {
+async fn a_removed_node_stops_reconnecting() {
     let mut cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
     let mut peer = cluster.session().await;

@@ -87,7 +87,7 @@ pub(crate) fn a_refused_join_leaves_nothing(setup: &Setup) -> Result<()> {
         })?;
         expect_stdout(cluster.swarm(2, &["leave"])?, "Node left the swarm.")?;
         let joined = joined.join().map_err(|_| anyhow!("the joining thread panicked"))??;
-        ensure!(joined.status == 503 && error_message(&joined)?.contains("told to leave"), "{joined}");
+        ensure!(joined.status == 503 && error_message(&joined)?.contains("is leaving the swarm"), "{joined}");
         expect_not_joined(setup)
     })?;
     let response = join(setup, 2, "", &token)?;

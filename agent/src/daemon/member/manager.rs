@@ -32,7 +32,7 @@ impl RunningManager {
     pub(crate) async fn stop(self, mode: StopMode) {
         self.stop.send_replace(Some(mode));
         if let Err(error) = self.supervisor.await {
-            tracing::error!(%error, "the supervisor broke");
+            tracing::error!(%error, "the manager's supervisor panicked");
         }
     }
 }
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_s_packets_go_where_it_is_now() {
+    fn a_worker_drops_a_stale_data_path_address() {
         let here: IpAddr = "10.0.0.7".parse().expect("an address");
         let eth0 = |address: IpAddr| {
             let (name, addresses) = ("eth0".to_owned(), vec![address]);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_manager_is_reached_by_what_is_local() {
+    fn the_local_manager_is_reached_at_local_addresses() {
         let eth0 = Interface {
             name: "eth0".into(),
             is_up: true,

@@ -324,7 +324,7 @@ impl Member {
             match crate::identity::ca_calls::leave(&manager.addr, Arc::clone(&self.identity), &roots).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::info!(%error, "a manager could not be told that this node leaves")
+                    tracing::info!(%error, "could not notify a manager that this node leaves")
                 }
             }
         }
@@ -387,7 +387,7 @@ impl Member {
                 true
             }
             Err(error) => {
-                tracing::error!(error, "new root certificates of the swarm are not taken");
+                tracing::error!(error, "rejected the new root certificates of the swarm");
                 false
             }
         }
@@ -423,7 +423,7 @@ impl Member {
     /// The seal disappears with the manager's state. A key that still used it would be unreadable after a reboot.
     fn stop_sealing(&self) {
         if let Err(error) = self.certificates.stop_sealing() {
-            tracing::error!(error = chain(&error), "this node's key may be sealed when it is renewed");
+            tracing::error!(error = chain(&error), "could not disable key sealing; the next renewal may seal this node's key");
         }
     }
 
@@ -536,7 +536,7 @@ impl Member {
 
 fn seal_of(certificates: &CertStore) -> Option<String> {
     certificates.sealed_with().unwrap_or_else(|error| {
-        tracing::warn!(error = chain(&error), "it is not known how this node's key is sealed");
+        tracing::warn!(error = chain(&error), "could not read the seal of this node's key");
         None
     })
 }

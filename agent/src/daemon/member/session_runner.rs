@@ -105,7 +105,7 @@ impl SessionRunner {
                     return worker;
                 }
                 Err(error) => {
-                    tracing::error!(error, "the worker could not be opened; trying again")
+                    tracing::error!(error, "could not open the worker; retrying")
                 }
             }
             sleep(backoff.next_delay()).await;

@@ -82,7 +82,7 @@ impl NodeLoop {
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
         let command = manager_command(&self.host, &record, StartMode::Init(paths.init.clone()));
-        tracing::info!(node = %node_id, advertise = %record.advertise_addr, "making a swarm");
+        tracing::info!(node = %node_id, advertise = %record.advertise_addr, "creating a swarm");
         Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline: Instant::now() + INIT_TIMEOUT })
     }
 
@@ -114,12 +114,12 @@ impl NodeLoop {
     }
 
     pub(crate) async fn roll_back_init(&mut self, error: InitError) {
-        tracing::error!(%error, "the swarm could not be made");
+        tracing::error!(%error, "could not create the swarm");
         let state = std::mem::replace(&mut self.state, State::Inactive { error: String::new() });
         if let State::Initializing(init) = state {
             init.manager.stop(StopMode::StopManager).await;
             if let Err(error) = wipe(&self.host.paths) {
-                tracing::error!(error, "what is left of the attempt could not be removed");
+                tracing::error!(error, "could not remove the files of the failed attempt");
             }
         }
         if let PendingRequest::Init { reply, .. } = std::mem::replace(&mut self.pending, PendingRequest::None) {
@@ -161,7 +161,7 @@ impl NodeLoop {
         let Some(stored) = locked.certificates(&self.host) else { return };
         if let State::Locked(locked) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) {
             let LockedMember { record, node_id, manager } = *locked;
-            tracing::info!(node = %node_id, "this node's key is open again");
+            tracing::info!(node = %node_id, "this node's key is unsealed");
             self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
         }
     }
@@ -178,9 +178,9 @@ impl NodeLoop {
                 self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, None)));
             }
             Err(error) => {
-                tracing::error!(%error, "the swarm could not be joined");
+                tracing::error!(%error, "could not join the swarm");
                 if let Err(error) = wipe(&self.host.paths) {
-                    tracing::error!(error, "what is left of the attempt could not be removed");
+                    tracing::error!(error, "could not remove the files of the failed attempt");
                 }
                 // A waiting client receives the error. Otherwise `/info` shows it.
                 let reported_error = match std::mem::replace(&mut self.pending, PendingRequest::None) {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-const LEAVE_REQUESTED: &str = "this node was told to leave";
+const LEAVE_REQUESTED: &str = "this node is leaving the swarm";
 
 const MANAGER_WARNING: &str = "You are attempting to leave the swarm on a node that is participating as a manager. ";
 const LAST_MANAGER_WARNING: &str =
@@ -68,7 +68,7 @@ impl NodeLoop {
             if !force {
                 return Err(LeaveError::Containers(error));
             }
-            tracing::error!(error, "containers of this node's tasks are left behind");
+            tracing::error!(error, "could not remove this node's task containers; remove them manually");
         }
         // The saved record commits the leave. The agent resumes it after a crash.
         let record = NodeRecord { phase: Phase::Leaving, ..member.record().clone() };
@@ -76,7 +76,7 @@ impl NodeLoop {
         saved.map_err(|error| LeaveError::State(chain(&error)))?;
         // The announcement needs a leader, which may be the local manager, so it precedes the manager's stop.
         if timeout(ANNOUNCE_TIMEOUT, member.announce_leave()).await.is_err() {
-            tracing::info!("no manager could be told in time that this node leaves");
+            tracing::info!("timed out notifying the managers that this node leaves");
         }
         if view.manager != ManagerView::None {
             supervisor::leave_group(&self.host.paths.manager_socket).await;
@@ -147,7 +147,7 @@ impl NodeLoop {
 /// Removes secrets and configs from memory, even if their containers could not be removed.
 pub(super) async fn remove_task_files(host: &HostContext) {
     if let Err(error) = host.executor.remove_all_files().await {
-        tracing::error!(error = chain(&error), "files of this node's tasks, which may be secrets, are left behind");
+        tracing::error!(error = chain(&error), "could not remove the secret and config files of this node's tasks");
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_are_dockers() {
+    fn leave_warnings_match_docker() {
         assert_eq!(text(1, 0), format!("{MANAGER_WARNING}{LAST_MANAGER_WARNING}"));
         assert!(text(2, 0).contains("Removing this node leaves 1 managers out of 2. Without a Raft quorum"));
         assert!(text(2, 1).contains("leaves 1 managers out of 3."));

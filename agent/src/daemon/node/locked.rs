@@ -30,7 +30,7 @@ pub(crate) struct LockedMember {
 
 impl LockedMember {
     pub(super) fn start(host: &HostContext, record: NodeRecord, node_id: NodeId) -> Self {
-        tracing::warn!(node = %node_id, "this node's key is sealed; it takes part in its swarm when its manager is unlocked");
+        tracing::warn!(node = %node_id, "this node's key is sealed; unlock its manager to reconnect to the swarm");
         let manager = start_manager(host, &record, node_id);
         Self { record, node_id, manager }
     }

@@ -92,7 +92,7 @@ impl Membership for Node {
             let mut view = self.view.clone();
             let ready = view.wait_for(|view| matches!(view.manager, ManagerView::Ready | ManagerView::None));
             if timeout(UNLOCK_TIMEOUT, ready).await.is_err() {
-                tracing::info!("the manager was unlocked and does not answer calls yet");
+                tracing::info!("the manager was unlocked and is not ready yet");
             }
             Ok(())
         })

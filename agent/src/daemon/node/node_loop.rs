@@ -181,7 +181,7 @@ impl NodeLoop {
                     ManagerState::Ready(status) => self.finish_init(&status).await,
                     ManagerState::Failed(error) => self.roll_back_init(InitError::Manager(error)).await,
                     ManagerState::NotMember => {
-                        self.roll_back_init(InitError::Manager("the manager took itself for no member".to_owned())).await;
+                        self.roll_back_init(InitError::Manager("the new manager is not a Raft member".to_owned())).await;
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
                         let error = format!("the manager did not become ready within {} s", INIT_TIMEOUT.as_secs());
@@ -239,12 +239,12 @@ impl NodeLoop {
             PendingRequest::Init { node_id, until, reply } => match &self.state {
                 State::Member(member) if is_active || (until <= now && member.is_manager_ready()) => {
                     if !is_active {
-                        tracing::warn!(reason = member.session_error(), "the swarm was made, but this node has no session yet");
+                        tracing::warn!(reason = member.session_error(), "the swarm was created, but this node has no session yet");
                     }
                     drop(reply.send(Ok(node_id)));
                 }
                 State::Member(_) if until <= now => {
-                    drop(reply.send(Err(InitError::Manager("the manager became ready and failed then".to_owned()))));
+                    drop(reply.send(Err(InitError::Manager("the manager failed after it became ready".to_owned()))));
                 }
                 _ => self.pending = PendingRequest::Init { node_id, until, reply },
             },
@@ -257,7 +257,7 @@ impl NodeLoop {
                 State::Member(member) if member.is_manager_ready() => drop(reply.send(Ok(node_id))),
                 _ if until <= now => {
                     let error = self.view.borrow().error.clone();
-                    let reason = if error.is_empty() { "the manager does not answer yet".to_owned() } else { error };
+                    let reason = if error.is_empty() { "the manager is not ready yet".to_owned() } else { error };
                     drop(reply.send(Err(InitError::Manager(reason))));
                 }
                 _ => self.pending = PendingRequest::NewCluster { node_id, until, reply },

@@ -26,7 +26,7 @@ const LEAVE_GROUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum NodeStartError {
     #[error(transparent)]
     Record(#[from] RecordError),
-    #[error("could not remove what an unfinished init or join left: {0}")]
+    #[error("could not remove the files of an unfinished init or join: {0}")]
     Wipe(String),
 }
 
@@ -53,12 +53,12 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
         (Found::Member(record), None, Some(node_id)) => Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id)))),
         (Found::Member(record) | Found::Broken(record), ..) => {
             let error = format!("this node cannot take part in its swarm: {damage}. Leave the swarm and join again.");
-            tracing::error!(error, "this host is a broken member of a swarm");
+            tracing::error!(error, "this node's swarm state is damaged");
             stop_orphaned_manager(host).await;
             Ok(State::Failed { record: Box::new(record), error, retry_at: None })
         }
         (Found::Leaving(record), stored, _) => {
-            tracing::info!("leaving the swarm was interrupted and goes on");
+            tracing::info!("resuming an interrupted leave");
             // With two managers the membership change needs both, so a running manager leaves Raft before it is stopped.
             if stored.as_ref().is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager) {
                 supervisor::leave_group(&host.paths.manager_socket).await;
@@ -84,7 +84,7 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
         return;
     }
     if let Err(error) = file.save(recovered) {
-        tracing::error!(error = %chain(&error), "could not note that this host is in its swarm");
+        tracing::error!(error = %chain(&error), "could not save the recovered node record");
     }
 }
 
@@ -102,12 +102,12 @@ async fn leave_group(record: &NodeRecord, stored: Option<Stored>) {
         for manager in record.managers.iter().filter(|manager| manager.node_id != own) {
             match ca_calls::leave_group(&manager.addr, Arc::clone(&identity), &roots, own).await {
                 Ok(()) => return,
-                Err(error) => tracing::info!(addr = manager.addr, %error, "a manager did not let this one out of the group"),
+                Err(error) => tracing::info!(addr = manager.addr, %error, "a manager did not remove this node from the Raft membership"),
             }
         }
     };
     if timeout(LEAVE_GROUP_TIMEOUT, call).await.is_err() {
-        tracing::warn!("the other managers did not let this one out of their group in time");
+        tracing::warn!("timed out leaving the Raft membership");
     }
 }
 
@@ -117,14 +117,14 @@ mod tests {
     use crate::identity::record::Phase;
 
     #[test]
-    fn a_disk_that_takes_nothing_does_not_stop_a_start() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn a_failed_save_does_not_stop_the_start() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = RecordFile::new(dir.path());
         let text = r#"{"phase": "joining", "listenAddr": "0.0.0.0:2377"}"#;
         let joining: NodeRecord = serde_json::from_str(text).expect("a record");
         let active = NodeRecord { phase: Phase::Active, ..joining.clone() };
         save_recovered(&file, Some(&active), &active);
-        assert_eq!(file.load().expect("loads"), None, "what is on the disk is not written again");
+        assert_eq!(file.load().expect("loads"), None, "an unchanged record is not saved");
         save_recovered(&file, Some(&joining), &active);
         assert_eq!(file.load().expect("loads"), Some(active.clone()));
         drop(dir);

@@ -35,7 +35,7 @@ fn config(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerConfig, C
 }
 
 #[test]
-fn given_resources_are_told_in_variables() {
+fn generic_resources_become_environment_variables() {
     let named = |value: &str| GenericResource::Named { kind: "gpu".into(), value: value.into() };
     let given = vec![named("a"), named("b"), GenericResource::Discrete { kind: "SSD".into(), value: 2 }];
     let spec = ContainerSpec { env: vec!["A=1".into()], ..image() };
@@ -127,7 +127,7 @@ fn mounts_are_checked_with_dockers_texts() {
 }
 
 #[test]
-fn mount_checks_see_what_the_template_became() {
+fn mounts_are_checked_after_expansion() {
     let mount = Mount {
         kind: MountType::Bind,
         source: "{{.Node.Hostname}}".into(),
@@ -141,7 +141,7 @@ fn mount_checks_see_what_the_template_became() {
 }
 
 #[test]
-fn log_driver_network_and_ports_come_from_their_places() {
+fn log_driver_network_and_ports_come_from_template_and_defaults() {
     let driver = |name: &str| Some(Driver { name: name.into(), ..Driver::default() });
     let mut shared = shared(image());
     let port = |mode| PortConfig { target_port: 80, published_port: 8080, publish_mode: mode, ..PortConfig::default() };

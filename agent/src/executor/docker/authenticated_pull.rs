@@ -56,7 +56,7 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
             }
         }
         if rest.len() > LINE_BYTES_MAX {
-            return Err(PullError::Rejected("the engine's answer is not readable".to_owned()));
+            return Err(PullError::Rejected("the engine's response is malformed".to_owned()));
         }
     }
     if head.status.is_success() {

@@ -122,9 +122,10 @@ impl EngineClient {
         }
         match (class, error) {
             (ErrorClass::Rejected, BollardError::DockerResponseServerError { message, .. }) => ExecutorError::Rejected(message),
-            (ErrorClass::Transient, error) => {
-                ExecutorError::Transient { what: "the container engine did not do what it was asked".into(), source: Some(Box::new(error)) }
-            }
+            (ErrorClass::Transient, error) => ExecutorError::Transient {
+                what: "the container engine could not complete the request".into(),
+                source: Some(Box::new(error)),
+            },
             (_, error) => self.unreachable(error),
         }
     }
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unix_and_tcp_addresses_are_taken() {
+    fn only_unix_and_tcp_addresses_are_accepted() {
         for good in ["unix:///run/docker.sock", "tcp://10.0.0.1:2375"] {
             assert!(EngineClient::new(good).is_ok(), "{good}");
         }
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts() {
+    fn errors_are_classified() {
         assert_eq!(ErrorClass::of(&response(404, "No such image: x")), ErrorClass::Rejected);
         assert_eq!(ErrorClass::of(&response(500, "port is already allocated")), ErrorClass::Rejected);
         assert_eq!(ErrorClass::of(&response(503, "")), ErrorClass::Transient);
@@ -212,7 +213,7 @@ mod tests {
     #[tokio::test]
     async fn an_absent_engine_is_a_temporary_error() {
         let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("a good address");
-        let error = client.engine().await.err().expect("nobody is there");
+        let error = client.engine().await.err().expect("the socket does not exist");
         assert!(error.is_temporary());
         assert_eq!(error.to_string(), "cannot reach the container engine at unix:///nonexistent/docker.sock");
     }

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_lacks_networks_is_not_made_yet() {
+    fn a_created_container_that_lacks_networks_counts_as_missing() {
         let on = |networks: serde_json::Value, status: &str| {
             let config = json!({"Labels": {LABEL_NETWORKS: "2"}});
             let settings = json!({"Networks": networks});
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_tell_the_task_and_whether_it_lives() {
+    fn list_entries_have_task_state_and_health() {
         let task = TaskId::from_random([1; 16]);
         let read = |state: &str, status: &str| {
             let summary = json!({"Id": "c0ffee", "State": state, "Status": status, "Labels": {LABEL_TASK_ID: task}});

@@ -262,7 +262,7 @@ fn health_config(check: &swarm_types::HealthConfig) -> HealthConfig {
         timeout: number(check.timeout),
         retries: number(check.retries),
         start_period: number(check.start_period),
-        start_interval: number(check.start_interval), // Engines below API 1.44 leave it out.
+        start_interval: number(check.start_interval), // Engines before API 1.44 ignore this field.
     }
 }
 

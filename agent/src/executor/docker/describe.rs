@@ -61,7 +61,7 @@ pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> V
         Ok::<_, Box<dyn Error + Send + Sync>>(plugins.unwrap_or_default())
     };
     request.await.unwrap_or_else(|error| {
-        tracing::debug!(error = %chain(&*error), "the engine does not tell the plugins that it manages");
+        tracing::debug!(error = %chain(&*error), "could not list the engine's managed plugins");
         Vec::new()
     })
 }
@@ -147,7 +147,7 @@ mod tests {
     }
     /// Disabled plugins are omitted, and a setting without a value is accepted.
     #[test]
-    fn managed_plugins_are_told_beside_the_others() {
+    fn the_description_includes_managed_plugins() {
         let plugin = |name: &str, enabled: bool, types: serde_json::Value| {
             let config = json!({"Interface": {"Types": types, "Socket": "s"}, "Env": [{"Name": "DEBUG", "Value": null}]});
             json!({"Id": "1", "Name": name, "Enabled": enabled, "Config": config})

@@ -43,7 +43,7 @@ impl TaskFiles {
 
     pub(super) async fn has(&self, task: TaskId) -> Result<bool, ExecutorError> {
         let checking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
-        self.with_lock("the files of a task cannot be looked for", checking).await
+        self.with_lock("could not check the files of a task", checking).await
     }
 
     pub(super) async fn remove(&self, task: TaskId) -> Result<(), ExecutorError> {
@@ -66,7 +66,7 @@ impl TaskFiles {
             }
             Ok(())
         };
-        self.with_lock("files of tasks that are gone cannot be removed", removing).await
+        self.with_lock("could not remove stale task files", removing).await
     }
 
     /// Removes all files and unmounts the tmpfs.
@@ -78,7 +78,7 @@ impl TaskFiles {
             written.clear();
             in_memory::uncover(root)
         };
-        self.with_lock("the files of secrets and configs cannot be taken away", clearing).await
+        self.with_lock("could not remove the files of secrets and configs", clearing).await
     }
 
     /// Runs `act` on a blocking thread. Dropping the future does not cancel it.
@@ -88,7 +88,7 @@ impl TaskFiles {
         act: impl FnOnce(&Path, &mut BTreeSet<TaskId>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ExecutorError> {
         let Self { root, written } = self.clone();
-        let acting = tokio::task::spawn_blocking(move || act(&root, &mut written.lock().expect("nothing panics while holding it")));
+        let acting = tokio::task::spawn_blocking(move || act(&root, &mut written.lock().expect("the lock is not poisoned")));
         let done = acting.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         done.map_err(|source| ExecutorError::Transient { what: format!("{what}: {source}"), source: Some(source.into()) })
     }
@@ -118,7 +118,7 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
 
 fn write_all(root: &Path, task: TaskId, files: &[TaskFile]) -> io::Result<Vec<Mount>> {
     if in_memory::cover(root)? {
-        tracing::info!(path = %root.display(), "mounted a file system in memory for secrets and configs");
+        tracing::info!(path = %root.display(), "mounted a tmpfs for secrets and configs");
     }
     // The rename ensures that a task's directory is complete, even after a crash.
     let directory = root.join(task.as_str());
@@ -171,9 +171,9 @@ mod tests {
     #[tokio::test]
     async fn files_are_in_memory_and_leave_nothing() {
         if !Uid::effective().is_root() {
-            return; // Mounting is for root only, and so is the agent.
+            return; // Mounting requires root.
         }
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let files = TaskFiles::new(dir.path().join("files"));
         files.clear().await.expect("nothing to clear");
         let mounts = files.write(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)]).await.expect("written");
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(fs::metadata(mounts[1].source.as_deref().expect("a source")).expect("a file").mode() & 0o7777, 0o4755);
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert_eq!(fs::read(&source).expect("readable"), b"hidden");
-        assert!(in_memory::is_covered(&files.root).expect("a folder"));
+        assert!(in_memory::is_covered(&files.root).expect("a directory"));
         // A restarted agent reuses the tmpfs and removes stale files.
         let later = TaskFiles::new(files.root.clone());
         later.write(task(2), &[file("/a", 0, 0o444)]).await.expect("written");
@@ -192,7 +192,7 @@ mod tests {
         assert!(has_directory(&later, task(1)) && !has_directory(&later, task(3)));
         assert!(later.has(task(1)).await.expect("readable") && !later.has(task(3)).await.expect("readable"));
         fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION)).expect("a folder, as a crash leaves it");
-        assert!(!later.has(task(3)).await.expect("readable"), "what is not finished does not count");
+        assert!(!later.has(task(3)).await.expect("readable"), "an unfinished directory does not count");
         later.retain(&BTreeSet::new()).await.expect("cleaned");
         assert_eq!(task_directories(&later.root).expect("readable"), [(task(2), later.root.join(task(2).as_str()))]);
         later.clear().await.expect("cleared");

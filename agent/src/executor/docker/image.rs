@@ -96,7 +96,7 @@ impl ImagePuller {
     pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
         let image = familiar_reference(&config.spec.image);
         if is_image_id(&image) {
-            return Ok(()); // No registry knows an id.
+            return Ok(()); // An image id cannot be pulled.
         }
         let engine = client.engine().await?;
         let has_copy = has_copy(client, &engine, &image).await?;
@@ -106,14 +106,14 @@ impl ImagePuller {
         let error = match self.pull(client, &engine, (image.clone(), config.registry_auth.clone()), has_copy).await {
             Ok(()) => return Ok(()),
             Err(PullError::EngineLost(error)) => {
-                let what = "the container engine was lost while it looked up the image";
+                let what = "the container engine disconnected during the image pull";
                 return Err(ExecutorError::Transient { what: what.into(), source: Some(Box::new(error)) });
             }
             Err(error) => error,
         };
         let task = config.task_id;
         if has_copy {
-            tracing::warn!(%task, %image, %error, "image look-up failed, going on with the copy of this host");
+            tracing::warn!(%task, %image, %error, "image pull failed; using the local copy");
         } else {
             tracing::warn!(%task, %image, %error, "image cannot be pulled");
         }

@@ -176,7 +176,7 @@ impl LogStream {
         while let Some((output, text)) = self.peek_entry()? {
             if output == 0 || output > 2 {
                 if !self.chunk.is_empty() {
-                    return Ok(true); // What came before goes first.
+                    return Ok(true); // Earlier entries precede the error.
                 }
                 let text = String::from_utf8_lossy(&self.raw[text]);
                 return Err(ExecutorError::Rejected(text.trim_start_matches(ENGINE_ERROR_PREFIX).trim_end().to_owned()));
@@ -193,7 +193,7 @@ impl LogStream {
 
     /// Returns the stream number and the text range of the first entry, or `None` if it is incomplete.
     fn peek_entry(&self) -> Result<Option<(u8, Range<usize>)>, ExecutorError> {
-        let unreadable = || ExecutorError::Rejected("the engine's answer is not readable".to_owned());
+        let unreadable = || ExecutorError::Rejected("the engine's response is malformed".to_owned());
         if self.options.tty {
             let end = tty_entry(&self.raw, self.options.details, self.is_eof).map_err(|_| unreadable())?;
             // An engine error has no timestamp.
@@ -212,13 +212,13 @@ impl LogStream {
     async fn check_end(&mut self) -> Result<(), ExecutorError> {
         let truncated = |what: &str| ExecutorError::Transient { what: what.to_owned(), source: None };
         if !self.raw.is_empty() {
-            return Err(truncated("the engine broke off in the middle of a log"));
+            return Err(truncated("the engine closed the log in the middle of an entry"));
         }
         let engine = self.client.engine().await?;
         let container = self.client.inspect_container(&engine, self.id.as_str()).await?;
         let runs =
             container.as_ref().and_then(container_state::container).is_some_and(|container| matches!(container.phase, Phase::Running(_)));
-        if self.options.follow && runs { Err(truncated("the engine ended the log of a container that runs")) } else { Ok(()) }
+        if self.options.follow && runs { Err(truncated("the engine closed the log of a running container")) } else { Ok(()) }
     }
 
     async fn lost(&mut self, error: io::Error) -> ExecutorError {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_is_asked_for_what_is_wanted() {
+    fn log_options_become_query_parameters() {
         assert_eq!(query(&options(false)), "timestamps=1&follow=0&stdout=1&stderr=1&details=0&tail=all");
         let since = Timestamp::from_nanos(12_000_000_034);
         let some = LogOptions { follow: true, stderr: true, details: true, tail: Some(7), since, ..LogOptions::default() };
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_come_whole_and_together() {
+    async fn chunks_hold_complete_entries() {
         let (mut engine, mut log) = log(options(false));
         let (first, second) = (entry(1, &format!("{TIME} a\n")), entry(2, &format!("{TIME} b\n")));
         engine.write_all(&[&first[..], &second[..5]].concat()).await.unwrap();
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_cut_off_is_no_end() {
+    async fn a_truncated_response_is_an_error() {
         let (mut engine, mut log) = log(options(false));
         engine.write_all(&entry(1, "x")[..5]).await.unwrap();
         drop(engine);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_terminal_shows_is_cut_where_the_engine_did() {
+    async fn tty_output_is_split_where_the_engine_split_it() {
         let (mut engine, mut log) = log(options(true));
         let (long, line) = (format!("{TIME} {}", "x".repeat(TTY_CUT_BYTES)), format!("{TIME} a b\r\n"));
         engine.write_all([&line[..], &long, &line, &long[..200]].concat().as_bytes()).await.unwrap();
@@ -333,7 +333,7 @@ mod tests {
 
     /// The manager requests the log as soon as the container exists, which can be long before it starts.
     #[tokio::test]
-    async fn a_log_that_is_followed_is_read_from_the_container_s_start_on() {
+    async fn a_followed_log_waits_for_the_container_to_start() {
         let (requested_tx, mut requested_rx) = tokio::sync::watch::channel(false);
         let mut status = "created";
         let (dir, address) = engine(move |request| match request {
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_are_in_the_engines_words_and_missing_containers_wrote_nothing() {
+    async fn errors_keep_the_engine_text_and_a_missing_container_has_an_empty_log() {
         let (_dir, address) = engine(|request| match request {
             text if text.contains("/containers/none/") => (501, r#"{"message":"no reading"}"#.to_owned()),
             text if text.contains("/containers/gone/") => (404, r#"{"message":"no container"}"#.to_owned()),

@@ -155,7 +155,7 @@ impl DockerExecutor {
         match created {
             Ok(created) => {
                 for warning in &created.warnings {
-                    tracing::warn!(task = %config.task_id, %warning, "the engine warns of a container");
+                    tracing::warn!(task = %config.task_id, %warning, "the engine created a container with a warning");
                 }
                 let id = ContainerId::new(created.id);
                 if engine.api < create_body::MULTI_NETWORK_CREATE_API && config.network_count() > 1 {
@@ -182,13 +182,13 @@ impl DockerExecutor {
         conflict: BollardError,
     ) -> Result<Container, ExecutorError> {
         let Some(present) = self.client.inspect_container(engine, &config.name).await? else {
-            let what = format!("a container called {} is just being removed", config.name);
+            let what = format!("a container called {} is being removed", config.name);
             return Err(ExecutorError::Transient { what, source: None });
         };
         if container_state::task_of(&present) != Some(config.task_id) {
             return Err(self.client.classify_error(engine, conflict));
         }
-        let gone = || ExecutorError::Transient { what: format!("the old container {} is just being removed", config.name), source: None };
+        let gone = || ExecutorError::Transient { what: format!("the old container {} is being removed", config.name), source: None };
         self.connect_remaining_networks(engine, config, names, &present).await?;
         let present = self.client.inspect_container(engine, &config.name).await?.ok_or_else(gone)?;
         let container = container_state::container(&present).ok_or_else(gone)?;
@@ -283,7 +283,7 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             match &self.files {
                 Some(files) => files.has(task).await,
-                None => Ok(true), // Nothing is made that needs some.
+                None => Ok(true), // Tasks with files are rejected.
             }
         })
     }
@@ -419,7 +419,7 @@ fn container_event(message: &EventMessage) -> Option<ContainerEvent> {
 
 /// Runs `work` with a permit, and releases the permit after [`PERMIT_HOLD_MAX`] at the latest.
 async fn throttled<T>(semaphore: &Semaphore, work: impl Future<Output = T>) -> T {
-    let permit = semaphore.acquire().await.ok(); // Never closed; were it, the bound would be gone and nothing else.
+    let permit = semaphore.acquire().await.ok(); // The semaphore is never closed.
     let mut work = std::pin::pin!(work);
     tokio::select! {
         biased;
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn containers_that_take_their_time_to_stop_do_not_keep_others_from_ending() {
+    async fn slow_stops_do_not_block_removals() {
         let (requests_tx, mut requests_rx) = watch::channel(0);
         let (dir, address) = stub_dockerd::engine(move |request| match request {
             text if text.contains("/containers/slow/stop") => {
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn events_tell_the_task_and_what_happened() {
+    fn engine_events_are_converted() {
         let task = TaskId::from_random([1; 16]);
         let read = |action: &str, exit_code: Option<&str>| {
             let mut attributes = json!({LABEL_TASK_ID: task});
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn work_that_waits_for_something_does_not_keep_others_from_starting() {
+    async fn a_hanging_operation_releases_its_permit() {
         let semaphore = Semaphore::new(1);
         let stuck = throttled(&semaphore, std::future::pending::<()>());
         let other = throttled(&semaphore, std::future::ready(()));

@@ -189,7 +189,7 @@ impl DockerExecutor {
             return Ok(dependents.next().is_none());
         }
         for container in dependents.filter_map(|container| container.id.clone()) {
-            tracing::info!(container, network = id, "a container leaves a network of the cluster, which this host left");
+            tracing::info!(container, network = id, "disconnecting a container from a cluster network because this host left the swarm");
             let request = NetworkDisconnectRequest { container, force: Some(true) };
             self.ignore_not_found(engine, engine.docker().disconnect_network(id, request).await)?;
         }

@@ -53,14 +53,14 @@ fn files_go_where_docker_puts_them() {
         build_files(at("key"), at("etc/settings"), plain, false),
         Ok(vec![file("/run/secrets/key", "hidden"), file("/etc/settings", plain)])
     );
-    let files = build_files(at("/key"), at("/etc/settings"), plain, false).expect("made");
+    let files = build_files(at("/key"), at("/etc/settings"), plain, false).expect("the files are valid");
     assert_eq!(files.iter().map(|file| file.target.as_str()).collect::<Vec<_>>(), ["/key", "/etc/settings"]);
 }
 
 #[test]
 fn templates_see_the_task_its_environment_and_its_other_files() {
     let text = "{{.Service.Name}}.{{.Task.Slot}} {{env \"COLOUR\"}}{{env \"NONE\"}} {{secret \"key\"}}";
-    assert_eq!(build_files(at("key"), at("/s"), text, true).expect("made")[1], file("/s", "web.3 red hidden"));
+    assert_eq!(build_files(at("key"), at("/s"), text, true).expect("the files are valid")[1], file("/s", "web.3 red hidden"));
     for (text, reason) in [("{{secret \"other\"}}", "secret target other not found"), ("{{", "unclosed action")] {
         let error = build_files(at("key"), at("/s"), text, true).expect_err("refused").to_string();
         assert!(error.starts_with("expanding config settings failed: ") && error.contains(reason), "{error}");
@@ -68,7 +68,7 @@ fn templates_see_the_task_its_environment_and_its_other_files() {
 }
 
 #[test]
-fn faults_are_told_apart_from_what_has_not_arrived() {
+fn an_invalid_reference_differs_from_a_missing_payload() {
     let odd = FileTarget { uid: "root".into(), ..at("key") };
     assert_eq!(build_files(odd, at("/s"), "", false).expect_err("refused").to_string(), "secret key: UID \"root\" is not a number");
     let spec = ContainerSpec {
@@ -81,6 +81,6 @@ fn faults_are_told_apart_from_what_has_not_arrived() {
 
 #[test]
 fn contents_are_not_shown() {
-    let files = build_files(at("key"), at("/s"), "open", false).expect("made");
+    let files = build_files(at("key"), at("/s"), "open", false).expect("the files are valid");
     assert!(!format!("{files:?}").contains("hidden"));
 }

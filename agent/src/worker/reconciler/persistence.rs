@@ -30,7 +30,7 @@ pub(super) async fn open_records(dir: Option<PathBuf>, owner: NodeId) -> Result<
     let Some(dir) = dir else { return Ok((RecordStore::disabled(), StoredState::default())) };
     let opening = tokio::task::spawn_blocking(move || match RecordStore::open(&dir, owner) {
         Err(error @ RecordStoreError::Open { .. }) => {
-            tracing::error!(error = %chain(&error), "going on without the task records");
+            tracing::error!(error = %chain(&error), "continuing without the task records");
             discard(&dir);
             Ok((RecordStore::disabled(), StoredState::default()))
         }
@@ -43,23 +43,23 @@ impl Reconciler {
     /// Handles the result of a write. An error never stops tasks, because the records are only a cache.
     pub(super) fn schedule_flush(&mut self, written: Result<(), RecordStoreError>) {
         match written {
-            _ if !self.records.is_persistent() => {} // Given up already, or never kept.
+            _ if !self.records.is_persistent() => {}
             Ok(()) => {
                 self.disk_job_due.get_or_insert_with(|| Instant::now() + FLUSH_DELAY);
             }
             // The value is at fault, not the disk.
-            Err(error @ RecordStoreError::Encode(_)) => tracing::error!(error = %chain(&error), "a task record is not kept"),
+            Err(error @ RecordStoreError::Encode(_)) => tracing::error!(error = %chain(&error), "could not store a task record"),
             Err(error) => self.disable_persistence(&chain(&error)),
         }
     }
 
     fn disable_persistence(&mut self, error: &str) {
-        tracing::error!(error, again_in = ?REOPEN_DELAY, "task records are not kept");
+        tracing::error!(error, again_in = ?REOPEN_DELAY, "could not write the task records; keeping them in memory");
         let records = std::mem::replace(&mut self.records, RecordStore::disabled());
         if let Some(dir) = self.records_dir.clone() {
             self.disk_job_due = Some(Instant::now() + REOPEN_DELAY);
             self.disk_jobs.spawn_blocking(move || {
-                drop(records); // Ends its writing.
+                drop(records); // Closes the database.
                 discard(&dir);
                 DiskJobResult::Discarded
             });
@@ -83,7 +83,7 @@ impl Reconciler {
             Ok(DiskJobResult::Flushed(Ok(())) | DiskJobResult::Discarded) => {}
             Ok(DiskJobResult::Flushed(flushed)) => self.schedule_flush(flushed),
             Ok(DiskJobResult::Opened(Ok(records))) => {
-                tracing::info!("writing the task records anew");
+                tracing::info!("rewriting the task records");
                 self.records = records;
                 self.schedule_flush(self.write_all());
             }

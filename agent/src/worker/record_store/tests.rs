@@ -31,8 +31,8 @@ fn open(dir: &Path) -> (RecordStore, StoredState) {
 }
 
 #[test]
-fn a_folder_that_others_could_read_is_closed_to_them() {
-    let dir = tempfile::tempdir().expect("a folder");
+fn a_readable_directory_becomes_private() {
+    let dir = tempfile::tempdir().expect("a directory");
     let mode = || fs::metadata(dir.path()).expect("is there").permissions().mode() & 0o777;
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("sets the mode");
     open(dir.path());
@@ -41,7 +41,7 @@ fn a_folder_that_others_could_read_is_closed_to_them() {
 
 #[test]
 fn a_restarted_agent_finds_its_assignment_and_records() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (records, found) = open(dir.path());
     assert_eq!(found, StoredState::default());
     let mut view = AgentView::default();
@@ -66,7 +66,7 @@ fn a_restarted_agent_finds_its_assignment_and_records() {
 
 #[test]
 fn records_of_another_node_are_dropped() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (records, _) = open(dir.path());
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
     drop(records);
@@ -76,7 +76,7 @@ fn records_of_another_node_are_dropped() {
 
 #[test]
 fn cleared_records_stay_empty() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (records, _) = open(dir.path());
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
     records.clear(owner()).expect("clears");
@@ -85,8 +85,8 @@ fn cleared_records_stay_empty() {
 }
 
 #[test]
-fn a_folder_in_use_is_refused_and_left_alone() {
-    let dir = tempfile::tempdir().expect("a folder");
+fn a_directory_in_use_is_rejected_and_unchanged() {
+    let dir = tempfile::tempdir().expect("a directory");
     let (_records, _) = open(dir.path());
     let error = RecordStore::open(dir.path(), owner()).err().expect("it is locked");
     assert!(error.to_string().starts_with("could not open the task records in "), "{error}");
@@ -95,7 +95,7 @@ fn a_folder_in_use_is_refused_and_left_alone() {
 
 #[test]
 fn a_database_in_use_is_waited_for() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (first, _) = open(dir.path());
     let second = std::thread::scope(|scope| {
         let second = scope.spawn(|| RecordStore::open(dir.path(), owner()).map(|_| ()));
@@ -107,7 +107,7 @@ fn a_database_in_use_is_waited_for() {
 
 #[test]
 fn unreadable_records_are_set_aside() {
-    let parent = tempfile::tempdir().expect("a folder");
+    let parent = tempfile::tempdir().expect("a directory");
     let dir = parent.path().join("worker");
     let (records, _) = open(&dir);
     records.save_record(task(1).id, &TaskRecord::new(&task(1), &spec(), owner())).expect("saves");
@@ -121,7 +121,7 @@ fn unreadable_records_are_set_aside() {
 
 #[test]
 fn long_errors_in_records_of_earlier_versions_are_cut() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (records, _) = open(dir.path());
     let mut record = TaskRecord::new(&task(1), &spec(), owner());
     record.status.err = "x".repeat(62_000);

@@ -48,7 +48,7 @@ fn fails(err: &str) -> Action {
 }
 
 #[test]
-fn the_way_of_a_task_from_assigned_to_complete() {
+fn a_task_advances_from_assigned_to_complete() {
     use TaskState::{Accepted, Assigned, Complete, Preparing, Ready, Running as Up, Starting};
     let goal = TaskGoal::Running;
     assert_eq!(next(Assigned, goal, &Observation::Missing), moves(Accepted, "accepted"));
@@ -68,7 +68,7 @@ fn the_way_of_a_task_from_assigned_to_complete() {
 }
 
 #[test]
-fn a_prepared_task_waits_until_it_is_wanted_running() {
+fn a_prepared_task_waits_until_its_goal_is_running() {
     let created = present(Phase::Created);
     assert_eq!(next(TaskState::Ready, TaskGoal::Ready, &created), Action::Wait);
     assert_eq!(next(TaskState::Preparing, TaskGoal::Ready, &created), moves(TaskState::Ready, "prepared"));
@@ -93,7 +93,7 @@ fn a_health_check_has_to_pass_before_a_task_runs() {
 }
 
 #[test]
-fn an_unhealthy_container_is_put_down_and_its_task_fails() {
+fn an_unhealthy_container_is_stopped_and_its_task_fails() {
     for state in [TaskState::Starting, TaskState::Running] {
         let mut record = record(state);
         assert_eq!(step(&record, &input(TaskGoal::Running, &running(Health::Unhealthy))), Action::MarkUnhealthy);
@@ -122,7 +122,7 @@ fn a_container_that_ended_or_vanished_fails_its_task() {
 }
 
 #[test]
-fn a_task_that_is_not_wanted_stops_and_keeps_its_container() {
+fn a_stopped_task_keeps_its_container() {
     for state in [TaskState::Assigned, TaskState::Preparing, TaskState::Ready, TaskState::Starting, TaskState::Running] {
         assert_eq!(next(state, TaskGoal::Stopped, &Observation::Unknown), Action::Inspect);
         assert_eq!(next(state, TaskGoal::Stopped, &running(Health::Healthy)), Action::Stop);
@@ -144,7 +144,7 @@ fn a_forgotten_task_leaves_nothing() {
 }
 
 #[test]
-fn a_task_that_is_over_is_left_alone_unless_its_container_runs() {
+fn a_terminal_task_is_ignored_unless_its_container_runs() {
     for state in [TaskState::Complete, TaskState::Failed, TaskState::Rejected, TaskState::Orphaned] {
         assert_eq!(next(state, TaskGoal::Running, &Observation::Unknown), Action::Wait);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Stale), Action::Inspect);
@@ -233,7 +233,7 @@ impl World {
     /// Returns false when the task is removed.
     fn advance(&mut self) -> bool {
         let before = self.record.status.state;
-        let fails = self.chance(8); // The engine does not answer.
+        let fails = self.chance(8); // The engine does not respond.
         let input = StepInput { image_ready: self.image_ready, ..input(self.goal, &self.observed) };
         match step(&self.record, &input) {
             Action::Transition(step) => {
@@ -280,7 +280,7 @@ impl World {
 }
 
 #[test]
-fn any_history_ends_well() {
+fn random_histories_start_at_most_once_and_clean_up() {
     for seed in 0..3_000 {
         let mut world = World {
             record: record(TaskState::Assigned),

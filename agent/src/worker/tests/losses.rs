@@ -20,7 +20,7 @@ pub(super) fn spec_with_secret() -> SharedSpec {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_private_image_waits_for_the_credentials_that_a_restart_took() {
+async fn a_private_image_waits_for_credentials_after_a_restart() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().images_need_credentials = true;
     fixture.engine.set_down(true);
@@ -38,7 +38,7 @@ async fn a_private_image_waits_for_the_credentials_that_a_restart_took() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_image_without_credentials_is_final_once_the_managers_have_spoken() {
+async fn a_missing_image_without_credentials_is_final_after_a_full_assignment() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().images_need_credentials = true;
     fixture.assign(&[task(1)]).await;
@@ -46,7 +46,7 @@ async fn a_missing_image_without_credentials_is_final_once_the_managers_have_spo
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prepared_container_gets_the_files_back_that_a_reboot_took() {
+async fn the_files_of_a_prepared_container_are_restored_after_a_reboot() {
     for reboots in [false, true] {
         let mut fixture = Fixture::new().await;
         let with_secret = AssignedTask { spec: spec_with_secret().id, ..task(1) };
@@ -72,7 +72,7 @@ struct SmallDisk(TempDir);
 
 impl SmallDisk {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         mount(Some("small"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=4m")).expect("root may mount");
         Self(dir)
     }
@@ -94,13 +94,13 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_costs_the_records_only_as_long_as_it_is_full() {
+async fn persistence_resumes_after_a_full_disk() {
     if !nix::unistd::Uid::effective().is_root() {
-        return; // Mounting is for root only, and so is the agent.
+        return; // Mounting requires root.
     }
     for full_at_start in [false, true] {
         let disk = SmallDisk::new();
-        let directory = tempfile::tempdir_in(disk.0.path()).expect("a folder");
+        let directory = tempfile::tempdir_in(disk.0.path()).expect("a directory");
         if full_at_start {
             disk.fill();
         }

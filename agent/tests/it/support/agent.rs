@@ -34,7 +34,7 @@ pub(crate) struct AgentFixture {
 impl AgentFixture {
     /// Prepares the directory without starting the agent.
     pub(crate) fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let exe = std::env::current_exe().expect("this program");
         let script = format!(
             "#!/bin/sh\nFAKE_MANAGER_DIR={} exec {} --exact --ignored --nocapture {MANAGER_TEST} -- \"$@\"\n",
@@ -171,7 +171,7 @@ impl AgentFixture {
 
     /// Lists the state directory, except the lock and the manager's log.
     pub(crate) fn leftover_files(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.state).expect("a state folder");
+        let entries = fs::read_dir(&self.state).expect("a state directory");
         let names = entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned());
         let mut names: Vec<String> = names.filter(|name| name != "agent.lock" && name != "manager.log").collect();
         names.sort();
@@ -212,9 +212,9 @@ pub(crate) async fn run_fake_manager() {
         "leave" => std::process::exit(3),
         _ => {}
     }
-    let state = PathBuf::from(flag("--state-dir").expect("a state folder"));
-    fs::create_dir_all(&state).expect("makes its folder");
-    let certificates = CertStore::new(Path::new(&flag("--certs").expect("certificates")).parent().expect("a folder"));
+    let state = PathBuf::from(flag("--state-dir").expect("a state directory"));
+    fs::create_dir_all(&state).expect("creates its directory");
+    let certificates = CertStore::new(Path::new(&flag("--certs").expect("certificates")).parent().expect("a directory"));
     if let Some(file) = flag("--init").filter(|_| !state.join("ca.pem").exists()) {
         create_cluster(&state, &certificates, &file);
     }

@@ -205,7 +205,7 @@ impl ServerState {
 
     async fn handle(&self, request: Request<Incoming>, peer: &Peer, addr: SocketAddr) -> Response<Body> {
         let path = request.uri().path().to_owned();
-        let caller = peer.identity().map_or("nobody".to_owned(), |identity| format!("{} {}", identity.role, identity.node_id));
+        let caller = peer.identity().map_or("anonymous".to_owned(), |identity| format!("{} {}", identity.role, identity.node_id));
         self.requests.lock().expect("not poisoned").push(format!("{} {path} by {caller}", request.method()));
         match path.as_str() {
             paths::CA_ROOT => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),

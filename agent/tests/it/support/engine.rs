@@ -62,7 +62,7 @@ impl FakeDockerd {
 
     /// Returns the method and path of every request so far.
     pub(crate) fn requests(&self) -> Vec<String> {
-        self.shared.requests.lock().expect("no test panicked with it").clone()
+        self.shared.requests.lock().expect("the lock is not poisoned").clone()
     }
 
     pub(crate) fn open_streams(&self) -> usize {
@@ -98,7 +98,7 @@ fn text(body: impl Into<Bytes>) -> Response<Body> {
 impl ServerState {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
-        self.requests.lock().expect("no test panicked with it").push(format!("{} {path}", request.method()));
+        self.requests.lock().expect("the lock is not poisoned").push(format!("{} {path}", request.method()));
         let bare = path.split('?').next().unwrap_or_default();
         let bare = match bare.strip_prefix("/v") {
             Some(rest) if rest.starts_with(|c: char| c.is_ascii_digit()) => rest.find('/').map_or("/", |at| &rest[at..]),

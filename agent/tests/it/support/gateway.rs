@@ -73,7 +73,7 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let socket = dir.path().join("swarm.sock");
         let node = Arc::new(FakeNode::default());
         let engine = Engine::new(Endpoint::Unix(dir.path().join("docker.sock")));

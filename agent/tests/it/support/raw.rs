@@ -56,7 +56,7 @@ impl RawConnection {
                 let status = text.split(' ').nth(1).and_then(|s| s.parse().ok()).expect("a status line");
                 return Head { status, text };
             }
-            assert_ne!(self.more().await, 0, "the connection ended before an answer");
+            assert_ne!(self.more().await, 0, "the connection ended before a response");
         }
     }
 

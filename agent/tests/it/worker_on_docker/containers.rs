@@ -70,8 +70,8 @@ async fn everything_in_a_template_reaches_the_container() {
     let running = fixture.reaches(one.id, TaskState::Running).await;
     let container = fixture.inspect(&running).await;
     assert_eq!(container.name.as_deref(), Some(format!("/service120.4.{}", one.id).as_str()));
-    let config = container.config.expect("there");
-    let labels = config.labels.expect("there");
+    let config = container.config.expect("the field is set");
+    let labels = config.labels.expect("the field is set");
     for (key, value) in [
         ("mine", "1"),
         ("com.docker.swarm.task", ""),
@@ -84,13 +84,13 @@ async fn everything_in_a_template_reaches_the_container() {
     assert_eq!(config.entrypoint, Some(words(&["sh", "-c"])));
     assert_eq!(config.cmd, Some(words(&["sleep 600"])));
     assert_eq!(config.hostname.as_deref(), Some("service120-4"));
-    let env = config.env.expect("there");
+    let env = config.env.expect("the field is set");
     assert!(env.contains(&"WHO=alpha/4".to_owned()) && env.contains(&"PLAIN=1".to_owned()), "{env:?}");
     assert_eq!(config.working_dir.as_deref(), Some("/tmp"));
     assert_eq!(config.user.as_deref(), Some("65534:65534"));
     assert_eq!((config.tty, config.open_stdin), (Some(true), Some(true)));
     assert_eq!((config.stop_signal.as_deref(), config.stop_timeout), (Some("SIGINT"), Some(3)));
-    let host = container.host_config.expect("there");
+    let host = container.host_config.expect("the field is set");
     assert_eq!((host.nano_cpus, host.memory, host.pids_limit), (Some(500_000_000), Some(64 << 20), Some(60)));
     assert_eq!(host.memory_reservation, Some(0), "reservations never reach the engine");
     assert_eq!((host.init, host.readonly_rootfs, host.oom_score_adj), (Some(true), Some(true), Some(321)));
@@ -101,13 +101,13 @@ async fn everything_in_a_template_reaches_the_container() {
     assert_eq!(host.dns_options, Some(words(&["ndots:2"])));
     assert_eq!(host.sysctls.map(|all| all.len()), Some(1));
     assert_eq!((host.cap_add, host.cap_drop), (Some(words(&["CAP_NET_ADMIN"])), Some(words(&["CAP_MKNOD"]))));
-    let security = host.security_opt.expect("there");
+    let security = host.security_opt.expect("the field is set");
     assert!(security.contains(&"seccomp=unconfined".to_owned()), "{security:?}");
     assert!(security.iter().any(|option| option.starts_with("no-new-privileges")), "{security:?}");
     assert_eq!(host.ulimits.map(|all| (all[0].soft, all[0].hard)), Some((Some(100), Some(200))));
     assert_eq!(host.log_config.and_then(|log| log.config).map(|options| options["max-size"].clone()), Some("1m".into()));
     assert!(host.restart_policy.and_then(|policy| policy.maximum_retry_count).unwrap_or_default() == 0);
-    let mounts = container.mounts.expect("there");
+    let mounts = container.mounts.expect("the field is set");
     let volume = mounts.iter().find(|mount| mount.destination.as_deref() == Some("/data")).expect("mounted");
     assert_eq!(volume.name.as_deref(), Some(format!("swarm-test-{}", one.id).as_str()));
     assert_eq!(mounts.iter().find(|m| m.destination.as_deref() == Some("/b")).and_then(|m| m.rw), Some(false));
@@ -127,7 +127,7 @@ async fn anonymous_volumes_go_with_their_container() {
     let one = task(&spec, 1);
     fixture.assign(vec![spec], vec![one.clone()]).await;
     let running = fixture.reaches(one.id, TaskState::Running).await;
-    let mounts = fixture.inspect(&running).await.mounts.expect("there");
+    let mounts = fixture.inspect(&running).await.mounts.expect("the field is set");
     let volume = mounts[0].name.clone().expect("the engine names it");
     let docker = fixture.docker.clone();
     fixture.close().await;
@@ -141,7 +141,7 @@ async fn the_host_is_described() {
     };
     let executor =
         swarm_agent::executor::DockerExecutor::connect(&host, "none", std::path::Path::new("/nonexistent")).expect("a good address");
-    let got = swarm_agent::executor::Executor::describe(&executor).await.expect("the engine answers");
+    let got = swarm_agent::executor::Executor::describe(&executor).await.expect("the engine responds");
     assert_eq!((got.platform.os.as_str(), got.platform.architecture.as_str()), ("linux", std::env::consts::ARCH));
     assert!(got.resources.nano_cpus >= 1_000_000_000 && got.resources.memory_bytes > 0);
     assert!(!got.engine.engine_version.is_empty() && !got.hostname.is_empty());

@@ -43,19 +43,19 @@ fn kill_after(mut agent: Child, word: &str, later: Duration) {
     let mut lines = BufReader::new(agent.stdout.take().expect("piped")).lines();
     let is_printed = lines.by_ref().map_while(Result::ok).any(|line| line.ends_with(word));
     assert!(is_printed, "the agent ended without saying {word}");
-    std::thread::sleep(later); // The moment of the crash is what the test chooses.
+    std::thread::sleep(later); // Selects the moment of the crash.
     agent.kill().expect("SIGKILL");
     let end = agent.wait().expect("ends");
     assert_eq!(end.code(), None, "it ended by itself");
 }
 
 #[tokio::test]
-async fn a_killed_agent_adopts_what_runs_and_doubles_nothing() {
+async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
     let Some(host) = docker_host() else { return };
     if std::env::var("SWARM_TEST_AGENT_DIR").is_ok() {
         return;
     }
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     // Covers the assignment, the creations, the starts and the steady state.
     let moments = [0, 30, 200, 700, 1_500].map(|ms| ("ASSIGNED", ms));
     for (round, (word, delay_ms)) in moments.into_iter().chain([("RUNNING", 0)]).enumerate() {
@@ -110,7 +110,7 @@ async fn an_agent_that_stops_in_order_leaves_its_containers() {
     fixture.worker.report_all_again().await;
     let after = fixture.reaches(one.id, TaskState::Running).await;
     assert_eq!(after, before, "nothing is new, not even the time");
-    let id = before.container_status.expect("told").container_id;
+    let id = before.container_status.expect("the status has a container").container_id;
     fixture.docker.kill_container(&id, None).await.expect("kills");
     assert_eq!(fixture.reaches(one.id, TaskState::Failed).await.err, "task: non-zero exit (137)");
     fixture.close().await;

@@ -18,7 +18,7 @@ async fn run(command: String) {
 }
 
 #[tokio::test]
-async fn an_engine_that_was_away_tells_what_became_of_its_containers() {
+async fn task_states_are_updated_after_an_engine_restart() {
     let commands = (shell("SWARM_TEST_DOCKER_STOP"), shell("SWARM_TEST_DOCKER_START"));
     let (Some(stop), Some(start)) = commands else {
         return;

@@ -47,7 +47,7 @@ impl Fixture {
     /// Derives the node id from `seed`. Returns `None` if no engine is configured.
     pub(crate) async fn new(seed: u8) -> Option<Self> {
         let host = docker_host()?;
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let dir = directory.path().join("worker");
         remove_leftovers(&host, NodeId::from_random([seed; 16])).await;
         let mut fixture = Self::at(&host, seed, &dir).await;
@@ -58,7 +58,7 @@ impl Fixture {
     /// Uses the records in `dir`, which may come from an earlier process.
     pub(crate) async fn at(host: &str, seed: u8, dir: &Path) -> Self {
         let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
-        let docker = docker.negotiate_version().await.expect("the engine answers");
+        let docker = docker.negotiate_version().await.expect("the engine responds");
         ensure_image(&docker).await;
         let node_id = NodeId::from_random([seed; 16]);
         let worker = open(host, node_id, dir, true).await;
@@ -87,7 +87,7 @@ impl Fixture {
             networks: swarm_protocol::NetworkDelta::default(),
             payloads: PayloadDelta::default(),
         };
-        self.worker.assign(assign).await.expect("taken");
+        self.worker.assign(assign).await.expect("the worker accepts the assignment");
     }
 
     /// Waits until the worker reports `state` for the task.
@@ -101,10 +101,10 @@ impl Fixture {
                 if let Some(report) = found {
                     return report.status;
                 }
-                changed.changed().await.expect("the worker lives");
+                changed.changed().await.expect("the worker runs");
             }
         });
-        let Ok(status) = waited.await else { panic!("{task} does not reach {state}; told: {:#?}", self.worker.unreported().await) };
+        let Ok(status) = waited.await else { panic!("{task} does not reach {state}; reported: {:#?}", self.worker.unreported().await) };
         status
     }
 
@@ -143,7 +143,7 @@ async fn list_own(docker: &Docker, node_id: NodeId) -> Vec<ContainerSummary> {
 /// Removes the containers of an earlier failed run.
 async fn remove_leftovers(host: &str, node_id: NodeId) {
     let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
-    let docker = docker.negotiate_version().await.expect("the engine answers");
+    let docker = docker.negotiate_version().await.expect("the engine responds");
     for container in list_own(&docker, node_id).await {
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         let id = container.id.expect("an id");
@@ -155,9 +155,9 @@ async fn ensure_image(docker: &Docker) {
     if docker.inspect_image(IMAGE).await.is_ok() {
         return;
     }
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let bin = root.path().join("bin");
-    std::fs::create_dir(&bin).expect("a folder");
+    std::fs::create_dir(&bin).expect("a directory");
     std::fs::copy("/bin/busybox", bin.join("busybox")).expect("busybox-static is installed");
     for name in ["sh", "sleep", "true", "false", "test", "touch", "env", "cat", "trap"] {
         std::os::unix::fs::symlink("busybox", bin.join(name)).expect("a link");

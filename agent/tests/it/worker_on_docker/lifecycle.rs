@@ -18,7 +18,7 @@ async fn a_task_runs_stops_and_is_forgotten() {
     assert_eq!((prepared.message.as_str(), prepared.container_status), ("prepared", None));
     fixture.assign(vec![spec.clone()], vec![one.clone()]).await;
     let running = fixture.reaches(one.id, TaskState::Running).await;
-    let container = running.container_status.clone().expect("told");
+    let container = running.container_status.clone().expect("the status has a container");
     assert_eq!(container.container_id.len(), 64);
     let state = fixture.inspect(&running).await.state.expect("a state");
     assert_eq!((state.running, state.pid), (Some(true), Some(container.pid)));
@@ -44,10 +44,10 @@ async fn exits_and_kills_have_dockers_texts() {
     assert_eq!(fixture.reaches(tasks[0].id, TaskState::Complete).await.message, "finished");
     let failed = fixture.reaches(tasks[1].id, TaskState::Failed).await;
     assert_eq!((failed.message.as_str(), failed.err.as_str()), ("started", "task: non-zero exit (3)"));
-    assert_eq!(failed.container_status.expect("told").exit_code, 3);
+    assert_eq!(failed.container_status.expect("the status has a container").exit_code, 3);
     for (n, remove) in [(2, false), (3, true)] {
         let running = fixture.reaches(tasks[n].id, TaskState::Running).await;
-        let id = running.container_status.expect("told").container_id;
+        let id = running.container_status.expect("the status has a container").container_id;
         if remove {
             let options = bollard::query_parameters::RemoveContainerOptionsBuilder::new().force(true).build();
             fixture.docker.remove_container(&id, Some(options)).await.expect("removes");
@@ -123,7 +123,7 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_is_rejected() {
+async fn invalid_containers_reject_or_fail_their_tasks() {
     let Some(mut fixture) = Fixture::new(108).await else {
         return;
     };

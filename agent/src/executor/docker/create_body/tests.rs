@@ -83,7 +83,7 @@ fn labels_of_the_system_win() {
 }
 
 #[test]
-fn the_process_of_a_spec() {
+fn process_options_reach_the_engine() {
     let config = config(ContainerSpec {
         command: words(&["/bin/app"]),
         args: words(&["--fast"]),
@@ -250,7 +250,7 @@ fn mounts_with_all_their_options() {
 }
 
 #[test]
-fn an_old_engine_is_not_asked_for_what_it_would_leave_out_silently() {
+fn options_that_an_old_engine_ignores_are_rejected() {
     let refusal = |mount: swarm_types::Mount| {
         let mount = swarm_types::Mount { target: "/x".into(), ..mount };
         let config = config(ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
@@ -365,7 +365,7 @@ fn old_engines_take_one_network_at_first_and_new_ones_all() {
 }
 
 #[test]
-fn names_are_asked_of_the_network_and_past_the_engine_where_it_would_be_wrong() {
+fn the_cluster_resolver_overrides_the_dns_settings() {
     let dns_config = Some(DnsConfig { nameservers: words(&["192.0.2.1"]), search: words(&["a.example"]), options: words(&["ndots:2"]) });
     let config = config(ContainerSpec { dns_config, ..ContainerSpec::default() });
     let resolver = crate::network::Resolver { servers: words(&["10.0.1.1"]), search: words(&["a.example"]), ..Default::default() };
