@@ -1,26 +1,23 @@
-//! Who may call what on the cluster port.
+//! Decides whether a peer may call a route of the cluster port.
 
 use rustls_pki_types::CertificateDer;
 
 use crate::identity::{IdentityError, NodeIdentity, Role, peer_identity};
 
-/// Who is at the other end of a connection, as TLS verified it.
+/// The other end of a connection, as verified by TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Peer {
-    /// Showed no certificate.
+    /// The peer presented no certificate.
     Anonymous,
-    /// Showed a worker's certificate.
     Worker(NodeIdentity),
-    /// Showed a manager's certificate.
     Manager(NodeIdentity),
 }
 
 impl Peer {
-    /// From the chain TLS verified (`peer_certificates()` of the connection).
+    /// Identifies the peer from the verified chain (`peer_certificates()` of the connection).
     ///
     /// # Errors
-    /// [`IdentityError`] if there is a certificate but not one of a node; such a peer is not
-    /// anonymous but refused.
+    /// The peer presented a certificate that is not a node certificate. The caller must reject it instead of treating it as anonymous.
     pub fn from_chain(chain: Option<&[CertificateDer<'_>]>) -> Result<Self, IdentityError> {
         match chain {
             None | Some([]) => Ok(Self::Anonymous),
@@ -28,8 +25,7 @@ impl Peer {
         }
     }
 
-    /// The node, if it showed a certificate. A node speaks only for itself: what a call says
-    /// about "this node" is compared with the id given here.
+    /// Returns the node's identity. A node acts only for itself, so handlers compare node ids in a request with this one.
     pub fn identity(&self) -> Option<&NodeIdentity> {
         match self {
             Self::Anonymous => None,
@@ -47,68 +43,47 @@ impl From<NodeIdentity> for Peer {
     }
 }
 
-/// Which peers a route of the cluster port is for.
+/// The peers that may call a route of the cluster port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Allow {
-    /// Everybody, also without a certificate.
+    /// Any peer, with or without a certificate.
     Anyone,
     /// Workers and managers of the cluster.
     Node,
-    /// Nodes with a manager's certificate, also those that were demoted: with these calls a manager joins, leaves, and hears that it
-    /// is none any more. The route looks at the rest itself.
+    /// Nodes with a manager certificate, including demoted ones. A manager uses these routes to join, to leave and to learn of its removal.
+    /// The handler does any further checks.
     ManagerCertificate,
     /// Nodes that are managers of the cluster now.
     ManagerOnly,
 }
 
-/// What the cluster's state says of a node now. The node's certificate may be older.
+/// A node's current role in the replicated state. The role in its certificate may be out of date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RoleInState {
-    /// The node was removed from the cluster.
     Removed,
-    /// The node is a worker.
     Worker,
-    /// The node is a manager.
     Manager,
 }
 
-/// Why a peer may not call a route. The texts go to the peer.
+/// The reason for rejecting a peer. The message is sent to the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The route needs a certificate.
     #[error("Permission denied: no client certificates in request")]
     NoCertificate,
-    /// The certificate is of another cluster.
     #[error("Permission denied: remote certificate not part of organization: {cluster_id}")]
-    OtherCluster {
-        /// The id of this cluster.
-        cluster_id: String,
-    },
-    /// The node was removed from the cluster; its certificate lives on until it ends.
+    OtherCluster { cluster_id: String },
     #[error("Permission denied: node {node_id} was removed from swarm")]
-    Removed {
-        /// The node's id.
-        node_id: String,
-    },
-    /// The certificate is a worker's.
+    Removed { node_id: String },
     #[error("Permission denied: remote certificate not part of OUs: [swarm-manager]")]
     NotManager,
-    /// The certificate is a manager's, and the node is a worker now.
     #[error("Permission denied: node {node_id} is no longer a manager of this swarm")]
-    Demoted {
-        /// The node's id.
-        node_id: String,
-    },
+    Demoted { node_id: String },
 }
 
-/// Whether `peer` may call a route that is for `allow` in the cluster `cluster_id`.
+/// Checks that `peer` may call a route with the permission `allow` in the cluster `cluster_id`.
 ///
-/// `role_in_state` looks the node up in the cluster's state: a certificate is valid for months, and the operator may demote or
-/// remove its node at any time. A route for anyone asks nothing: what it does for a node with a certificate it decides with a
-/// second call for [`Allow::Node`].
-///
-/// # Errors
-/// [`Denied`], to be told to the peer.
+/// `role_in_state` looks the node up in the replicated state: a certificate is valid for months, and the operator may demote or remove its
+/// node at any time. [`Allow::Anyone`] checks nothing, so such a route must not trust the peer's certificate.
 pub fn permits(
     allow: Allow,
     peer: &Peer,

@@ -1,15 +1,10 @@
-//! Big numbers as text of digits `0-9a-z`, the form of Swarm's ids and tokens.
+//! Encodes big numbers with the digits `0-9a-z`, as in Swarm's ids and tokens.
 
-/// Digits by value.
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
-/// Length of an object id.
 const ID_CHARS: usize = 25;
 
-/// Turns 16 random bytes into an object id: 25 characters of `0-9a-z`.
-///
-/// The bytes are read as one big-endian number and padded on the left with zeros, so the order
-/// of the bytes is the order of the ids and different bytes give different ids.
+/// Encodes 16 random bytes as an object id: 25 characters of `0-9a-z`. The encoding is injective and preserves order.
 pub fn id25(bytes: [u8; 16]) -> String {
     text(&encode::<16, ID_CHARS>(bytes))
 }
@@ -63,7 +58,6 @@ pub(crate) fn decode<const OUT: usize>(text: &str) -> Option<[u8; OUT]> {
     Some(bytes)
 }
 
-/// The value of one digit.
 fn digit_value(character: u8) -> Option<u8> {
     match character {
         b'0'..=b'9' => Some(character - b'0'),
@@ -72,7 +66,6 @@ fn digit_value(character: u8) -> Option<u8> {
     }
 }
 
-/// Digits as text.
 pub(crate) fn text(digits: &[u8]) -> String {
     digits.iter().copied().map(char::from).collect()
 }

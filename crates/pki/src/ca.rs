@@ -1,4 +1,4 @@
-//! The cluster's certificate authority.
+//! Creates and loads the root CA, and signs node certificates with it.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,95 +22,74 @@ use crate::random::{RandomError, random_bytes};
 use crate::roots::{RootBundle, RootsError};
 use crate::x509;
 
-/// Common name of a swarm's root, and the server name under which managers answer certificate
-/// requests.
+/// The common name of the root certificate, and the TLS server name for certificate requests.
 pub const ROOT_NAME: &str = "swarm-ca";
 
-/// Life of a root: 20 years of 365 days, as Swarm counts them.
+/// 20 years of 365 days, as in Docker Swarm.
 pub const ROOT_VALIDITY: Duration = Duration::from_secs(630_720_000);
 
-/// How far a node certificate starts before it is signed, so that nodes whose clocks are behind
-/// accept it.
+/// A node certificate becomes valid this long before it is signed, so that nodes with slow clocks accept it.
 pub const NODE_BACKDATE: Duration = Duration::from_secs(3600);
 
-/// Life of a node certificate when nothing else is asked for: 90 days.
+/// 90 days, as in Docker Swarm.
 pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
 
-/// Shortest life of a node certificate a cluster may ask for.
 pub const NODE_VALIDITY_MIN: Duration = Duration::from_secs(3600);
 
-/// Longest text of a common name, organisation or unit that X.509 allows.
+/// The X.509 limit for a common name, organization or organizational unit.
 const NAME_CHARS_MAX: usize = 64;
 
-/// The life of node certificates for the `NodeCertExpiry` of a cluster: values below the minimum,
-/// zero among them, mean the default.
+/// Returns the validity period for a cluster's `NodeCertExpiry`. Values below the minimum, including zero, select the default.
 pub fn node_validity(node_cert_expiry: Duration) -> Duration {
     if node_cert_expiry < NODE_VALIDITY_MIN { NODE_VALIDITY_DEFAULT } else { node_cert_expiry }
 }
 
-/// A root authority cannot be made or read.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// The key could not be generated, or the root not signed with it.
     #[error("could not make the root certificate")]
     Create(#[source] rcgen::Error),
-    /// No randomness for the serial number.
     #[error(transparent)]
     Random(#[from] RandomError),
-    /// The time given cannot be written into a certificate.
     #[error("the time is outside the range of certificates")]
     Time,
-    /// The certificate is unfit for a root.
     #[error("could not use the root certificate")]
     Roots(#[from] RootsError),
-    /// The private key cannot be read: PKCS#8 PEM is expected.
+    /// The key is not PKCS#8 PEM.
     #[error("could not read the root key")]
     Key(#[source] rcgen::Error),
-    /// The key belongs to none of the certificates.
     #[error("the root key belongs to none of the root certificates")]
     KeyMismatch,
-    /// The certificate's name or extensions are of a kind this authority cannot sign under.
+    /// The certificate's name or extensions are not supported for an issuer.
     #[error("could not sign with the root certificate")]
     Issuer(#[source] rcgen::Error),
 }
 
-/// A node certificate cannot be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// The text is not a PEM signing request.
     #[error("the certificate signing request is unreadable")]
     Unreadable,
-    /// The request is not signed by the key it names.
     #[error("the certificate signing request has an invalid signature")]
     Signature,
-    /// The request is for a key nodes do not use.
     #[error("the certificate signing request is not for an ECDSA P-256 key")]
     NotP256,
     /// A name is empty, too long, or holds characters that are not letters, digits, `-` or `.`.
     #[error("{name:?} cannot be written into a certificate")]
-    Name {
-        /// The name at fault.
-        name: String,
-    },
-    /// The time given, or the end of validity, cannot be written into a certificate.
+    Name { name: String },
     #[error("the time is outside the range of certificates")]
     Time,
-    /// The root has ended, so nothing it signs would be valid.
     #[error("the root certificate has expired")]
     RootExpired,
-    /// No randomness for the serial number.
     #[error(transparent)]
     Random(#[from] RandomError),
-    /// Signing itself failed.
     #[error("could not sign the node certificate")]
     Sign(#[source] rcgen::Error),
-    /// The name of the root cannot be reproduced in what it signs (several values of one kind).
+    /// The root's name has several values of one attribute type, which rcgen cannot reproduce.
     #[error("the name of the root certificate is not supported")]
     IssuerName,
 }
 
 impl SignError {
-    /// Whether the request itself is at fault, so that the same request fails again anywhere.
+    /// Returns whether the request is invalid, so that a retry fails on every manager.
     pub fn is_bad_request(&self) -> bool {
         match self {
             Self::Unreadable | Self::Signature | Self::NotP256 | Self::Name { .. } => true,
@@ -119,14 +98,11 @@ impl SignError {
     }
 }
 
-/// Whom a node certificate is for.
+/// The node that a certificate is issued to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeSubject<'a> {
-    /// The node's id.
     pub node_id: &'a str,
-    /// The node's role.
     pub role: Role,
-    /// The cluster's id.
     pub cluster_id: &'a str,
     /// The state that the role was read from; `None` if there is none yet.
     pub issued_from: Option<StateIndex>,
@@ -138,20 +114,16 @@ pub struct NodeSubject<'a> {
 pub struct RootCa {
     roots: RootBundle,
     issuer: Issuer<'static, KeyPair>,
-    /// The signing root.
+    /// The certificate in `roots` that matches the key.
     certificate: CertificateDer<'static>,
-    /// Its subject name, DER.
+    /// The subject name of `certificate`, DER.
     subject: Vec<u8>,
     not_after: SystemTime,
     key_pem: Zeroizing<String>,
 }
 
 impl RootCa {
-    /// A new self-signed root: CN `swarm-ca`, ECDSA P-256, valid for [`ROOT_VALIDITY`] from an
-    /// hour before `now`.
-    ///
-    /// # Errors
-    /// [`CaError`]; for lack of randomness, may be retried.
+    /// Creates a self-signed root: CN `swarm-ca`, ECDSA P-256, valid for [`ROOT_VALIDITY`] from an hour before `now`.
     pub fn create(now: SystemTime) -> Result<Self, CaError> {
         let start = now.checked_sub(NODE_BACKDATE).ok_or(CaError::Time)?;
         let mut params = CertificateParams::default();
@@ -169,11 +141,7 @@ impl RootCa {
         Self::from_pem(&certificate.pem(), &key_pem)
     }
 
-    /// Reads a root bundle and the PKCS#8 key of one of its certificates, which will be the
-    /// signer.
-    ///
-    /// # Errors
-    /// [`CaError`]; final.
+    /// Loads a root bundle and the PKCS#8 key of one of its certificates. That certificate becomes the issuer.
     pub fn from_pem(bundle_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let roots = RootBundle::from_pem(bundle_pem)?;
         let pair = KeyPair::from_pem(key_pem).map_err(CaError::Key)?;
@@ -193,27 +161,22 @@ impl RootCa {
         Ok(Self { roots, issuer, certificate: der, subject, not_after, key_pem })
     }
 
-    /// The certificate of the signing key.
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// When it ends.
     pub(crate) fn not_after(&self) -> SystemTime {
         self.not_after
     }
 
-    /// What signs.
     pub(crate) fn issuer(&self) -> &Issuer<'static, KeyPair> {
         &self.issuer
     }
 
-    /// The bundle nodes trust.
     pub fn roots(&self) -> &RootBundle {
         &self.roots
     }
 
-    /// The bundle's PEM text.
     pub fn cert_pem(&self) -> &str {
         self.roots.pem()
     }
@@ -223,13 +186,10 @@ impl RootCa {
         &self.key_pem
     }
 
-    /// Signs a node certificate and returns its chain, PEM, leaf first.
+    /// Signs a node certificate and returns its chain as PEM, leaf first.
     ///
-    /// It is valid from [`NODE_BACKDATE`] before `now` to `validity` after, and never longer
-    /// than the root. Of the request only the public key is used.
-    ///
-    /// # Errors
-    /// [`SignError`]; [`SignError::is_bad_request`] tells whose fault it is.
+    /// The certificate is valid from [`NODE_BACKDATE`] before `now` until `validity` after it, but never longer than the root. Only the
+    /// public key of the request is used.
     pub fn sign_csr(&self, csr_pem: &str, subject: NodeSubject<'_>, validity: Duration, now: SystemTime) -> Result<String, SignError> {
         let public_key = requested_key(csr_pem)?;
         if self.not_after <= now {
@@ -246,8 +206,8 @@ impl RootCa {
         Ok(certificate.pem())
     }
 
-    /// rcgen keeps one value per kind of name part, so a foreign root with several would sign
-    /// certificates that name no root at all.
+    /// Checks that `der` names this root as its issuer. rcgen keeps one value per attribute type, so an imported root with several values
+    /// would issue certificates that chain to no root.
     pub(crate) fn check_issuer_name(&self, der: &CertificateDer<'_>) -> Result<(), SignError> {
         match x509::parse(der) {
             Ok(leaf) if leaf.issuer().as_raw() == self.subject => Ok(()),
@@ -262,7 +222,6 @@ impl fmt::Debug for RootCa {
     }
 }
 
-/// Everything of a node certificate that follows from its subject.
 fn node_params(subject: NodeSubject<'_>) -> Result<CertificateParams, SignError> {
     let unit = subject.role.organizational_unit();
     let names = node_names(subject);
@@ -283,10 +242,10 @@ fn node_params(subject: NodeSubject<'_>) -> Result<CertificateParams, SignError>
     Ok(params)
 }
 
-/// Names end up in DNS names too, so the alphabet is narrow. Ids of nodes and clusters are
-/// 25 base-36 characters; a mandatory-FIPS cluster of Docker has `FIPS.` before them.
+/// Checks a node id or cluster id. Ids also appear in DNS names, so the alphabet is narrow. An id has 25 base-36 characters, with the
+/// prefix `FIPS.` in a mandatory-FIPS cluster of Docker.
 ///
-/// The names with a meaning are refused: a node called `swarm-ca` could pose as the authority.
+/// The prefix `swarm-` is reserved: a node called `swarm-ca` could impersonate the CA.
 fn check_name(name: &str) -> Result<(), SignError> {
     let fits = (1..=NAME_CHARS_MAX).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
@@ -294,7 +253,7 @@ fn check_name(name: &str) -> Result<(), SignError> {
     if fits { Ok(()) } else { Err(SignError::Name { name: name.to_owned() }) }
 }
 
-/// The public key of a signing request, after checking that the requester holds its other half.
+/// Verifies the signature of a CSR and returns its public key.
 pub(crate) fn requested_key(csr_pem: &str) -> Result<SubjectPublicKeyInfo, SignError> {
     let der = CertificateSigningRequestDer::from_pem_slice(csr_pem.as_bytes()).map_err(|_| SignError::Unreadable)?;
     let Ok(([], request)) = X509CertificationRequest::from_der(&der) else {
@@ -305,8 +264,7 @@ pub(crate) fn requested_key(csr_pem: &str) -> Result<SubjectPublicKeyInfo, SignE
     if public_key.algorithm() == &PKCS_ECDSA_P256_SHA256 { Ok(public_key) } else { Err(SignError::NotP256) }
 }
 
-/// A positive serial number of 126 random bits: no two certificates share one, also when they
-/// certify the same key.
+/// Returns a positive serial number with 126 random bits. Two certificates for the same key get different serial numbers.
 pub(crate) fn serial_number() -> Result<SerialNumber, RandomError> {
     let mut bytes = random_bytes::<16>()?;
     // The first bit is the sign; the second, always set, keeps the length fixed.
@@ -314,7 +272,7 @@ pub(crate) fn serial_number() -> Result<SerialNumber, RandomError> {
     Ok(SerialNumber::from(bytes.to_vec()))
 }
 
-/// Whole seconds, as certificates hold them; `None` before 1970 or after the year 9999.
+/// Truncates `time` to whole seconds. Returns `None` before 1970 or after the year 9999.
 pub(crate) fn certificate_time(time: SystemTime) -> Option<OffsetDateTime> {
     let seconds = time.duration_since(UNIX_EPOCH).ok()?.as_secs();
     OffsetDateTime::from_unix_timestamp(i64::try_from(seconds).ok()?).ok()

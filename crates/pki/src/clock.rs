@@ -1,4 +1,4 @@
-//! Wrong clocks: what certificates tell of them, and how certificates are verified despite them.
+//! Detects a wrong host clock and describes it to the operator.
 
 use std::error::Error;
 use std::fmt;
@@ -15,55 +15,54 @@ use time::OffsetDateTime;
 use crate::identity::NodeIdentity;
 use crate::x509;
 
-/// This host's clock is wrong, as its swarm's certificates or the clocks of the managers show.
+/// Evidence that this host's clock is wrong, from the swarm's certificates or from the managers' clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockFault {
-    /// What this host's clock says.
+    /// The time on this host.
     now: SystemTime,
     evidence: Evidence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Evidence {
-    /// Certificates that are in use begin only then.
+    /// The `notBefore` of a certificate in use.
     Begin(SystemTime),
-    /// Certificates that are in use ended then.
+    /// The `notAfter` of a certificate in use.
     End(SystemTime),
-    /// The managers' clocks say this.
+    /// The time on the managers.
     Managers(SystemTime),
-    /// There was no swarm of this program before.
+    /// The earliest possible creation time of a swarm.
     FirstSwarm(SystemTime),
 }
 
-/// No swarm of this program is older: seconds since 1970, the first of January 2026.
+/// 2026-01-01 as Unix time. No swarm of this implementation is older.
 const FIRST_SWARM: u64 = 1_767_225_600;
-/// Ends the sentence of every clock fault.
+/// The suffix of every [`ClockFault`] message.
 const ADVICE: &str = ": set the clock";
 
 impl ClockFault {
-    /// At `now`, a certificate has not begun that a node or root of the swarm uses.
+    /// A node or root certificate in use is not yet valid at `now`.
     pub fn before_begin(now: SystemTime, begin: SystemTime) -> Self {
         Self { now, evidence: Evidence::Begin(begin) }
     }
 
-    /// At `now`, a certificate has ended that a running manager uses.
+    /// The certificate of a running manager has expired at `now`.
     pub fn after_end(now: SystemTime, end: SystemTime) -> Self {
         Self { now, evidence: Evidence::End(end) }
     }
 
-    /// A swarm cannot be made at `now`: its root certificate would have ended by a clock that is right.
+    /// Checks whether `now` is too early to create a swarm. A correct clock might see its root certificate as expired.
     pub fn before_first_swarm(now: SystemTime) -> Option<Self> {
         let first = UNIX_EPOCH + Duration::from_secs(FIRST_SWARM);
         (now < first).then_some(Self { now, evidence: Evidence::FirstSwarm(first) })
     }
 
-    /// Managers say that it is the time `managers`.
+    /// The managers report the time `managers`.
     pub fn other_than_managers(now: SystemTime, managers: SystemTime) -> Self {
         Self { now, evidence: Evidence::Managers(managers) }
     }
 
-    /// What a certificate tells that a manager has just issued: by a clock that is right, its validity has begun and it need not be
-    /// renewed yet.
+    /// Checks the clock against a certificate that was just issued. With a correct clock, it is valid and not yet due for renewal.
     pub fn from_new_certificate(new: &NodeIdentity, now: SystemTime) -> Option<Self> {
         if now < new.not_before {
             return Some(Self::before_begin(now, new.not_before));
@@ -71,18 +70,18 @@ impl ClockFault {
         (new.renew_at(0.0) <= now).then(|| Self::other_than_managers(now, new.signed_at()))
     }
 
-    /// Finds the sentence of a clock fault in the status message of a node, which lists the node's problems.
+    /// Finds a clock message in a node's status message, which lists the node's problems.
     pub fn find_in(status_message: &str) -> Option<&str> {
         status_message.split("; ").find(|problem| problem.ends_with(ADVICE))
     }
 
-    /// A day, or to the minute on the day that this host's clock says.
+    /// Formats `time` as a date, and adds the time of day if the date is today on this host.
     fn other_time(&self, time: SystemTime) -> String {
         if day(time) == day(self.now) { minute(time) } else { day(time) }
     }
 
-    /// What a failed connection tells: a manager that runs renews its certificate in time, so one that seems to have ended has ended by
-    /// a wrong clock alone.
+    /// Recognizes a wrong clock in a connection error. A running manager renews its certificate in time, so only a wrong clock sees it as
+    /// expired.
     pub fn from_connection_error(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut next = Some(error);
         while let Some(error) = next {
@@ -92,7 +91,7 @@ impl ClockFault {
             if let Some(fault) = error.downcast_ref() {
                 return Some(*fault);
             }
-            // An I/O error does not count the error it wraps as its source. Connections that several callers wait for share theirs.
+            // `io::Error::source` skips the wrapped error. Callers that wait for the same connection share its error in an `Arc`.
             let shared = error.downcast_ref::<Arc<io::Error>>().map(|shared| &**shared);
             let wrapped = error.downcast_ref::<io::Error>().or(shared).and_then(io::Error::get_ref);
             next = wrapped.map(|inner| inner as &(dyn Error + 'static)).or_else(|| error.source());
@@ -101,7 +100,6 @@ impl ClockFault {
     }
 }
 
-/// The sentence that operators read wherever a wrong clock is the cause.
 impl fmt::Display for ClockFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "this host's clock says {}, ", minute(self.now))?;
@@ -131,15 +129,15 @@ fn system_time(time: UnixTime) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(time.as_secs())
 }
 
-/// Verifies certificates as `inner` does, but accepts those whose validity has not begun yet.
+/// Wraps a verifier and also accepts certificates that are not yet valid.
 ///
-/// The authority never issues a certificate for later, so only a wrong clock sees one that has not begun: that of this host, or that of
-/// the manager which signed. Refusing it protects nothing, and would cut a host whose clock is behind off from some nodes and not from
-/// others. The end of the validity is judged by this host's clock.
+/// The CA never postdates a certificate. A `notBefore` in the future therefore shows a wrong clock on this host or on the signing manager.
+/// Rejecting the certificate would protect nothing, and would cut a host with a slow clock off from some nodes only. Expiry is still
+/// checked against this host's clock.
 #[derive(Debug)]
 pub(crate) struct BeginIgnored<T: ?Sized>(pub(crate) Arc<T>);
 
-/// Verifies at `now`, or if that is before the validity of the chain, at the first moment at which all of it is valid.
+/// Verifies the chain at `now`. If it is not yet valid, verifies it again at its latest `notBefore`.
 fn verify_since_begin<T>(
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],

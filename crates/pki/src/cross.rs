@@ -1,4 +1,4 @@
-//! Changing the root: the old one vouches for the new one, so that what the new key signs holds under both.
+//! Cross-signs a new root with the old one, so that certificates from the new key are valid under both roots.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,30 +15,24 @@ use crate::ca::{NODE_BACKDATE, RootCa, SignError, certificate_time, serial_numbe
 use crate::roots::RootBundle;
 use crate::x509;
 
-/// A root must be good for this long to become a cluster's: one year.
+/// The minimum remaining validity of a new root: one year.
 const LIFE_MIN: Duration = Duration::from_secs(365 * 86_400);
 
-/// A root cannot become a cluster's. The texts are Docker's where it has one.
+/// The reason for rejecting a new root. The messages are Docker's where it has one.
 #[derive(Debug, thiserror::Error)]
 pub enum CrossSignError {
-    /// The bundle holds several certificates.
     #[error("a root certificate is to be one certificate, not several")]
     Several,
-    /// The root ends too soon.
     #[error("CA certificate expires too soon")]
     ExpiresSoon,
-    /// Another certificate with the same key: nothing would tell them apart.
+    /// Rotation identifies issuers by their key, so the key must change.
     #[error("Cannot update to a cert with an identical key")]
     SameKey,
-    /// The old root cannot sign the new one.
     #[error("could not sign the new root certificate with the present one")]
     Sign(#[from] SignError),
 }
 
-/// Whether the root `new` may take the place of `old` at `now`.
-///
-/// # Errors
-/// [`CrossSignError`], but for that of signing.
+/// Checks that the root `new` may replace `old` at `now`.
 pub fn check_successor(new: &RootBundle, old: &RootBundle, now: SystemTime) -> Result<(), CrossSignError> {
     let [certificate] = new.certificates() else { return Err(CrossSignError::Several) };
     let root = x509::parse(certificate).map_err(|_| SignError::IssuerName)?;
@@ -50,11 +44,8 @@ pub fn check_successor(new: &RootBundle, old: &RootBundle, now: SystemTime) -> R
 }
 
 impl RootCa {
-    /// `new`'s name and key in a certificate signed by this root, PEM: a node that sends it along with its own certificate of
-    /// `new` is accepted under this root and under `new`.
-    ///
-    /// # Errors
-    /// [`SignError`], for a root that has ended or whose name cannot be written again.
+    /// Signs the name and key of `new` with this root, and returns the certificate as PEM. A node that presents it as an intermediate is
+    /// accepted under both roots.
     pub fn cross_sign(&self, new: &RootBundle, now: SystemTime) -> Result<String, SignError> {
         if self.not_after() <= now {
             return Err(SignError::RootExpired);
@@ -72,7 +63,7 @@ impl RootCa {
         let key = SubjectPublicKeyInfo::from_der(root.public_key().raw).map_err(SignError::Sign)?;
         let certificate = params.signed_by(&key, self.issuer()).map_err(SignError::Sign)?;
         let signed = x509::parse(certificate.der()).map_err(|_| SignError::IssuerName)?;
-        // Names are compared byte for byte when a chain is followed.
+        // Chain building compares names byte for byte.
         let is_same = signed.subject().as_raw() == root.subject().as_raw() && key.der_bytes() == new_key(&root);
         if !is_same {
             return Err(SignError::IssuerName);
@@ -82,12 +73,11 @@ impl RootCa {
     }
 }
 
-/// The key's own bytes in a certificate.
 fn new_key<'a>(root: &'a x509_parser::certificate::X509Certificate<'_>) -> &'a [u8] {
     &root.public_key().subject_public_key.data
 }
 
-/// The same name for what is to be signed; `None` if it has parts that cannot be written again.
+/// Converts a parsed name for rcgen. Returns `None` if an attribute has an unsupported string type.
 pub(crate) fn name(from: &X509Name<'_>) -> Option<DistinguishedName> {
     let mut name = DistinguishedName::new();
     for attribute in from.iter_attributes() {
@@ -137,7 +127,7 @@ mod tests {
         assert!(matches!(old.roots().check_chain(alone.chain(), now), Err(ChainError::UnknownAuthority)));
         let stranger = root();
         assert!(matches!(stranger.roots().check_chain(node.chain(), now), Err(ChainError::UnknownAuthority)));
-        // It is the new key that counts as the issuer, under either root.
+        // The new key is the issuer under either root.
         let issuer = new.roots().tls_info().cert_issuer_public_key;
         assert_eq!(old.roots().tls_info_of(node.chain()).expect("is known").cert_issuer_public_key, issuer);
         assert_eq!(new.roots().tls_info_of(node.chain()).expect("is known").cert_issuer_public_key, issuer);

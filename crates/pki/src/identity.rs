@@ -1,4 +1,4 @@
-//! Who a node is, as its certificate says.
+//! Defines how a certificate encodes a node's id, role and cluster.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -10,20 +10,17 @@ use crate::ca::NODE_BACKDATE;
 use crate::outside::dns_names;
 use crate::x509;
 
-/// What the name begins with that holds the [`StateIndex`] in a certificate.
+/// The prefix of the DNS name that carries the [`StateIndex`].
 const STATE_INDEX_PREFIX: &str = "swarm-state-";
 
-/// What a node is in its swarm.
+/// The role in a node's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Runs tasks.
     Worker,
-    /// Runs tasks and decides about the cluster.
     Manager,
 }
 
 impl Role {
-    /// The organisational unit of certificates of this role.
     pub fn organizational_unit(self) -> &'static str {
         match self {
             Self::Worker => "swarm-worker",
@@ -36,7 +33,6 @@ impl Role {
     }
 }
 
-/// The word the Docker API uses: `worker` or `manager`.
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -46,20 +42,20 @@ impl fmt::Display for Role {
     }
 }
 
-/// A version of the cluster's replicated state: the epoch of the cluster, then the log index.
+/// A version of the replicated state, ordered by epoch and then by log index.
 ///
-/// A certificate names the one from which its role was read. A manager that has applied at least as much knows the node's role
-/// better than the certificate does. A manager that was away knows less, and believes the certificate.
+/// A certificate names the version that its role was read from. A manager that has applied this version uses the role in its own state. A
+/// manager that lags behind trusts the certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StateIndex {
-    /// Epoch of the cluster; zero until it is made anew of one manager.
+    /// The cluster's epoch; zero until the first `--force-new-cluster`.
     pub epoch: u64,
     /// Index of the last applied log entry.
     pub index: u64,
 }
 
 impl StateIndex {
-    /// The form in which certificates hold it: a DNS name, because every authority outside the cluster signs those.
+    /// Encodes the version as a DNS name, because every external CA can sign those.
     pub(crate) fn dns_name(self) -> String {
         format!("{STATE_INDEX_PREFIX}{}-{}", self.epoch, self.index)
     }
@@ -70,56 +66,39 @@ impl StateIndex {
     }
 }
 
-/// A certificate does not tell who its node is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// There is no certificate.
     #[error("no certificate given")]
     NoCertificate,
-    /// The text or bytes are not a certificate.
     #[error("the node certificate is unreadable")]
     Unreadable,
-    /// The subject lacks the named part, or has it more than once.
     #[error("the node certificate must have exactly one {part}")]
-    Subject {
-        /// Which part of the subject is at fault.
-        part: &'static str,
-    },
-    /// The organisational unit is not a role of a swarm.
+    Subject { part: &'static str },
     #[error("the node certificate has the unknown role {unit:?}")]
-    Role {
-        /// The organisational unit found.
-        unit: String,
-    },
+    Role { unit: String },
 }
 
-/// What a node's certificate says about it.
+/// The node attributes in a certificate.
 ///
-/// Reading a certificate proves nothing: that a trusted root signed it is checked by the TLS
-/// handshake, or by [`crate::RootBundle::check_chain`].
+/// Parsing verifies nothing. The TLS handshake or [`crate::RootBundle::check_chain`] verifies the signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// The node's id: the common name.
+    /// The common name (CN).
     pub node_id: String,
-    /// The node's role: the organisational unit.
+    /// The organizational unit (OU).
     pub role: Role,
-    /// The cluster the node belongs to: the organisation.
+    /// The organization (O).
     pub cluster_id: String,
-    /// Start of validity; an hour before the certificate was signed.
+    /// An hour before the certificate was signed.
     pub not_before: SystemTime,
-    /// Last moment of validity.
     pub not_after: SystemTime,
     /// Subject name of the certificate that signed this one, DER.
     pub issuer: Vec<u8>,
-    /// The state that the role was read from; `None` in certificates of authorities that did not know of it.
+    /// The state that the role was read from; `None` if the certificate does not name one.
     pub issued_from: Option<StateIndex>,
 }
 
 impl NodeIdentity {
-    /// Reads a DER-encoded certificate.
-    ///
-    /// # Errors
-    /// [`IdentityError`]; final.
     pub fn from_der(der: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let certificate = x509::parse(der).map_err(|_| IdentityError::Unreadable)?;
         let subject = certificate.subject();
@@ -135,32 +114,26 @@ impl NodeIdentity {
         })
     }
 
-    /// Reads the first certificate of a PEM text, which is the leaf of a chain.
-    ///
-    /// # Errors
-    /// [`IdentityError`]; final.
+    /// Parses the leaf of a PEM chain.
     pub fn from_pem(pem: &str) -> Result<Self, IdentityError> {
         let chain = x509::certificates(pem).map_err(|_| IdentityError::Unreadable)?;
         peer_identity(&chain)
     }
 
-    /// Whether the certificate is within its validity at `now`.
     pub fn is_valid_at(&self, now: SystemTime) -> bool {
         self.not_before <= now && now <= self.not_after
     }
 
-    /// When the certificate was signed, by the clock of the authority.
+    /// Returns the signing time by the CA's clock.
     pub fn signed_at(&self) -> SystemTime {
         let signed_at = self.not_before + NODE_BACKDATE;
         if signed_at < self.not_after { signed_at } else { self.not_before }
     }
 
-    /// When the certificate should be renewed: a point between 50 and 80 % of its life, so that
-    /// nodes that joined together do not renew together. `fraction` (0 to 1, clamped) picks the
-    /// point.
+    /// Returns the renewal time. `fraction` (0 to 1, clamped) selects a point between 50 and 80 % of the lifetime, so that nodes that
+    /// joined together do not renew together.
     ///
-    /// Life is counted from the signing: the backdated hour before it is left out, or short-lived
-    /// certificates would be due as soon as they are issued.
+    /// The lifetime excludes the backdated hour. Otherwise a short-lived certificate would be due as soon as it is issued.
     pub fn renew_at(&self, fraction: f64) -> SystemTime {
         let life = self.not_after.duration_since(self.signed_at()).unwrap_or_default();
         // NaN falls to the lower bound.
@@ -169,16 +142,15 @@ impl NodeIdentity {
     }
 }
 
-/// Who is at the other end of a connection, from the chain (leaf first) TLS verified.
+/// Parses the leaf of a chain that TLS verified.
 ///
 /// # Errors
-/// [`IdentityError`] if the leaf is not a node certificate; the peer must be refused then.
+/// The leaf is not a node certificate. The caller must reject the peer.
 pub fn peer_identity(chain: &[CertificateDer<'_>]) -> Result<NodeIdentity, IdentityError> {
     NodeIdentity::from_der(chain.first().ok_or(IdentityError::NoCertificate)?)
 }
 
-/// The single value of one kind of subject attribute. Two values are refused, since it would
-/// not be clear which of them the signer meant.
+/// Returns the single value of a subject attribute. Several values are ambiguous and rejected.
 fn only<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>, part: &'static str) -> Result<String, IdentityError> {
     match (values.next(), values.next()) {
         (Some(value), None) => match value.as_str() {
@@ -221,7 +193,7 @@ mod tests {
         assert!(near(node.renew_at(1.0), issued + 72 * DAY));
         assert!(near(node.renew_at(f64::NAN), issued + 45 * DAY));
         assert!(near(node.renew_at(7.0), issued + 72 * DAY));
-        // A certificate of seconds is not due at once although it is backdated by an hour.
+        // A 30 s certificate is not due at once, although it is backdated by an hour.
         let short = identity(issued, Duration::from_secs(30));
         assert!(near(short.renew_at(0.0), issued + Duration::from_secs(15)));
     }

@@ -1,4 +1,4 @@
-//! Folders of which nothing reaches a disk, for secrets.
+//! Mounts tmpfs directories for secrets that must not reach a disk.
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -7,31 +7,25 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{fs, io};
 
-/// Makes the folder if there is none and covers it with a tmpfs of its own, unswappable where the kernel can do that. Whether one
-/// had to be mounted.
-///
-/// # Errors
-/// What the system said; only root may mount.
+/// Creates `dir` and mounts a tmpfs on it, with `noswap` where the kernel supports it. Returns `false` if one was already mounted. Requires
+/// root.
 pub fn cover(folder: &Path) -> io::Result<bool> {
     fs::create_dir_all(folder)?;
     if is_covered(folder)? {
         return Ok(false);
     }
-    // Programs may be run: scripts are often brought in as configs.
+    // No `MS_NOEXEC`: configs often contain scripts.
     let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
     let mounted = |options: &str| mount(Some("swarm-files"), folder, Some("tmpfs"), flags, Some(options));
     match mounted("mode=0700,noswap") {
-        // Linux before 6.4 does not know the option, nor does a user namespace grant it.
+        // `noswap` is unavailable before Linux 6.4 and in user namespaces.
         Err(Errno::EINVAL) => mounted("mode=0700")?,
         mounted => mounted?,
     }
     Ok(true)
 }
 
-/// Takes the folder away, and the tmpfs with all that is in it. None is no error.
-///
-/// # Errors
-/// What the system said.
+/// Unmounts the tmpfs and removes `dir`, if they exist.
 pub fn uncover(folder: &Path) -> io::Result<()> {
     if !folder.exists() {
         return Ok(());
@@ -39,14 +33,11 @@ pub fn uncover(folder: &Path) -> io::Result<()> {
     if is_covered(folder)? {
         umount2(folder, MntFlags::MNT_DETACH)?;
     }
-    // Below there is something where the folder was put back from a copy.
+    // The mount point contains files if it was restored from a backup.
     fs::remove_dir_all(folder)
 }
 
-/// Whether the folder is where a tmpfs is mounted.
-///
-/// # Errors
-/// What the system said.
+/// Returns whether `dir` is the mount point of a tmpfs.
 pub fn is_covered(folder: &Path) -> io::Result<bool> {
     let above = folder.parent().unwrap_or(folder);
     Ok(fs::metadata(folder)?.dev() != fs::metadata(above)?.dev() && statfs(folder)?.filesystem_type() == TMPFS_MAGIC)

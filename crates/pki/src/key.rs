@@ -1,4 +1,4 @@
-//! A node's private key and the request to certify it.
+//! Generates and parses node keys, and creates certificate signing requests (CSRs) for them.
 
 use std::fmt;
 
@@ -7,45 +7,32 @@ use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
-/// A node key cannot be made, read or used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// No key could be generated.
     #[error("could not generate a key")]
     Generate(#[source] rcgen::Error),
-    /// The text holds no PKCS#8 PEM private key.
     #[error("no PKCS#8 private key found in PEM text")]
     Pem(#[source] pem::Error),
-    /// The key is not of the only kind nodes use.
     #[error("the private key is not an ECDSA P-256 key")]
     NotP256(#[source] rcgen::Error),
-    /// The signing request could not be made.
     #[error("could not make a certificate signing request")]
     Request(#[source] rcgen::Error),
 }
 
-/// An ECDSA P-256 private key. Wiped when dropped; `Debug` shows nothing of it.
+/// An ECDSA P-256 private key. It is zeroized on drop and hidden from `Debug`.
 pub struct NodeKey {
     pkcs8: Zeroizing<PrivatePkcs8KeyDer<'static>>,
     pem: Zeroizing<String>,
-    /// SubjectPublicKeyInfo, DER.
     public_key: Vec<u8>,
 }
 
 impl NodeKey {
-    /// A fresh key.
-    ///
-    /// # Errors
-    /// [`KeyError::Generate`] if the operating system gives no randomness; may be retried.
     pub fn generate() -> Result<Self, KeyError> {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(KeyError::Generate)?;
         Ok(Self::from_pair(pair))
     }
 
-    /// Reads the first PKCS#8 private key (`BEGIN PRIVATE KEY`) of a PEM text.
-    ///
-    /// # Errors
-    /// [`KeyError::Pem`] and [`KeyError::NotP256`]; final.
+    /// Parses the first PKCS#8 private key (`BEGIN PRIVATE KEY`) in `text`.
     pub fn from_pem(text: &str) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(KeyError::Pem)?;
         let der = Zeroizing::new(der);
@@ -58,16 +45,12 @@ impl NodeKey {
         &self.pem
     }
 
-    /// The public half: SubjectPublicKeyInfo, DER.
+    /// Returns the `SubjectPublicKeyInfo` as DER.
     pub fn public_key(&self) -> &[u8] {
         &self.public_key
     }
 
-    /// A PKCS#10 request, PEM, to certify this key. It names no subject: who the node is, is
-    /// decided by the signer.
-    ///
-    /// # Errors
-    /// [`KeyError::Request`] if signing fails for lack of randomness; may be retried.
+    /// Returns a PKCS#10 request for this key as PEM. The subject is empty, because the CA assigns the node's identity.
     pub fn csr_pem(&self) -> Result<String, KeyError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -77,7 +60,6 @@ impl NodeKey {
         pem.map_err(KeyError::Request)
     }
 
-    /// The key as rustls wants it.
     pub(crate) fn to_der(&self) -> PrivateKeyDer<'static> {
         PrivateKeyDer::Pkcs8(self.pkcs8.clone_key())
     }
@@ -99,7 +81,7 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-/// Takes the encoded key out of a pair into memory that is wiped; the pair alone does not do so.
+/// Moves the encoded key into memory that is zeroized on drop. `KeyPair` does not zeroize it.
 pub(crate) fn forget(pair: KeyPair) -> Zeroizing<PrivatePkcs8KeyDer<'static>> {
     Zeroizing::new(PrivatePkcs8KeyDer::from(pair))
 }

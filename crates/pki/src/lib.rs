@@ -1,19 +1,15 @@
-//! Who is who in a swarm, and who may do what.
+//! The swarm's public key infrastructure: the root CA, node certificates and keys, join tokens, the TLS configurations of the cluster port,
+//! and the authorization of its peers.
 //!
-//! This room makes and reads the swarm's certificates: the root authority, the certificates and
-//! keys of nodes, join tokens, the TLS configurations of the cluster port, and the rule that maps
-//! a peer's certificate to what it may call.
+//! Invariants:
+//! - The certificate identifies a node: CN is its id, OU its role, O its cluster. No other claim of a peer is trusted. The CA uses only the
+//!   public key of a signing request.
+//! - A certificate and its key are accepted, stored and served only as a matching pair, even after a crash during a save ([`CertStore`]).
+//! - Certificates are verified during the handshake, by each side's own clock, and only their expiry counts. TLS sessions are never
+//!   resumed.
+//! - Keys and token secrets are zeroized on drop and hidden from `Debug`.
 //!
-//! What always holds:
-//! - A node is what its certificate says: CN is its id, OU its role, O its cluster. Nothing else
-//!   a peer sends about itself is believed; of a signing request only the public key is used.
-//! - A certificate and its key are only ever accepted, stored and served as a matching pair, also
-//!   after a crash in the middle of saving ([`CertStore`]).
-//! - TLS sessions are never resumed, so every connection shows a certificate that is valid now.
-//! - Secrets (keys, token secrets) are wiped from memory when dropped and never shown by `Debug`.
-//!
-//! It has no network, no runtime and no clock: time is an argument. Randomness for keys and
-//! serial numbers comes from the operating system through ring.
+//! The crate has no network, runtime or clock: time is an argument. Randomness comes from the operating system through ring.
 
 pub mod in_memory;
 

@@ -1,4 +1,4 @@
-//! The identity a process presents, replaceable while connections are open.
+//! Lets a process replace its TLS credentials while connections are open.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -9,25 +9,21 @@ use rustls::sign::CertifiedKey;
 
 use crate::credentials::Credentials;
 
-/// The credentials that TLS configurations present. Configurations hold it shared: after
-/// [`LiveIdentity::replace`] every new handshake, as server or as client, uses the new ones;
-/// connections that are open keep what they were made with.
+/// The credentials shared by a process's TLS configurations. After [`LiveIdentity::replace`], new handshakes use the new credentials. Open
+/// connections are not affected.
 #[derive(Debug)]
 pub struct LiveIdentity(RwLock<Arc<Credentials>>);
 
 impl LiveIdentity {
-    /// Starts with these credentials.
     pub fn new(credentials: Credentials) -> Self {
         Self(RwLock::new(Arc::new(credentials)))
     }
 
-    /// Presents these credentials from now on.
     pub fn replace(&self, credentials: Credentials) {
-        // A poisoned lock still holds whole credentials: they are swapped in one assignment.
+        // A poisoned lock still holds consistent credentials, because one assignment replaces them.
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(credentials);
     }
 
-    /// The credentials presented now.
     pub fn current(&self) -> Arc<Credentials> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -41,8 +37,7 @@ impl ResolvesServerCert for LiveIdentity {
 
 impl ResolvesClientCert for LiveIdentity {
     fn resolve(&self, _root_hint_subjects: &[&[u8]], _sigschemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        // Always offered: a peer that cannot verify it says so more clearly than one that
-        // sees no certificate.
+        // Always offer the certificate: a failed verification gives a clearer error than a missing certificate.
         Some(self.current().certified())
     }
 

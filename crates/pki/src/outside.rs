@@ -1,4 +1,4 @@
-//! What an authority outside the cluster has signed: believed only if it is what was asked of it.
+//! Checks that certificates from an external CA match the request.
 
 use std::time::SystemTime;
 
@@ -14,38 +14,26 @@ use crate::key::forget;
 use crate::roots::{ChainError, RootBundle};
 use crate::x509::{self, PemError};
 
-/// A certificate from outside cannot be used.
+/// The reason for rejecting a certificate from an external CA.
 #[derive(Debug, thiserror::Error)]
 pub enum IssuedError {
-    /// The text is not a list of certificates.
     #[error("it is no certificate")]
     Pem(#[from] PemError),
-    /// It is not that of a node.
     #[error("it is not a node's certificate")]
     Identity(#[from] IdentityError),
-    /// It is for another node, role or cluster than was asked for.
     #[error("it is for {found}, not for {wanted}")]
-    Subject {
-        /// Whom it names.
-        found: String,
-        /// Whom it should name.
-        wanted: String,
-    },
-    /// It lacks a name by which others know the node.
+    Subject { found: String, wanted: String },
     #[error("it does not hold for the name {0}")]
     Name(String),
-    /// It certifies another key.
     #[error("it certifies another key")]
     Key,
-    /// The request itself is at fault.
     #[error(transparent)]
     Request(#[from] SignError),
-    /// The root that it should be signed by does not vouch for it.
     #[error("it does not hold under the root certificate")]
     Chain(#[from] ChainError),
 }
 
-/// The names that a node's certificate is for besides its subject.
+/// Returns the subject alternative names of a node certificate.
 pub fn node_names(subject: NodeSubject<'_>) -> Vec<String> {
     let mut names = vec![subject.role.organizational_unit().to_owned(), subject.node_id.to_owned()];
     if subject.role == crate::Role::Manager {
@@ -55,10 +43,7 @@ pub fn node_names(subject: NodeSubject<'_>) -> Vec<String> {
     names
 }
 
-/// Checks a chain (PEM, leaf first) that was asked for with this request and subject, at `now`.
-///
-/// # Errors
-/// [`IssuedError`]; the authority is not set up for this cluster.
+/// Checks that a chain (PEM, leaf first) matches the CSR and the subject, and is valid under `roots` at `now`.
 pub fn check_issued(
     chain_pem: &str,
     csr_pem: &str,
@@ -84,10 +69,7 @@ pub fn check_issued(
 }
 
 impl RootCa {
-    /// A request, PEM, for this root's name and key to be signed by another authority.
-    ///
-    /// # Errors
-    /// [`SignError`], for a name that cannot be written again.
+    /// Returns a CSR (PEM) for this root's name and key, for another CA to cross-sign.
     pub fn csr_pem(&self) -> Result<String, SignError> {
         let root = x509::parse(self.certificate()).map_err(|_| SignError::IssuerName)?;
         let mut params = CertificateParams::default();
@@ -98,18 +80,13 @@ impl RootCa {
         pem.map_err(SignError::Sign)
     }
 
-    /// The common name of this root.
     pub fn common_name(&self) -> String {
         let root = x509::parse(self.certificate()).ok();
         let name = root.as_ref().and_then(|root| root.subject().iter_common_name().next()?.as_str().ok());
         name.unwrap_or_default().to_owned()
     }
 
-    /// Checks that `cross_signed` (PEM) is this root's name and key, signed by one of `old`: what this root signs then holds
-    /// under both.
-    ///
-    /// # Errors
-    /// [`SignError::IssuerName`] if it is anything else.
+    /// Checks that `cross_signed` (PEM) is a CA certificate with this root's name and key, signed by a root in `old`.
     pub fn check_cross_signed(&self, cross_signed: &str, old: &RootBundle) -> Result<(), SignError> {
         let certificates = x509::certificates(cross_signed).map_err(|_| SignError::IssuerName)?;
         let own = x509::parse(self.certificate()).map_err(|_| SignError::IssuerName)?;
@@ -124,7 +101,7 @@ impl RootCa {
     }
 }
 
-/// The DNS names that a certificate is for.
+/// Returns the DNS names among the subject alternative names.
 pub(crate) fn dns_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|extension| &extension.value.general_names);

@@ -1,4 +1,4 @@
-//! The roots a node trusts, and their digest, by which a join token names them.
+//! Parses the trusted root certificates, verifies chains against them, and computes the digest for join tokens.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::clock::BeginIgnored;
 use crate::tls::provider;
 use crate::x509::{self, PemError};
 
-/// Smallest RSA key of a root; smaller ones are within reach of attackers.
+/// Smaller RSA keys are considered breakable.
 const RSA_BITS_MIN: usize = 2048;
 
 /// SHA-256 of a root bundle, over the exact bytes of its PEM text as Docker does.
@@ -30,20 +30,18 @@ const RSA_BITS_MIN: usize = 2048;
 pub struct RootDigest([u8; 32]);
 
 impl RootDigest {
-    /// Characters of the base-36 form.
+    /// The length of the base-36 form.
     pub(crate) const CHARS: usize = 50;
 
-    /// Digest of a bundle's exact PEM bytes.
     pub fn of(pem: &[u8]) -> Self {
         Self(Sha256::digest(pem).into())
     }
 
-    /// Lower-case hexadecimal form, 64 characters.
     pub fn hex(&self) -> String {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Reads the form of join tokens: 50 characters of `0-9a-z`.
+    /// Parses the form used in join tokens.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         if text.len() == Self::CHARS { base36::decode(text).map(Self) } else { None }
     }
@@ -62,7 +60,6 @@ impl fmt::Debug for RootDigest {
     }
 }
 
-/// The root bundle a manager presented is not the one the join token names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("remote CA does not match fingerprint. Expected: {expected}")]
 pub struct DigestMismatch {
@@ -70,58 +67,36 @@ pub struct DigestMismatch {
     pub expected: String,
 }
 
-/// A root bundle cannot be trusted.
+/// The reason for rejecting a root bundle. `index` is the position in the bundle, from 0.
 #[derive(Debug, thiserror::Error)]
 pub enum RootsError {
-    /// The text is not a list of PEM certificates.
     #[error("could not read the root bundle")]
     Pem(#[from] PemError),
-    /// A certificate of the bundle (`index` counts from 0) cannot be parsed.
     #[error("root certificate {index} is unreadable")]
-    Unreadable {
-        /// Position in the bundle, from 0.
-        index: usize,
-    },
-    /// The certificate may not sign others.
+    Unreadable { index: usize },
     #[error("root certificate {index} is not a certificate authority")]
-    NotAuthority {
-        /// Position in the bundle, from 0.
-        index: usize,
-    },
-    /// The certificate is not signed by its own key.
+    NotAuthority { index: usize },
     #[error("root certificate {index} is not self-signed")]
-    NotSelfSigned {
-        /// Position in the bundle, from 0.
-        index: usize,
-    },
-    /// The certificate's key or signature is too weak, or of a kind that is not supported:
-    /// accepted are RSA keys of at least 2048 bits and ECDSA P-256 and P-384, with SHA-256 or
-    /// better.
+    NotSelfSigned { index: usize },
+    /// Supported keys are RSA with at least 2048 bits, P-256 and P-384. The hash must be SHA-256 or stronger.
     #[error("root certificate {index} has an unsupported key or signature algorithm")]
-    Unsupported {
-        /// Position in the bundle, from 0.
-        index: usize,
-    },
+    Unsupported { index: usize },
 }
 
-/// A certificate chain does not lead to a trusted root.
 #[derive(Debug, thiserror::Error)]
 pub enum ChainError {
-    /// There is no certificate to check.
     #[error("the certificate chain is empty")]
     Empty,
-    /// A certificate of the chain is past its end.
     #[error("the certificate has expired")]
     Expired,
-    /// No trusted root signed the chain: a foreign cluster, or a rotated root.
+    /// The certificate belongs to another cluster, or the root was rotated.
     #[error("the certificate is signed by an unknown authority")]
     UnknownAuthority,
-    /// Anything else that makes the chain unusable.
     #[error("the certificate is refused")]
     Refused(#[source] rustls::Error),
 }
 
-/// What the API shows of a node's or cluster's TLS: `TLSInfo` of the Docker API.
+/// `TLSInfo` of the Docker API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsInfo {
     /// The trusted root bundle, PEM (`TrustRoot`).
@@ -132,10 +107,10 @@ pub struct TlsInfo {
     pub cert_issuer_public_key: String,
 }
 
-/// The root certificates a cluster trusts: one, or two while its root is being rotated.
+/// The root certificates that a cluster trusts.
 ///
-/// Holds at least one certificate; each is a self-signed authority with a strong key. The text
-/// it was read from is kept byte for byte, since the digest covers exactly those bytes.
+/// A bundle holds at least one certificate. Each is a self-signed CA with a strong key. The PEM text is kept byte for byte, because the
+/// digest covers those bytes.
 #[derive(Debug, Clone)]
 pub struct RootBundle {
     pem: Arc<str>,
@@ -145,13 +120,8 @@ pub struct RootBundle {
 }
 
 impl RootBundle {
-    /// Reads and checks a bundle of PEM certificates.
-    ///
-    /// Start and end of the roots are not checked: a cluster whose root has ended has to be
-    /// able to start and renew it.
-    ///
-    /// # Errors
-    /// [`RootsError`]; final.
+    /// Parses and checks a PEM bundle. Validity periods are not checked: a cluster with an expired root must be able to start and replace
+    /// it.
     pub fn from_pem(pem: &str) -> Result<Self, RootsError> {
         let certificates = x509::certificates(pem)?;
         let mut trust = RootCertStore::empty();
@@ -162,41 +132,34 @@ impl RootBundle {
         Ok(Self { pem: pem.into(), certificates: certificates.into(), digest: RootDigest::of(pem.as_bytes()), trust: Arc::new(trust) })
     }
 
-    /// The bundle's text exactly as it was read.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// The certificates, in the order of the text.
     pub fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.certificates
     }
 
-    /// SHA-256 of the bundle's text.
     pub fn digest(&self) -> RootDigest {
         self.digest
     }
 
-    /// The certificates as rustls wants them.
     pub fn trust(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.trust)
     }
 
-    /// Whether this is the bundle a join token names.
+    /// Checks the bundle against the digest in a join token.
     ///
     /// # Errors
-    /// [`DigestMismatch`] if it is another one. Nothing may be sent to that manager then.
+    /// The digests differ. The caller must send nothing to the manager that presented this bundle.
     pub fn check_digest(&self, expected: RootDigest) -> Result<(), DigestMismatch> {
         if self.digest == expected { Ok(()) } else { Err(DigestMismatch { expected: expected.hex() }) }
     }
 
-    /// Whether `chain` (leaf first) leads to one of the roots and has not ended at `now`. One that has not begun is accepted, as in
-    /// connections.
-    ///
-    /// The leaf must be allowed for client use, which all node certificates are.
+    /// Verifies `chain` (leaf first) at `now` as a TLS client certificate. Like a handshake, it accepts a chain that is not yet valid.
     ///
     /// # Errors
-    /// [`ChainError`]; [`ChainError::UnknownAuthority`] may go away with a fresh bundle.
+    /// A newer bundle may resolve [`ChainError::UnknownAuthority`].
     pub fn check_chain(&self, chain: &[CertificateDer<'_>], now: SystemTime) -> Result<(), ChainError> {
         let (leaf, intermediates) = chain.split_first().ok_or(ChainError::Empty)?;
         let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -206,17 +169,13 @@ impl RootBundle {
             .map_err(ChainError::from_rustls)
     }
 
-    /// `TLSInfo` of the cluster: issuer is the first root.
+    /// Returns the cluster's `TLSInfo`, with the first root as the issuer.
     pub fn tls_info(&self) -> TlsInfo {
         let root = x509::parse(&self.certificates[0]).expect("checked when the bundle was read");
         self.tls_info_with(&root)
     }
 
-    /// `TLSInfo` of a node with this certificate chain (leaf first): issuer is the certificate
-    /// that signed the leaf, from the chain itself or from the roots.
-    ///
-    /// # Errors
-    /// [`ChainError::Empty`], or [`ChainError::UnknownAuthority`] if neither holds the issuer.
+    /// Returns the `TLSInfo` of a node with this chain (leaf first). The issuer is the intermediate or root that signed the leaf.
     pub fn tls_info_of(&self, chain: &[CertificateDer<'_>]) -> Result<TlsInfo, ChainError> {
         let (leaf, intermediates) = chain.split_first().ok_or(ChainError::Empty)?;
         let leaf = x509::parse(leaf).map_err(|_| ChainError::Refused(rustls::Error::InvalidCertificate(CertificateError::BadEncoding)))?;
@@ -229,7 +188,6 @@ impl RootBundle {
             .ok_or(ChainError::UnknownAuthority)
     }
 
-    /// The verifier of peers that act as TLS clients.
     pub(crate) fn client_verifier(&self, anonymous: Anonymous) -> Arc<dyn ClientCertVerifier> {
         let builder = WebPkiClientVerifier::builder_with_provider(self.trust(), provider());
         let verifier = match anonymous {
@@ -248,7 +206,7 @@ impl RootBundle {
     }
 }
 
-/// Whether a TLS client may come without a certificate.
+/// Whether a TLS client must present a certificate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Anonymous {
     Allowed,
@@ -266,7 +224,6 @@ impl ChainError {
     }
 }
 
-/// Whether the certificate at `index` is fit to be a root.
 fn check_root(index: usize, der: &CertificateDer<'_>) -> Result<(), RootsError> {
     let root = x509::parse(der).map_err(|_| RootsError::Unreadable { index })?;
     if !root.is_ca() {
@@ -288,7 +245,7 @@ fn signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) ->
 fn has_strong_key(certificate: &X509Certificate<'_>) -> bool {
     match certificate.public_key().parsed() {
         Ok(PublicKey::RSA(key)) => key.key_size() >= RSA_BITS_MIN,
-        // Which curves are possible is decided by the signature check: P-256 and P-384.
+        // The signature check limits the curves to P-256 and P-384.
         Ok(PublicKey::EC(_)) => true,
         _ => false,
     }

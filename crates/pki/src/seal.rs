@@ -1,4 +1,4 @@
-//! Sealing a node's key, so that a stolen disk does not tell who the node is.
+//! Seals a node's private key, so that a stolen disk cannot be used to impersonate the node.
 
 use std::fmt;
 
@@ -10,41 +10,37 @@ use zeroize::Zeroizing;
 
 use crate::random::{RandomError, random_bytes};
 
-/// First line of a sealed key. The second one names the seal, the third is nonce, content and tag in base64.
+/// The first line of a sealed key. The second line is the name of the wrapping key. The third is nonce, ciphertext and tag in base64.
 pub(crate) const BEGIN: &str = "-----BEGIN SEALED PRIVATE KEY-----";
 const END: &str = "-----END SEALED PRIVATE KEY-----";
-/// Nothing else that is sealed with the same bytes passes for a node's key.
+/// The associated data. It prevents other data sealed with the same key from passing as a node key.
 const LABEL: &[u8] = b"swarm node key";
 
-/// What seals a node's key. `Debug` shows its name only.
+/// A key that seals node keys. `Debug` shows only its name.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Seal(Zeroizing<[u8; 32]>);
 
 impl Seal {
-    /// Of secret bytes that are random.
+    /// `bytes` must be secret and uniformly random.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// Tells seals apart without telling what opens them.
+    /// Returns a fingerprint that identifies the key without revealing it.
     #[must_use]
     pub fn name(&self) -> String {
         let digest = Sha256::new_with_prefix(b"swarm node key seal").chain_update(&self.0[..]).finalize();
         digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The key's text, sealed.
-    ///
-    /// # Errors
-    /// [`RandomError`]; may be retried.
     pub(crate) fn close(&self, key: &str) -> Result<String, RandomError> {
         let mut sealed = Vec::new();
         Cipher::new(&self.0).seal(random_bytes()?, LABEL, key.as_bytes(), &mut sealed);
         Ok(format!("{BEGIN}\n{}\n{}\n{END}\n", self.name(), BASE64.encode(sealed)))
     }
 
-    /// The text of a sealed key; `None` if it was sealed with another one, or altered.
+    /// Decrypts a sealed key. Returns `None` if it was altered or sealed with another wrapping key.
     pub(crate) fn open(&self, text: &str) -> Option<Zeroizing<String>> {
         let sealed = BASE64.decode(text.trim().strip_prefix(BEGIN)?.strip_suffix(END)?.lines().nth(2)?).ok()?;
         let plain = Zeroizing::new(Cipher::new(&self.0).open(LABEL, &sealed)?);
@@ -58,31 +54,31 @@ impl fmt::Debug for Seal {
     }
 }
 
-/// The name of what a key is sealed with; `None` for one that lies open.
+/// Returns the name of the wrapping key, or `None` if `key` is not sealed.
 pub(crate) fn name_of(key: &str) -> Option<&str> {
     let sealed = key.split_once(BEGIN)?.1;
     sealed.lines().nth(1)
 }
 
-/// The seals that a host knows while it is on.
+/// The wrapping keys that a host holds until it reboots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Seals {
-    /// Whether new keys are sealed, with the first one.
+    /// Whether new node keys are sealed with the first key in `all`.
     pub(crate) is_closing: bool,
     pub(crate) all: Vec<Seal>,
 }
 
-/// First lines of their text.
+/// The two possible first lines of the key ring file.
 const CLOSING: &str = "closing";
 const OPENING: &str = "opening";
 
 impl Seals {
-    /// What new keys are sealed with.
+    /// Returns the key that seals new node keys.
     pub(crate) fn in_force(&self) -> Option<&Seal> {
         self.all.first().filter(|_| self.is_closing)
     }
 
-    /// One line each after the first, which tells whether new keys are sealed.
+    /// Serializes the key ring: a line with the mode, then one line per key.
     pub(crate) fn text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(format!("{}\n", if self.is_closing { CLOSING } else { OPENING }));
         for seal in &self.all {
@@ -92,7 +88,6 @@ impl Seals {
         text
     }
 
-    /// `None` for what is no such text.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let is_closing = match lines.next()? {

@@ -1,4 +1,4 @@
-//! A node's certificates on disk.
+//! Stores a node's certificates and key on disk, safely across crashes.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,105 +14,78 @@ use crate::seal;
 
 mod seals;
 
-/// Folder below the state folder, as Docker calls it.
+/// The directory within the state directory. Docker uses the same name.
 const FOLDER: &str = "certificates";
-/// What the folder is called from the moment it is given up until it is gone.
+/// The name of the directory while it is being deleted.
 const FOLDER_WIPED: &str = "certificates.wiped";
 
 const ROOTS: &str = "swarm-root-ca.crt";
 const CERT: &str = "swarm-node.crt";
 const KEY: &str = "swarm-node.key";
-/// Chain and key together, while they are being put in place.
+/// Holds the new chain and key during a replacement.
 const STAGED: &str = "swarm-node.staged";
 
 const PUBLIC: u32 = 0o644;
 const SECRET: u32 = 0o600;
 const FOLDER_MODE: u32 = 0o700;
 
-/// First lines that the key may have in the staged file, which starts with the chain.
+/// The possible first lines of the key, which follows the chain in the staged file.
 const KEY_BEGINS: [&str; 2] = ["-----BEGIN PRIVATE KEY-----", seal::BEGIN];
 
-/// How often a read starts anew because the pair was being replaced meanwhile. A replacement
-/// takes milliseconds and happens once in weeks, so that a second one hits the same read is
-/// already unlikely.
+/// A read is retried if it overlaps a replacement. A replacement takes milliseconds and happens once in weeks, so even a second overlap is
+/// unlikely.
 const READ_ATTEMPTS_MAX: usize = 5;
 
-/// Certificates on disk cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The file system refused.
     #[error("could not {verb} {path}")]
     Io {
-        /// What was tried.
         verb: &'static str,
-        /// On which file.
         path: PathBuf,
-        /// What the system said.
         #[source]
         source: io::Error,
     },
-    /// A file that belongs to the others is missing.
     #[error("{path} is missing")]
-    Missing {
-        /// The missing file.
-        path: PathBuf,
-    },
-    /// The key is sealed, and this host does not know what opens it: the manager's unlock key has to be given.
+    Missing { path: PathBuf },
+    /// The host lacks the wrapping key. The operator must unlock the manager.
     #[error("{path} is sealed")]
-    Locked {
-        /// The key's file.
-        path: PathBuf,
-    },
-    /// The root bundle is damaged.
+    Locked { path: PathBuf },
     #[error("could not use {path}")]
     Roots {
-        /// The file at fault.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: RootsError,
     },
-    /// The key is damaged.
     #[error("could not use {path}")]
     Key {
-        /// The file at fault.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: KeyError,
     },
-    /// The certificate is damaged or does not belong to the key.
     #[error("could not use {path}")]
     Credentials {
-        /// The file at fault.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: CredentialsError,
     },
 }
 
-/// What a node that is part of a swarm has on disk.
 #[derive(Debug, Clone)]
 pub struct Stored {
-    /// The roots it trusts.
     pub roots: RootBundle,
-    /// Who it is.
     pub credentials: Credentials,
 }
 
-/// The folder `certificates/`: `swarm-root-ca.crt`, `swarm-node.crt` and `swarm-node.key`.
+/// The directory `certificates/` with `swarm-root-ca.crt`, `swarm-node.crt` and `swarm-node.key`.
 ///
-/// Certificate and key change together: whenever the power goes, [`CertStore::load`] afterwards
-/// gives the old pair or the new one. A new pair is first staged in one file, which takes effect
-/// with its rename; then key and certificate are put in place one after the other, and the staged
-/// file goes. As long as it exists it is the truth. The folder is given up by renaming it.
+/// Certificate and key change atomically: after a power loss, [`CertStore::load`] returns the old pair or the new one. A save first stages
+/// the new pair in one file, which takes precedence while it exists. It then installs the key and the certificate, and removes the staged
+/// file.
 ///
-/// One process writes, the node's agent; others may read at any time. Every write is on the disk
-/// when the call returns.
+/// Only the agent writes. Other processes may read at any time. Every write is durable when the call returns.
 ///
-/// While managers are locked, a manager's key is sealed in these files. What opens it is known to this host's processes in a
-/// folder in memory, which the manager fills ([`CertStore::keep_seals`]).
+/// With autolock, a manager's key is sealed in these files. The manager shares the wrapping keys through a tmpfs
+/// ([`CertStore::keep_seals`]), so they survive restarts of the agent and the manager, but no reboot. A worker's key is never sealed.
 #[derive(Debug, Clone)]
 pub struct CertStore {
     state_dir: PathBuf,
@@ -129,28 +102,23 @@ enum Step {
 }
 
 impl Step {
-    /// In this order a stop after any step leaves one whole pair.
+    /// In this order, a crash after any step leaves a matching pair.
     const ALL: [Self; 4] = [Self::Stage, Self::PlaceKey, Self::PlaceCert, Self::Unstage];
 }
 
 impl CertStore {
-    /// The store below this state folder. Nothing is read or created yet.
+    /// Does not access the disk.
     pub fn new(state_dir: impl Into<PathBuf>) -> Self {
         let state_dir = state_dir.into();
         let dir = state_dir.join(FOLDER);
         Self { state_dir, dir }
     }
 
-    /// Path of the folder.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Finishes what a crash interrupted: a pair half put in place, a folder half wiped. To be
-    /// called by the writing process when it starts; reading works without.
-    ///
-    /// # Errors
-    /// [`StoreError`]; may be retried.
+    /// Completes a save or wipe that a crash interrupted. The writing process calls it at startup. Readers do not need it.
     pub fn settle(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         if let Some(credentials) = self.read_staged()? {
@@ -161,11 +129,10 @@ impl CertStore {
         Ok(())
     }
 
-    /// What is stored; `None` if the node is in no swarm. The roots alone, left by a join that
-    /// was not finished, count as nothing.
+    /// Returns `None` if the node is in no swarm. Roots without a pair, left by an unfinished join, are ignored.
     ///
     /// # Errors
-    /// [`StoreError`]. [`StoreError::Missing`] and damaged files need the operator.
+    /// [`StoreError::Missing`] and damaged files need the operator.
     pub fn load(&self) -> Result<Option<Stored>, StoreError> {
         let pair = read_pair(|| self.read_staged(), || self.read_placed())?;
         let Some(credentials) = pair else {
@@ -175,10 +142,6 @@ impl CertStore {
         Ok(Some(Stored { roots, credentials }))
     }
 
-    /// The stored root bundle, if there is one.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`] and [`StoreError::Roots`].
     pub fn load_roots(&self) -> Result<Option<RootBundle>, StoreError> {
         let path = self.path(ROOTS);
         let Some(pem) = read(&path)? else {
@@ -190,21 +153,16 @@ impl CertStore {
         }
     }
 
-    /// Replaces the root bundle in one rename.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`]; the old bundle stays then.
+    /// Replaces the root bundle atomically.
     pub fn save_roots(&self, roots: &RootBundle) -> Result<(), StoreError> {
         self.ensure_dir()?;
         self.place(ROOTS, roots.pem().as_bytes(), PUBLIC)
     }
 
-    /// Replaces certificate and key together.
-    ///
-    /// A new node saves the roots first: the pair is what makes it a member.
+    /// Replaces certificate and key atomically. A joining node saves the roots first, because the pair marks it as a member.
     ///
     /// # Errors
-    /// [`StoreError::Io`]; either pair may be in effect then, but one of them is, whole.
+    /// After an error, either the old or the new pair is in effect.
     pub fn save(&self, credentials: &Credentials) -> Result<(), StoreError> {
         self.ensure_dir()?;
         for step in Step::ALL {
@@ -213,11 +171,7 @@ impl CertStore {
         Ok(())
     }
 
-    /// Removes all certificates and the key. A crash in the middle leaves nothing that
-    /// [`CertStore::load`] would find.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`]; may be retried.
+    /// Removes all certificates and the key. The directory is renamed first, so [`CertStore::load`] never sees a partial removal.
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         self.remove_seals()?;
@@ -307,7 +261,7 @@ fn read_pair<T>(
             return Ok(Some(pair));
         }
         match placed() {
-            // Torn only because the writer was between the two files? Look again.
+            // The writer may be between the two files. Retry.
             Err(StoreError::Missing { .. } | StoreError::Credentials { .. }) if attempts_left > 0 => {}
             other => return other,
         }
@@ -328,13 +282,13 @@ fn read(path: &Path) -> Result<Option<Zeroizing<String>>, StoreError> {
     }
 }
 
-/// Writes a file under another name, then renames it into place, all of it durable.
+/// Writes a temporary file and renames it to `name`, durably.
 fn place(dir: &Path, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
     let (path, new) = (dir.join(name), dir.join(format!(".{name}.new")));
-    // One of an interrupted call may have another mode.
+    // A file left by an interrupted call may have another mode.
     remove_if_there(&new)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new).map_err(failed("create", &new))?;
-    // Whatever the umask is.
+    // Override the umask.
     file.set_permissions(Permissions::from_mode(mode))
         .and_then(|()| file.write_all(content))
         .and_then(|()| file.sync_all())
@@ -351,7 +305,7 @@ fn remove_if_there(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Makes creations, renames and removals in a folder survive a power cut.
+/// Makes changes to a directory's entries durable.
 fn sync_dir(dir: &Path) -> Result<(), StoreError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync", dir))
 }

@@ -1,8 +1,7 @@
-//! TLS configurations of the cluster port and of those who call it.
+//! Builds the TLS configurations of the cluster port and its clients.
 //!
-//! TLS 1.2 and 1.3 with ring; nothing process-wide is installed. Sessions are not resumed: a
-//! resumed session would keep the certificate it began with, past its end and past a change of
-//! the node's role.
+//! They support TLS 1.2 and 1.3 with ring, and install nothing process-wide. Sessions are not resumed: a resumed session would keep its
+//! certificate past expiry and past a role change.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,33 +18,31 @@ use crate::identity::Role;
 use crate::live::LiveIdentity;
 use crate::roots::{Anonymous, RootBundle};
 
-/// Protocols a server of the cluster port speaks, preferred first.
+/// The ALPN protocols of the server, preferred first.
 const SERVER_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// Protocol a client asks for. A caller that speaks HTTP/1.1 sets `alpn_protocols` itself.
+/// An HTTP/1.1 client sets `alpn_protocols` itself.
 const CLIENT_PROTOCOL: &[u8] = b"h2";
 
-/// The cryptography all configurations use.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
     Arc::clone(&PROVIDER)
 }
 
-/// The name to expect of a manager, whatever its address is.
+/// Returns the TLS server name of every manager, independent of its address.
 pub fn manager_server_name() -> ServerName<'static> {
     ServerName::try_from(Role::Manager.organizational_unit()).expect("a constant DNS name")
 }
 
-/// The name to expect of a manager that is asked for a certificate.
+/// Returns the TLS server name for certificate requests.
 pub fn ca_server_name() -> ServerName<'static> {
     ServerName::try_from(ROOT_NAME).expect("a constant DNS name")
 }
 
-/// For the cluster port: presents `identity`, and verifies clients that have a certificate.
+/// Configures the cluster port to present `identity` and verify client certificates.
 ///
-/// A client may come without a certificate, since it needs one to join; one with an expired or
-/// foreign certificate fails the handshake. A certificate whose validity has not begun is accepted. The handshake does not look at role and cluster:
-/// that is [`crate::Peer`] and [`crate::permits`].
+/// A client certificate is optional, because a joining node has none. An expired or foreign certificate fails the handshake. A certificate
+/// that is not yet valid is accepted. [`crate::permits`] checks role and cluster afterwards.
 pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerConfig {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -64,8 +61,7 @@ pub fn client_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ClientC
     finish(trusting(roots).with_client_cert_resolver(identity))
 }
 
-/// For calls to an authority outside the cluster: presents the same identity as `present` if there is one, trusts `roots`, speaks
-/// HTTP/1.1.
+/// For calls to an external CA over HTTP/1.1: presents the identity of `present`, if any, and trusts `roots`.
 pub fn client_config_outside(present: Option<&ClientConfig>, roots: &RootBundle) -> ClientConfig {
     let mut config = finish(match present {
         Some(present) => trusting(roots).with_client_cert_resolver(Arc::clone(&present.client_auth_cert_resolver)),
@@ -81,11 +77,9 @@ pub fn client_config_ca(roots: &RootBundle) -> ClientConfig {
     finish(trusting(roots).with_no_client_auth())
 }
 
-/// For fetching the root bundle only, before any root is known: presents no certificate and
-/// accepts any server.
+/// For fetching the root bundle only: presents no certificate and accepts any server.
 ///
-/// Nothing secret may be sent over it, and what it brings may only be used after its digest was
-/// compared with that of the join token ([`RootBundle::check_digest`]).
+/// The caller must send no secret over it, and must check the bundle against the join token ([`RootBundle::check_digest`]).
 pub fn client_config_unverified() -> ClientConfig {
     finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServer(provider()))).with_no_client_auth())
 }

@@ -1,4 +1,4 @@
-//! Join tokens: what a new node shows to be let in, and by which it knows the cluster.
+//! Creates, parses and compares join tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,51 +10,42 @@ use crate::base36;
 use crate::random::{RandomError, random_bytes};
 use crate::roots::RootDigest;
 
-/// First two parts of every token: the kind of text and its version.
 const PREFIX: &str = "SWMTKN-1-";
 
-/// Characters of the secret: 16 random bytes in base 36.
+/// 16 random bytes in base 36.
 const SECRET_CHARS: usize = 25;
 
-/// The text is not a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid join token")]
 pub struct InvalidJoinToken;
 
 /// `SWMTKN-1-<digest of the root bundle>-<secret>`.
 ///
-/// The digest lets the new node check the cluster before it sends anything; the secret tells the
-/// cluster which role the node may take. `Display` shows the whole token, `Debug` hides the
-/// secret. There is no `==`: tokens are compared with [`JoinToken::matches`].
+/// The digest lets a joining node authenticate the cluster before it sends anything. The secret determines the node's role. `Display` shows
+/// the whole token, and `Debug` hides the secret. Compare tokens with [`JoinToken::matches`].
 #[derive(Clone)]
 pub struct JoinToken {
     digest: RootDigest,
-    /// 25 characters of `0-9a-z`.
     secret: Zeroizing<String>,
 }
 
 impl JoinToken {
-    /// A token for the cluster with this root digest, its secret made of 16 random bytes.
     pub fn new(digest: RootDigest, entropy: [u8; 16]) -> Self {
         let entropy = Zeroizing::new(entropy);
         let secret = base36::text(&base36::encode::<16, SECRET_CHARS>(*entropy));
         Self { digest, secret: Zeroizing::new(secret) }
     }
 
-    /// A token with a fresh secret from the operating system.
-    ///
-    /// # Errors
-    /// [`RandomError`] if the operating system gives no randomness.
+    /// Creates a token with a secret from the operating system's generator.
     pub fn generate(digest: RootDigest) -> Result<Self, RandomError> {
         Ok(Self::new(digest, random_bytes()?))
     }
 
-    /// Digest of the root bundle of the cluster this token is for.
     pub fn root_digest(&self) -> RootDigest {
         self.digest
     }
 
-    /// Whether both tokens are the same, in a time that does not depend on their secrets.
+    /// Compares two tokens, in constant time for the secrets.
     pub fn matches(&self, other: &Self) -> bool {
         let secrets_equal = self.secret.as_bytes().ct_eq(other.secret.as_bytes());
         self.digest == other.digest && bool::from(secrets_equal)
@@ -74,7 +65,6 @@ impl FromStr for JoinToken {
     }
 }
 
-/// The whole token, secret included.
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{PREFIX}{}-{}", self.digest, self.secret.as_str())

@@ -1,4 +1,4 @@
-//! The unlock key: what an operator gives a locked manager after it started.
+//! Parses and prints the key with which an operator unlocks a manager.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,10 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use zeroize::Zeroizing;
 
-/// The kind of text and its version.
 const PREFIX: &str = "SWMKEY-1-";
 
-/// The text is not an unlock key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid key string")]
 pub struct InvalidUnlockKey;
@@ -20,13 +18,11 @@ pub struct InvalidUnlockKey;
 pub struct UnlockKey(Zeroizing<[u8; 32]>);
 
 impl UnlockKey {
-    /// A key of random bytes.
     #[must_use]
     pub fn new(entropy: [u8; 32]) -> Self {
         Self(Zeroizing::new(entropy))
     }
 
-    /// The bytes that seal.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0

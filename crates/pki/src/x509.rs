@@ -1,4 +1,4 @@
-//! Reading of PEM and X.509 that several files here need.
+//! Parses PEM and X.509.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,29 +8,22 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
 
-/// Text that should hold PEM certificates does not.
 #[derive(Debug, thiserror::Error)]
 pub enum PemError {
-    /// The text is not well-formed PEM.
     #[error("not well-formed PEM")]
     Malformed(#[source] pem::Error),
-    /// The text holds no certificate.
     #[error("no certificate found in PEM text")]
     Empty,
-    /// The text holds something besides certificates, for instance a private key.
     #[error("PEM text holds something besides certificates")]
     NotOnlyCertificates,
 }
 
-/// Bytes that should be one DER-encoded X.509 certificate are not.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("not a readable X.509 certificate")]
 pub(crate) struct Unreadable;
 
-/// All certificates of `pem`, in order; at least one.
-///
-/// Any other kind of section is refused, so that a private key pasted along with a certificate
-/// is never passed on to other nodes.
+/// Returns the certificates in `pem`, at least one. Rejects any other section, so that a private key pasted along with a certificate never
+/// reaches other nodes.
 pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let mut certificates = Vec::new();
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(pem.as_bytes()) {
@@ -42,7 +35,7 @@ pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Pe
     if certificates.is_empty() { Err(PemError::Empty) } else { Ok(certificates) }
 }
 
-/// Reads one certificate; bytes after it are refused.
+/// Parses one certificate and rejects trailing bytes.
 pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Unreadable> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
@@ -50,7 +43,7 @@ pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Unreadable> {
     }
 }
 
-/// A certificate's time as system time; times before 1970 become 1970.
+/// Converts `time`, clamped to 1970 or later.
 pub(crate) fn system_time(time: ASN1Time) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }

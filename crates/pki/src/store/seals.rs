@@ -1,4 +1,4 @@
-//! What seals the node's key on the disk, and where it is known while the host is on.
+//! Keeps the wrapping keys in a tmpfs, and seals and unseals the node key with them.
 
 use super::{CertStore, KEY, SECRET, STAGED, StoreError, failed, read};
 use crate::credentials::Credentials;
@@ -8,20 +8,15 @@ use crate::seal::{self, Seal, Seals};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// Folder below the state folder; nothing in it reaches a disk. Only there while keys are sealed.
+/// The tmpfs within the state directory. It is mounted when the first wrapping key is added.
 const FOLDER: &str = "certificates.open";
 const FILE: &str = "seals";
-/// Seals known at most, so that nothing grows; those that were in force last stay.
+/// Beyond this limit, the oldest wrapping keys are dropped.
 const SEALS_MAX: usize = 8;
 
 impl CertStore {
-    /// Lets everybody on this host open what is sealed with these until it is switched off. If `is_closing`, a manager's keys are
-    /// sealed with the first one when they are saved from now on.
-    ///
-    /// The manager calls it, since it learns the seals.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`]; nothing has changed then.
+    /// Shares wrapping keys with this host's processes until the next reboot. If `is_closing`, later saves seal a manager's key with the
+    /// first one. The manager calls this, because it derives the keys.
     pub fn keep_seals(&self, seals: &[Seal], is_closing: bool) -> Result<(), StoreError> {
         let known = self.seals()?;
         let folder = self.seals_folder();
@@ -32,27 +27,18 @@ impl CertStore {
         self.write_seals(&Seals { is_closing, all })
     }
 
-    /// Keys are saved open from now on. What is sealed can still be opened.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`].
+    /// Makes later saves write the key unsealed. A sealed key stays readable.
     pub fn stop_sealing(&self) -> Result<(), StoreError> {
         let known = self.seals()?;
         if known.is_closing { self.write_seals(&Seals { is_closing: false, ..known }) } else { Ok(()) }
     }
 
-    /// The name of what a manager's keys are sealed with from now on; `None` if they are saved open.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`].
+    /// Returns the name of the wrapping key for later saves, or `None` if sealing is off.
     pub fn seal_in_force(&self) -> Result<Option<String>, StoreError> {
         Ok(self.seals()?.in_force().map(Seal::name))
     }
 
-    /// The name of what the key on the disk is sealed with; `None` if there is none, or it lies open.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`].
+    /// Returns the name of the wrapping key that sealed the stored key, or `None` if that key is absent or unsealed.
     pub fn sealed_with(&self) -> Result<Option<String>, StoreError> {
         let text = match read(&self.path(STAGED))? {
             Some(staged) => Some(staged),
@@ -61,11 +47,11 @@ impl CertStore {
         Ok(text.and_then(|text| seal::name_of(&text).map(str::to_owned)))
     }
 
-    /// The text under which a key is saved.
+    /// Returns the key as it is written to disk.
     pub(super) fn closed(&self, credentials: &Credentials) -> Result<Zeroizing<String>, StoreError> {
         let key = credentials.key().pem();
         let seals = self.seals()?;
-        // Workers have no state that is locked, and nobody would open theirs.
+        // A worker is never unlocked, so it could not unseal its key after a reboot.
         match seals.in_force().filter(|_| credentials.identity().role == Role::Manager) {
             Some(seal) => {
                 let sealed = seal.close(key).map_err(|error| failed("seal", &self.path(KEY))(std::io::Error::other(error)))?;
@@ -75,7 +61,7 @@ impl CertStore {
         }
     }
 
-    /// The key in a text that may be sealed.
+    /// Unseals `text` if it is sealed.
     pub(super) fn opened(&self, text: &str, path: &Path) -> Result<Zeroizing<String>, StoreError> {
         if seal::name_of(text).is_none() {
             return Ok(Zeroizing::new(text.to_owned()));
@@ -84,7 +70,6 @@ impl CertStore {
         opened.ok_or_else(|| StoreError::Locked { path: path.to_owned() })
     }
 
-    /// Forgets all seals.
     pub(super) fn remove_seals(&self) -> Result<(), StoreError> {
         let folder = self.seals_folder();
         in_memory::uncover(&folder).map_err(failed("remove", &folder))
@@ -94,7 +79,7 @@ impl CertStore {
         self.state_dir.join(FOLDER)
     }
 
-    /// A file that is none is of no use to anybody, and is written anew by the manager.
+    /// Treats a malformed file as empty. The manager rewrites it.
     fn seals(&self) -> Result<Seals, StoreError> {
         let text = read(&self.seals_folder().join(FILE))?;
         Ok(text.and_then(|text| Seals::parse(&text)).unwrap_or_default())

@@ -141,15 +141,15 @@ fn reading_while_another_process_saves_always_finds_a_pair() {
 #[test]
 fn a_torn_read_is_repeated() {
     let torn = || Err(StoreError::Missing { path: KEY.into() });
-    // The writer staged a pair after the reader looked for one ...
+    // The writer staged a pair after the reader checked for one.
     let mut staged = [None, Some("new")].into_iter();
     let pair = read_pair(|| Ok(staged.next().unwrap()), torn).unwrap();
     assert_eq!(pair, Some("new"));
-    // ... or was done with it before the reader looked again.
+    // The writer finished before the reader's second attempt.
     let mut placed = [torn(), Ok(Some("new"))].into_iter();
     let pair = read_pair(|| Ok(None), || placed.next().unwrap()).unwrap();
     assert_eq!(pair, Some("new"));
-    // What stays torn is damage.
+    // A pair that stays torn is damaged.
     let mut reads = 0;
     let damage = read_pair(
         || {
@@ -187,7 +187,7 @@ fn missing_and_damaged_files_are_named() {
 #[test]
 fn nothing_is_left_after_wiping_and_a_new_join_works() {
     let (world, _) = World::member();
-    // A copy of the whole folder that was made while keys were sealed has this on the disk.
+    // A backup of the state directory includes the contents of the tmpfs.
     let copied = world.folder.path().join("certificates.open");
     fs::create_dir(&copied).unwrap();
     fs::write(copied.join("seals"), "opening\n").unwrap();
@@ -234,7 +234,7 @@ fn a_managers_key_is_sealed_while_its_host_knows_a_seal() {
     assert!(!on_disk().contains("BEGIN PRIVATE KEY"));
     assert_eq!(world.store.seal_in_force().unwrap(), Some(seal.name()));
 
-    // The host loses its power, and somebody who knows the seals comes.
+    // The host reboots, and the operator unlocks the manager.
     world.store.remove_seals().unwrap();
     assert!(matches!(world.store.load(), Err(StoreError::Locked { .. })));
     world.store.settle().unwrap();

@@ -1,4 +1,4 @@
-//! Handshakes in memory between the configurations of the cluster port and its callers.
+//! Tests in-memory handshakes between the TLS configurations of the cluster port and its clients.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::io::{self, Read as _, Write as _};
@@ -25,7 +25,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(id: &'static str) -> Self {
-        // Old enough to have signed certificates that have ended.
+        // The root is old enough to have signed expired certificates.
         Self { ca: RootCa::create(SystemTime::now() - 1000 * DAY).unwrap(), id }
     }
 
@@ -63,7 +63,6 @@ fn live(credentials: Credentials) -> Arc<LiveIdentity> {
     Arc::new(LiveIdentity::new(credentials))
 }
 
-/// What a finished handshake gave.
 #[derive(Debug)]
 struct Connected {
     client: ClientConnection,
@@ -71,13 +70,12 @@ struct Connected {
 }
 
 impl Connected {
-    /// Who the server sees.
+    /// Returns the client as the server sees it.
     fn peer(&self) -> Peer {
         Peer::from_chain(self.server.peer_certificates()).unwrap()
     }
 }
 
-/// Which side refused, and why.
 #[derive(Debug, PartialEq)]
 enum Refused {
     ByServer(Error),
@@ -167,7 +165,7 @@ fn expired_certificates_are_refused_by_either_side() {
     assert!(matches!(error, CertificateError::ExpiredContext { .. }), "{error:?}");
 }
 
-/// Only a wrong clock sees a certificate before its begin: that of this host or that of the manager which signed.
+/// A `notBefore` in the future only shows a wrong clock on this host or on the signing manager.
 #[test]
 fn certificates_that_begin_in_the_future_are_accepted_by_either_side() {
     let cluster = Cluster::new(CLUSTER);
@@ -250,7 +248,7 @@ fn renewal_reaches_new_connections_of_existing_configurations() {
     let after = shake(&client, manager_server_name(), &server).unwrap();
     assert!(matches!(after.peer(), Peer::Manager(_)));
     assert_eq!(after.client.peer_certificates().unwrap(), renewed.chain());
-    // The connection made before keeps what it began with.
+    // The earlier connection keeps its certificate.
     assert!(matches!(before.peer(), Peer::Worker(_)));
 }
 
@@ -307,8 +305,7 @@ fn received_chains_are_judged() {
     assert!(matches!(ours.ca.roots().check_chain(&[], now), Err(ChainError::Empty)));
 }
 
-/// One connection of `openssl s_client` with these arguments; whether it reached `server`, and
-/// what openssl printed.
+/// Connects `openssl s_client` to `server`. Returns the peer that the server saw, and the output of openssl.
 fn s_client(server: Arc<ServerConfig>, args: &[&str]) -> (Result<Peer, io::Error>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -331,7 +328,7 @@ fn s_client(server: Arc<ServerConfig>, args: &[&str]) -> (Result<Peer, io::Error
         .stderr(Stdio::piped())
         .spawn()
         .expect("openssl is installed");
-    // openssl may already be gone, having refused the server.
+    // openssl may have rejected the server and exited.
     let _ = client.stdin.take().unwrap().write_all(b"hi\n");
     let output = client.wait_with_output().unwrap();
     let text = [output.stdout, output.stderr].concat();
@@ -380,7 +377,7 @@ fn a_client_learns_that_it_was_refused() {
         let mut wire = wire.as_slice();
         while !wire.is_empty() {
             server.read_tls(&mut wire).unwrap();
-            // The error is the other test's; here its alert matters.
+            // Another test checks the error. This one checks the alert.
             let _ = server.process_new_packets();
         }
         let mut wire = Vec::new();

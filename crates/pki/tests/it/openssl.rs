@@ -1,4 +1,4 @@
-//! openssl reads what this room makes, and this room reads what openssl makes.
+//! Tests interoperability with openssl in both directions.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
@@ -176,7 +176,7 @@ fn only_the_public_key_of_a_request_is_used() {
     for unwanted in ["swarm-manager", "swarm-ca,", "boss", "CA:TRUE", "1.2.3.4", "other"] {
         assert!(!text.contains(unwanted), "{unwanted} in {text}");
     }
-    // The key is the one asked for.
+    // The certificate has the requested key.
     Credentials::new(&chain, NodeKey::from_pem(&world.read("evil.key")).unwrap()).unwrap();
 }
 
@@ -268,7 +268,7 @@ fn an_authority_is_restored_from_its_pem() {
     let mixed = RootCa::from_pem(world.ca.cert_pem(), stranger.key_pem());
     assert!(matches!(mixed, Err(CaError::KeyMismatch)));
 
-    // In a bundle of two the one that has the key signs.
+    // In a bundle, the certificate that matches the key is the issuer.
     let bundle = [world.ca.cert_pem(), stranger.cert_pem()].concat();
     let second = RootCa::from_pem(&bundle, stranger.key_pem()).unwrap();
     let csr = NodeKey::generate().unwrap().csr_pem().unwrap();
