@@ -15,21 +15,14 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 use zeroize::Zeroizing;
 
-use crate::identity::{Role, StateIndex};
-use crate::key::forget;
-use crate::outside::node_names;
-use crate::random::{RandomError, random_bytes};
+use crate::crypto::{RandomError, random_bytes};
+use crate::identity::{NODE_BACKDATE, NodeSubject, ROOT_NAME, node_names};
+use crate::key::into_zeroizing;
 use crate::roots::{RootBundle, RootsError};
 use crate::x509;
 
-/// The common name of the root certificate, and the TLS server name for certificate requests.
-pub const ROOT_NAME: &str = "swarm-ca";
-
 /// 20 years of 365 days, as in Docker Swarm.
 pub const ROOT_VALIDITY: Duration = Duration::from_secs(630_720_000);
-
-/// A node certificate becomes valid this long before it is signed, so that nodes with slow clocks accept it.
-pub const NODE_BACKDATE: Duration = Duration::from_secs(3600);
 
 /// 90 days, as in Docker Swarm.
 pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
@@ -46,7 +39,7 @@ pub fn node_validity(node_cert_expiry: Duration) -> Duration {
 
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    #[error("could not make the root certificate")]
+    #[error("could not create the root certificate")]
     Create(#[source] rcgen::Error),
     #[error(transparent)]
     Random(#[from] RandomError),
@@ -98,16 +91,6 @@ impl SignError {
     }
 }
 
-/// The node that a certificate is issued to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NodeSubject<'a> {
-    pub node_id: &'a str,
-    pub role: Role,
-    pub cluster_id: &'a str,
-    /// The state that the role was read from; `None` if there is none yet.
-    pub issued_from: Option<StateIndex>,
-}
-
 /// A root certificate with its key: it signs the certificates of nodes.
 ///
 /// The key matches one certificate of the bundle. `Debug` does not show it.
@@ -137,7 +120,7 @@ impl RootCa {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(CaError::Create)?;
         let certificate = params.self_signed(&pair).map_err(CaError::Create)?;
         let key_pem = Zeroizing::new(pair.serialize_pem());
-        forget(pair);
+        into_zeroizing(pair);
         Self::from_pem(&certificate.pem(), &key_pem)
     }
 
@@ -191,7 +174,7 @@ impl RootCa {
     /// The certificate is valid from [`NODE_BACKDATE`] before `now` until `validity` after it, but never longer than the root. Only the
     /// public key of the request is used.
     pub fn sign_csr(&self, csr_pem: &str, subject: NodeSubject<'_>, validity: Duration, now: SystemTime) -> Result<String, SignError> {
-        let public_key = requested_key(csr_pem)?;
+        let public_key = verified_csr_key(csr_pem)?;
         if self.not_after <= now {
             return Err(SignError::RootExpired);
         }
@@ -247,14 +230,14 @@ fn node_params(subject: NodeSubject<'_>) -> Result<CertificateParams, SignError>
 ///
 /// The prefix `swarm-` is reserved: a node called `swarm-ca` could impersonate the CA.
 fn check_name(name: &str) -> Result<(), SignError> {
-    let fits = (1..=NAME_CHARS_MAX).contains(&name.len())
+    let is_valid = (1..=NAME_CHARS_MAX).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
         && !name.to_ascii_lowercase().starts_with("swarm-");
-    if fits { Ok(()) } else { Err(SignError::Name { name: name.to_owned() }) }
+    if is_valid { Ok(()) } else { Err(SignError::Name { name: name.to_owned() }) }
 }
 
 /// Verifies the signature of a CSR and returns its public key.
-pub(crate) fn requested_key(csr_pem: &str) -> Result<SubjectPublicKeyInfo, SignError> {
+pub(crate) fn verified_csr_key(csr_pem: &str) -> Result<SubjectPublicKeyInfo, SignError> {
     let der = CertificateSigningRequestDer::from_pem_slice(csr_pem.as_bytes()).map_err(|_| SignError::Unreadable)?;
     let Ok(([], request)) = X509CertificationRequest::from_der(&der) else {
         return Err(SignError::Unreadable);

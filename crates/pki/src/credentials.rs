@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
+use crate::crypto::provider;
 use crate::identity::{IdentityError, NodeIdentity, peer_identity};
 use crate::key::NodeKey;
-use crate::tls::provider;
 use crate::x509::{self, PemError};
 
 #[derive(Debug, thiserror::Error)]

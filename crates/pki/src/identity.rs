@@ -1,14 +1,18 @@
 //! Defines how a certificate encodes a node's id, role and cluster.
 
 use std::fmt;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use rustls_pki_types::CertificateDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
-use crate::ca::NODE_BACKDATE;
-use crate::outside::dns_names;
-use crate::x509;
+use crate::x509::{self, dns_names};
+
+/// The common name of the root certificate, and the TLS server name for certificate requests.
+pub const ROOT_NAME: &str = "swarm-ca";
+
+/// A node certificate becomes valid this long before it is signed, so that nodes with slow clocks accept it.
+pub const NODE_BACKDATE: Duration = Duration::from_secs(3600);
 
 /// The prefix of the DNS name that carries the [`StateIndex`].
 const STATE_INDEX_PREFIX: &str = "swarm-state-";
@@ -78,6 +82,26 @@ pub enum IdentityError {
     Role { unit: String },
 }
 
+/// The node that a certificate is issued to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeSubject<'a> {
+    pub node_id: &'a str,
+    pub role: Role,
+    pub cluster_id: &'a str,
+    /// The state that the role was read from; `None` if there is none yet.
+    pub issued_from: Option<StateIndex>,
+}
+
+/// Returns the subject alternative names of a node certificate.
+pub fn node_names(subject: NodeSubject<'_>) -> Vec<String> {
+    let mut names = vec![subject.role.organizational_unit().to_owned(), subject.node_id.to_owned()];
+    if subject.role == Role::Manager {
+        names.push(ROOT_NAME.to_owned());
+    }
+    names.extend(subject.issued_from.map(StateIndex::dns_name));
+    names
+}
+
 /// The node attributes in a certificate.
 ///
 /// Parsing verifies nothing. The TLS handshake or [`crate::RootBundle::check_chain`] verifies the signature.
@@ -102,11 +126,11 @@ impl NodeIdentity {
     pub fn from_der(der: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let certificate = x509::parse(der).map_err(|_| IdentityError::Unreadable)?;
         let subject = certificate.subject();
-        let unit = only(subject.iter_organizational_unit(), "organizational unit")?;
+        let unit = single_value(subject.iter_organizational_unit(), "organizational unit")?;
         Ok(Self {
-            node_id: only(subject.iter_common_name(), "common name")?,
+            node_id: single_value(subject.iter_common_name(), "common name")?,
             role: Role::from_organizational_unit(&unit).ok_or(IdentityError::Role { unit })?,
-            cluster_id: only(subject.iter_organization(), "organization")?,
+            cluster_id: single_value(subject.iter_organization(), "organization")?,
             not_before: x509::system_time(certificate.validity().not_before),
             not_after: x509::system_time(certificate.validity().not_after),
             issuer: certificate.issuer().as_raw().to_vec(),
@@ -151,7 +175,7 @@ pub fn peer_identity(chain: &[CertificateDer<'_>]) -> Result<NodeIdentity, Ident
 }
 
 /// Returns the single value of a subject attribute. Several values are ambiguous and rejected.
-fn only<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>, part: &'static str) -> Result<String, IdentityError> {
+fn single_value<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>, part: &'static str) -> Result<String, IdentityError> {
     match (values.next(), values.next()) {
         (Some(value), None) => match value.as_str() {
             Ok(text) if !text.is_empty() => Ok(text.to_owned()),
@@ -163,7 +187,7 @@ fn only<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>, par
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::UNIX_EPOCH;
 
     use super::*;
     use proptest::prelude::*;

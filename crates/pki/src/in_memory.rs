@@ -9,14 +9,14 @@ use std::{fs, io};
 
 /// Creates `dir` and mounts a tmpfs on it, with `noswap` where the kernel supports it. Returns `false` if one was already mounted. Requires
 /// root.
-pub fn cover(folder: &Path) -> io::Result<bool> {
-    fs::create_dir_all(folder)?;
-    if is_covered(folder)? {
+pub fn cover(dir: &Path) -> io::Result<bool> {
+    fs::create_dir_all(dir)?;
+    if is_covered(dir)? {
         return Ok(false);
     }
     // No `MS_NOEXEC`: configs often contain scripts.
     let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-    let mounted = |options: &str| mount(Some("swarm-files"), folder, Some("tmpfs"), flags, Some(options));
+    let mounted = |options: &str| mount(Some("swarm-files"), dir, Some("tmpfs"), flags, Some(options));
     match mounted("mode=0700,noswap") {
         // `noswap` is unavailable before Linux 6.4 and in user namespaces.
         Err(Errno::EINVAL) => mounted("mode=0700")?,
@@ -26,19 +26,19 @@ pub fn cover(folder: &Path) -> io::Result<bool> {
 }
 
 /// Unmounts the tmpfs and removes `dir`, if they exist.
-pub fn uncover(folder: &Path) -> io::Result<()> {
-    if !folder.exists() {
+pub fn uncover(dir: &Path) -> io::Result<()> {
+    if !dir.exists() {
         return Ok(());
     }
-    if is_covered(folder)? {
-        umount2(folder, MntFlags::MNT_DETACH)?;
+    if is_covered(dir)? {
+        umount2(dir, MntFlags::MNT_DETACH)?;
     }
     // The mount point contains files if it was restored from a backup.
-    fs::remove_dir_all(folder)
+    fs::remove_dir_all(dir)
 }
 
 /// Returns whether `dir` is the mount point of a tmpfs.
-pub fn is_covered(folder: &Path) -> io::Result<bool> {
-    let above = folder.parent().unwrap_or(folder);
-    Ok(fs::metadata(folder)?.dev() != fs::metadata(above)?.dev() && statfs(folder)?.filesystem_type() == TMPFS_MAGIC)
+pub fn is_covered(dir: &Path) -> io::Result<bool> {
+    let parent = dir.parent().unwrap_or(dir);
+    Ok(fs::metadata(dir)?.dev() != fs::metadata(parent)?.dev() && statfs(dir)?.filesystem_type() == TMPFS_MAGIC)
 }

@@ -15,7 +15,7 @@ pub enum KeyError {
     Pem(#[source] pem::Error),
     #[error("the private key is not an ECDSA P-256 key")]
     NotP256(#[source] rcgen::Error),
-    #[error("could not make a certificate signing request")]
+    #[error("could not create a certificate signing request")]
     Request(#[source] rcgen::Error),
 }
 
@@ -56,7 +56,7 @@ impl NodeKey {
         params.distinguished_name = DistinguishedName::new();
         let pair = KeyPair::from_pkcs8_der_and_sign_algo(&self.pkcs8, &PKCS_ECDSA_P256_SHA256).map_err(KeyError::Request)?;
         let pem = params.serialize_request(&pair).and_then(|request| request.pem());
-        forget(pair);
+        into_zeroizing(pair);
         pem.map_err(KeyError::Request)
     }
 
@@ -65,7 +65,7 @@ impl NodeKey {
     }
 
     fn from_pair(pair: KeyPair) -> Self {
-        Self { pem: Zeroizing::new(pair.serialize_pem()), public_key: pair.subject_public_key_info(), pkcs8: forget(pair) }
+        Self { pem: Zeroizing::new(pair.serialize_pem()), public_key: pair.subject_public_key_info(), pkcs8: into_zeroizing(pair) }
     }
 }
 
@@ -82,7 +82,7 @@ impl fmt::Debug for NodeKey {
 }
 
 /// Moves the encoded key into memory that is zeroized on drop. `KeyPair` does not zeroize it.
-pub(crate) fn forget(pair: KeyPair) -> Zeroizing<PrivatePkcs8KeyDer<'static>> {
+pub(crate) fn into_zeroizing(pair: KeyPair) -> Zeroizing<PrivatePkcs8KeyDer<'static>> {
     Zeroizing::new(PrivatePkcs8KeyDer::from(pair))
 }
 

@@ -14,7 +14,7 @@
 pub mod in_memory;
 
 mod base36;
-mod random;
+mod crypto;
 
 mod roots;
 mod token;
@@ -23,33 +23,33 @@ mod unlock_key;
 mod clock;
 mod identity;
 mod key;
+mod verifier;
 mod x509;
 
 mod ca;
 mod credentials;
-mod cross;
-mod outside;
-mod seal;
+mod cross_signing;
+mod external_ca;
+mod key_wrapping;
 mod store;
 
-mod authority;
-mod live;
+mod authorization;
+mod live_identity;
 mod tls;
 
-pub use authority::{Allow, Denied, Peer, RoleInState, permits};
+pub use authorization::{Allow, Denied, Peer, RoleInState, permits};
 pub use base36::{id25, is_id25};
-pub use ca::{CaError, NODE_BACKDATE, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, NodeSubject};
-pub use ca::{ROOT_NAME, ROOT_VALIDITY, RootCa, SignError, node_validity};
+pub use ca::{CaError, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, RootCa, SignError, node_validity};
 pub use clock::ClockFault;
 pub use credentials::{Credentials, CredentialsError};
-pub use cross::{CrossSignError, check_successor};
-pub use identity::{IdentityError, NodeIdentity, Role, StateIndex, peer_identity};
+pub use cross_signing::{CrossSignError, check_successor};
+pub use crypto::{RandomError, random_bytes};
+pub use external_ca::{IssuedError, check_issued};
+pub use identity::{IdentityError, NODE_BACKDATE, NodeIdentity, NodeSubject, ROOT_NAME, Role, StateIndex, node_names, peer_identity};
 pub use key::{KeyError, NodeKey};
-pub use live::LiveIdentity;
-pub use outside::{IssuedError, check_issued, node_names};
-pub use random::{RandomError, random_bytes};
+pub use key_wrapping::Seal;
+pub use live_identity::LiveIdentity;
 pub use roots::{ChainError, DigestMismatch, RootBundle, RootDigest, RootsError, TlsInfo};
-pub use seal::Seal;
 pub use store::{CertStore, StoreError, Stored};
 pub use tls::{ca_server_name, client_config, client_config_ca, client_config_outside, client_config_unverified};
 pub use tls::{manager_server_name, server_config};

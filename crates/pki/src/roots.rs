@@ -18,8 +18,8 @@ use x509_parser::oid_registry::{
 use x509_parser::public_key::PublicKey;
 
 use crate::base36;
-use crate::clock::BeginIgnored;
-use crate::tls::provider;
+use crate::crypto::provider;
+use crate::verifier::NotBeforeIgnoringVerifier;
 use crate::x509::{self, PemError};
 
 /// Smaller RSA keys are considered breakable.
@@ -92,7 +92,7 @@ pub enum ChainError {
     /// The certificate belongs to another cluster, or the root was rotated.
     #[error("the certificate is signed by an unknown authority")]
     UnknownAuthority,
-    #[error("the certificate is refused")]
+    #[error("the certificate is invalid")]
     Refused(#[source] rustls::Error),
 }
 
@@ -163,7 +163,7 @@ impl RootBundle {
     pub fn check_chain(&self, chain: &[CertificateDer<'_>], now: SystemTime) -> Result<(), ChainError> {
         let (leaf, intermediates) = chain.split_first().ok_or(ChainError::Empty)?;
         let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.client_verifier(Anonymous::Refused)
+        self.client_verifier(ClientAuth::Required)
             .verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(since_epoch))
             .map(|_verified| ())
             .map_err(ChainError::from_rustls)
@@ -188,13 +188,13 @@ impl RootBundle {
             .ok_or(ChainError::UnknownAuthority)
     }
 
-    pub(crate) fn client_verifier(&self, anonymous: Anonymous) -> Arc<dyn ClientCertVerifier> {
+    pub(crate) fn client_verifier(&self, client_auth: ClientAuth) -> Arc<dyn ClientCertVerifier> {
         let builder = WebPkiClientVerifier::builder_with_provider(self.trust(), provider());
-        let verifier = match anonymous {
-            Anonymous::Allowed => builder.allow_unauthenticated(),
-            Anonymous::Refused => builder,
+        let verifier = match client_auth {
+            ClientAuth::Optional => builder.allow_unauthenticated(),
+            ClientAuth::Required => builder,
         };
-        Arc::new(BeginIgnored(verifier.build().expect("a bundle holds at least one root, and no revocation list is given")))
+        Arc::new(NotBeforeIgnoringVerifier(verifier.build().expect("a bundle holds at least one root, and no revocation list is given")))
     }
 
     fn tls_info_with(&self, issuer: &X509Certificate<'_>) -> TlsInfo {
@@ -208,9 +208,9 @@ impl RootBundle {
 
 /// Whether a TLS client must present a certificate.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Anonymous {
-    Allowed,
-    Refused,
+pub(crate) enum ClientAuth {
+    Optional,
+    Required,
 }
 
 impl ChainError {

@@ -9,15 +9,15 @@ use zeroize::Zeroizing;
 
 use crate::credentials::{Credentials, CredentialsError};
 use crate::key::{KeyError, NodeKey};
+use crate::key_wrapping;
 use crate::roots::{RootBundle, RootsError};
-use crate::seal;
 
-mod seals;
+mod wrapping_keys;
 
 /// The directory within the state directory. Docker uses the same name.
-const FOLDER: &str = "certificates";
+const DIR: &str = "certificates";
 /// The name of the directory while it is being deleted.
-const FOLDER_WIPED: &str = "certificates.wiped";
+const WIPED_DIR: &str = "certificates.wiped";
 
 const ROOTS: &str = "swarm-root-ca.crt";
 const CERT: &str = "swarm-node.crt";
@@ -25,12 +25,12 @@ const KEY: &str = "swarm-node.key";
 /// Holds the new chain and key during a replacement.
 const STAGED: &str = "swarm-node.staged";
 
-const PUBLIC: u32 = 0o644;
-const SECRET: u32 = 0o600;
-const FOLDER_MODE: u32 = 0o700;
+const PUBLIC_MODE: u32 = 0o644;
+const SECRET_MODE: u32 = 0o600;
+const DIR_MODE: u32 = 0o700;
 
 /// The possible first lines of the key, which follows the chain in the staged file.
-const KEY_BEGINS: [&str; 2] = ["-----BEGIN PRIVATE KEY-----", seal::BEGIN];
+const KEY_HEADERS: [&str; 2] = ["-----BEGIN PRIVATE KEY-----", key_wrapping::BEGIN];
 
 /// A read is retried if it overlaps a replacement. A replacement takes milliseconds and happens once in weeks, so even a second overlap is
 /// unlikely.
@@ -94,23 +94,23 @@ pub struct CertStore {
 
 /// One durable step of replacing the pair.
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum SaveStep {
     Stage,
-    PlaceKey,
-    PlaceCert,
+    InstallKey,
+    InstallCert,
     Unstage,
 }
 
-impl Step {
+impl SaveStep {
     /// In this order, a crash after any step leaves a matching pair.
-    const ALL: [Self; 4] = [Self::Stage, Self::PlaceKey, Self::PlaceCert, Self::Unstage];
+    const ALL: [Self; 4] = [Self::Stage, Self::InstallKey, Self::InstallCert, Self::Unstage];
 }
 
 impl CertStore {
     /// Does not access the disk.
     pub fn new(state_dir: impl Into<PathBuf>) -> Self {
         let state_dir = state_dir.into();
-        let dir = state_dir.join(FOLDER);
+        let dir = state_dir.join(DIR);
         Self { state_dir, dir }
     }
 
@@ -122,7 +122,7 @@ impl CertStore {
     pub fn settle(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         if let Some(credentials) = self.read_staged()? {
-            for step in &Step::ALL[1..] {
+            for step in &SaveStep::ALL[1..] {
                 self.perform(*step, &credentials)?;
             }
         }
@@ -134,7 +134,7 @@ impl CertStore {
     /// # Errors
     /// [`StoreError::Missing`] and damaged files need the operator.
     pub fn load(&self) -> Result<Option<Stored>, StoreError> {
-        let pair = read_pair(|| self.read_staged(), || self.read_placed())?;
+        let pair = read_pair(|| self.read_staged(), || self.read_installed())?;
         let Some(credentials) = pair else {
             return Ok(None);
         };
@@ -156,7 +156,7 @@ impl CertStore {
     /// Replaces the root bundle atomically.
     pub fn save_roots(&self, roots: &RootBundle) -> Result<(), StoreError> {
         self.ensure_dir()?;
-        self.place(ROOTS, roots.pem().as_bytes(), PUBLIC)
+        self.write_atomically(ROOTS, roots.pem().as_bytes(), PUBLIC_MODE)
     }
 
     /// Replaces certificate and key atomically. A joining node saves the roots first, because the pair marks it as a member.
@@ -165,7 +165,7 @@ impl CertStore {
     /// After an error, either the old or the new pair is in effect.
     pub fn save(&self, credentials: &Credentials) -> Result<(), StoreError> {
         self.ensure_dir()?;
-        for step in Step::ALL {
+        for step in SaveStep::ALL {
             self.perform(step, credentials)?;
         }
         Ok(())
@@ -174,11 +174,11 @@ impl CertStore {
     /// Removes all certificates and the key. The directory is renamed first, so [`CertStore::load`] never sees a partial removal.
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
-        self.remove_seals()?;
-        match fs::rename(&self.dir, self.state_dir.join(FOLDER_WIPED)) {
+        self.remove_key_ring()?;
+        match fs::rename(&self.dir, self.state_dir.join(WIPED_DIR)) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(source) => return Err(failed("rename", &self.dir)(source)),
+            Err(source) => return Err(io_error("rename", &self.dir)(source)),
         }
         sync_dir(&self.state_dir)?;
         self.remove_wiped()
@@ -188,18 +188,18 @@ impl CertStore {
         self.dir.join(name)
     }
 
-    fn perform(&self, step: Step, credentials: &Credentials) -> Result<(), StoreError> {
+    fn perform(&self, step: SaveStep, credentials: &Credentials) -> Result<(), StoreError> {
         let chain = credentials.chain_pem();
         match step {
-            Step::Stage => {
-                let both = Zeroizing::new([chain, "\n", self.closed(credentials)?.as_str()].concat());
-                self.place(STAGED, both.as_bytes(), SECRET)
+            SaveStep::Stage => {
+                let both = Zeroizing::new([chain, "\n", self.key_for_disk(credentials)?.as_str()].concat());
+                self.write_atomically(STAGED, both.as_bytes(), SECRET_MODE)
             }
-            Step::PlaceKey => self.place(KEY, self.closed(credentials)?.as_bytes(), SECRET),
-            Step::PlaceCert => self.place(CERT, chain.as_bytes(), PUBLIC),
-            Step::Unstage => {
+            SaveStep::InstallKey => self.write_atomically(KEY, self.key_for_disk(credentials)?.as_bytes(), SECRET_MODE),
+            SaveStep::InstallCert => self.write_atomically(CERT, chain.as_bytes(), PUBLIC_MODE),
+            SaveStep::Unstage => {
                 let path = self.path(STAGED);
-                fs::remove_file(&path).map_err(failed("remove", &path))?;
+                fs::remove_file(&path).map_err(io_error("remove", &path))?;
                 sync_dir(&self.dir)
             }
         }
@@ -210,41 +210,41 @@ impl CertStore {
         let Some(both) = read(&path)? else {
             return Ok(None);
         };
-        let key_begins = KEY_BEGINS.iter().find_map(|begin| both.find(begin));
+        let key_begins = KEY_HEADERS.iter().find_map(|begin| both.find(begin));
         let (chain, key) = both.split_at(key_begins.unwrap_or(both.len()));
         // The line break between the two is not part of the chain.
         let chain = chain.strip_suffix('\n').unwrap_or(chain);
-        join(chain, &self.opened(key, &path)?, &path, &path).map(Some)
+        parse_pair(chain, &self.unseal_key(key, &path)?, &path, &path).map(Some)
     }
 
-    fn read_placed(&self) -> Result<Option<Credentials>, StoreError> {
+    fn read_installed(&self) -> Result<Option<Credentials>, StoreError> {
         let (cert_path, key_path) = (self.path(CERT), self.path(KEY));
         match (read(&cert_path)?, read(&key_path)?) {
             (None, None) => Ok(None),
-            (Some(chain), Some(key)) => join(&chain, &self.opened(&key, &key_path)?, &cert_path, &key_path).map(Some),
+            (Some(chain), Some(key)) => parse_pair(&chain, &self.unseal_key(&key, &key_path)?, &cert_path, &key_path).map(Some),
             (None, Some(_)) => Err(StoreError::Missing { path: cert_path }),
             (Some(_), None) => Err(StoreError::Missing { path: key_path }),
         }
     }
 
-    fn place(&self, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
-        place(&self.dir, name, content, mode)
+    fn write_atomically(&self, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
+        write_atomically(&self.dir, name, content, mode)
     }
 
     fn ensure_dir(&self) -> Result<(), StoreError> {
-        match DirBuilder::new().mode(FOLDER_MODE).create(&self.dir) {
+        match DirBuilder::new().mode(DIR_MODE).create(&self.dir) {
             Ok(()) => sync_dir(&self.state_dir),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            Err(source) => Err(failed("create", &self.dir)(source)),
+            Err(source) => Err(io_error("create", &self.dir)(source)),
         }
     }
 
     fn remove_wiped(&self) -> Result<(), StoreError> {
-        let wiped = self.state_dir.join(FOLDER_WIPED);
+        let wiped = self.state_dir.join(WIPED_DIR);
         match fs::remove_dir_all(&wiped) {
             Ok(()) => sync_dir(&self.state_dir),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(source) => Err(failed("remove", &wiped)(source)),
+            Err(source) => Err(io_error("remove", &wiped)(source)),
         }
     }
 }
@@ -252,7 +252,7 @@ impl CertStore {
 /// Reads the pair in effect while another process may be replacing it.
 fn read_pair<T>(
     mut staged: impl FnMut() -> Result<Option<T>, StoreError>,
-    mut placed: impl FnMut() -> Result<Option<T>, StoreError>,
+    mut installed: impl FnMut() -> Result<Option<T>, StoreError>,
 ) -> Result<Option<T>, StoreError> {
     let mut attempts_left = READ_ATTEMPTS_MAX;
     loop {
@@ -260,7 +260,7 @@ fn read_pair<T>(
         if let Some(pair) = staged()? {
             return Ok(Some(pair));
         }
-        match placed() {
+        match installed() {
             // The writer may be between the two files. Retry.
             Err(StoreError::Missing { .. } | StoreError::Credentials { .. }) if attempts_left > 0 => {}
             other => return other,
@@ -268,7 +268,7 @@ fn read_pair<T>(
     }
 }
 
-fn join(chain: &str, key: &str, cert_path: &Path, key_path: &Path) -> Result<Credentials, StoreError> {
+fn parse_pair(chain: &str, key: &str, cert_path: &Path, key_path: &Path) -> Result<Credentials, StoreError> {
     let key = NodeKey::from_pem(key).map_err(|source| StoreError::Key { path: key_path.to_owned(), source })?;
     Credentials::new(chain, key).map_err(|source| StoreError::Credentials { path: cert_path.to_owned(), source })
 }
@@ -278,39 +278,39 @@ fn read(path: &Path) -> Result<Option<Zeroizing<String>>, StoreError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(Zeroizing::new(text))),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(failed("read", path)(source)),
+        Err(source) => Err(io_error("read", path)(source)),
     }
 }
 
 /// Writes a temporary file and renames it to `name`, durably.
-fn place(dir: &Path, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
+fn write_atomically(dir: &Path, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
     let (path, new) = (dir.join(name), dir.join(format!(".{name}.new")));
     // A file left by an interrupted call may have another mode.
-    remove_if_there(&new)?;
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new).map_err(failed("create", &new))?;
+    remove_if_exists(&new)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new).map_err(io_error("create", &new))?;
     // Override the umask.
     file.set_permissions(Permissions::from_mode(mode))
         .and_then(|()| file.write_all(content))
         .and_then(|()| file.sync_all())
-        .map_err(failed("write", &new))?;
-    fs::rename(&new, &path).map_err(failed("rename", &new))?;
+        .map_err(io_error("write", &new))?;
+    fs::rename(&new, &path).map_err(io_error("rename", &new))?;
     sync_dir(dir)
 }
 
-fn remove_if_there(path: &Path) -> Result<(), StoreError> {
+fn remove_if_exists(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(failed("remove", path)(source)),
+        Err(source) => Err(io_error("remove", path)(source)),
     }
 }
 
 /// Makes changes to a directory's entries durable.
 fn sync_dir(dir: &Path) -> Result<(), StoreError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync", dir))
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
 }
 
-fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |source| StoreError::Io { verb, path, source }
 }

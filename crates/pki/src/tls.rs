@@ -3,31 +3,26 @@
 //! They support TLS 1.2 and 1.3 with ring, and install nothing process-wide. Sessions are not resumed: a resumed session would keep its
 //! certificate past expiry and past a role change.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, ServerConfig, SignatureScheme, WantsVerifier};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::ca::ROOT_NAME;
-use crate::clock::BeginIgnored;
-use crate::identity::Role;
-use crate::live::LiveIdentity;
-use crate::roots::{Anonymous, RootBundle};
+use crate::crypto::provider;
+use crate::identity::{ROOT_NAME, Role};
+use crate::live_identity::LiveIdentity;
+use crate::roots::{ClientAuth, RootBundle};
+use crate::verifier::NotBeforeIgnoringVerifier;
 
 /// The ALPN protocols of the server, preferred first.
 const SERVER_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// An HTTP/1.1 client sets `alpn_protocols` itself.
 const CLIENT_PROTOCOL: &[u8] = b"h2";
-
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
-    Arc::clone(&PROVIDER)
-}
 
 /// Returns the TLS server name of every manager, independent of its address.
 pub fn manager_server_name() -> ServerName<'static> {
@@ -47,7 +42,7 @@ pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerC
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring supports TLS 1.2 and 1.3")
-        .with_client_cert_verifier(roots.client_verifier(Anonymous::Allowed))
+        .with_client_cert_verifier(roots.client_verifier(ClientAuth::Optional))
         .with_cert_resolver(identity);
     config.alpn_protocols = SERVER_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -58,14 +53,14 @@ pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerC
 /// For calls of a node to managers: presents `identity`, trusts `roots`. Connect with
 /// [`manager_server_name`], or with [`ca_server_name`] to renew the certificate.
 pub fn client_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ClientConfig {
-    finish(trusting(roots).with_client_cert_resolver(identity))
+    finish(builder_with_roots(roots).with_client_cert_resolver(identity))
 }
 
-/// For calls to an external CA over HTTP/1.1: presents the identity of `present`, if any, and trusts `roots`.
-pub fn client_config_outside(present: Option<&ClientConfig>, roots: &RootBundle) -> ClientConfig {
-    let mut config = finish(match present {
-        Some(present) => trusting(roots).with_client_cert_resolver(Arc::clone(&present.client_auth_cert_resolver)),
-        None => trusting(roots).with_no_client_auth(),
+/// For calls to an external CA over HTTP/1.1: presents the identity of `node_config`, if any, and trusts `roots`.
+pub fn client_config_outside(node_config: Option<&ClientConfig>, roots: &RootBundle) -> ClientConfig {
+    let mut config = finish(match node_config {
+        Some(node_config) => builder_with_roots(roots).with_client_cert_resolver(Arc::clone(&node_config.client_auth_cert_resolver)),
+        None => builder_with_roots(roots).with_no_client_auth(),
     });
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config
@@ -74,25 +69,25 @@ pub fn client_config_outside(present: Option<&ClientConfig>, roots: &RootBundle)
 /// For a node that has no certificate yet: presents none, trusts `roots`. Connect with
 /// [`ca_server_name`].
 pub fn client_config_ca(roots: &RootBundle) -> ClientConfig {
-    finish(trusting(roots).with_no_client_auth())
+    finish(builder_with_roots(roots).with_no_client_auth())
 }
 
 /// For fetching the root bundle only: presents no certificate and accepts any server.
 ///
 /// The caller must send no secret over it, and must check the bundle against the join token ([`RootBundle::check_digest`]).
 pub fn client_config_unverified() -> ClientConfig {
-    finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServer(provider()))).with_no_client_auth())
+    finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServerVerifier(provider()))).with_no_client_auth())
 }
 
 fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3")
 }
 
-fn trusting(roots: &RootBundle) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+fn builder_with_roots(roots: &RootBundle) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let verifier: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder_with_provider(roots.trust(), provider())
         .build()
         .expect("a bundle holds at least one root, and no revocation list is given");
-    client_builder().dangerous().with_custom_certificate_verifier(Arc::new(BeginIgnored(verifier)))
+    client_builder().dangerous().with_custom_certificate_verifier(Arc::new(NotBeforeIgnoringVerifier(verifier)))
 }
 
 fn finish(mut config: ClientConfig) -> ClientConfig {
@@ -103,9 +98,9 @@ fn finish(mut config: ClientConfig) -> ClientConfig {
 
 /// Accepts any certificate, but still has the server prove that it holds its key.
 #[derive(Debug)]
-struct AnyServer(Arc<CryptoProvider>);
+struct AnyServerVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AnyServerVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -7,7 +7,7 @@ use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use crate::base36;
-use crate::random::{RandomError, random_bytes};
+use crate::crypto::{RandomError, random_bytes};
 use crate::roots::RootDigest;
 
 const PREFIX: &str = "SWMTKN-1-";
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_text_is_refused_with_dockers_words() {
+    fn a_malformed_token_gets_dockers_error() {
         let good = token([7; 16]).to_string();
         let digest_too_large = format!("SWMTKN-1-{}-{}", "z".repeat(50), "0".repeat(25));
         for bad in [

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_written_and_read_as_dockers() {
+    fn round_trips_in_dockers_format() {
         let key = UnlockKey::new([7; 32]);
         let text = key.to_string();
         assert_eq!((text.len(), &text[..9]), (52, "SWMKEY-1-"));

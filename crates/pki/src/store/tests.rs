@@ -1,20 +1,22 @@
+//! Tests the certificate store, including crashes between the steps of a save.
+
 use std::time::SystemTime;
 
 use super::*;
-use crate::ca::{NODE_VALIDITY_DEFAULT, NodeSubject, RootCa};
-use crate::identity::Role;
+use crate::ca::{NODE_VALIDITY_DEFAULT, RootCa};
+use crate::identity::{NodeSubject, Role};
 
 struct World {
     ca: RootCa,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     store: CertStore,
 }
 
 impl World {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let store = CertStore::new(folder.path());
-        Self { ca: RootCa::create(SystemTime::now()).unwrap(), folder, store }
+        let dir = tempfile::tempdir().unwrap();
+        let store = CertStore::new(dir.path());
+        Self { ca: RootCa::create(SystemTime::now()).unwrap(), dir, store }
     }
 
     /// A node with the roots and a pair in its store.
@@ -61,7 +63,7 @@ fn same(a: &Credentials, b: &Credentials) -> bool {
 }
 
 #[test]
-fn what_is_saved_is_loaded() {
+fn credentials_round_trip() {
     let (world, pair) = World::member();
     assert!(same(&world.loaded().credentials, &pair));
     assert_eq!(world.loaded().roots.pem(), world.ca.cert_pem());
@@ -71,11 +73,11 @@ fn what_is_saved_is_loaded() {
 }
 
 #[test]
-fn a_stop_after_any_step_leaves_a_whole_pair() {
-    for steps_done in 0..=Step::ALL.len() {
+fn a_crash_after_any_step_leaves_a_matching_pair() {
+    for steps_done in 0..=SaveStep::ALL.len() {
         let (world, old) = World::member();
         let new = world.credentials("new");
-        for step in &Step::ALL[..steps_done] {
+        for step in &SaveStep::ALL[..steps_done] {
             world.store.perform(*step, &new).unwrap();
         }
         let expected = if steps_done == 0 { &old } else { &new };
@@ -89,12 +91,12 @@ fn a_stop_after_any_step_leaves_a_whole_pair() {
 }
 
 #[test]
-fn a_stop_while_joining_leaves_no_pair_or_a_whole_one() {
-    for steps_done in 0..=Step::ALL.len() {
+fn a_crash_while_joining_leaves_no_pair_or_a_matching_one() {
+    for steps_done in 0..=SaveStep::ALL.len() {
         let world = World::new();
         world.store.save_roots(world.ca.roots()).unwrap();
         let new = world.credentials("new");
-        for step in &Step::ALL[..steps_done] {
+        for step in &SaveStep::ALL[..steps_done] {
             world.store.perform(*step, &new).unwrap();
         }
         assert_eq!(world.store.load().unwrap().is_some(), steps_done > 0);
@@ -146,8 +148,8 @@ fn a_torn_read_is_repeated() {
     let pair = read_pair(|| Ok(staged.next().unwrap()), torn).unwrap();
     assert_eq!(pair, Some("new"));
     // The writer finished before the reader's second attempt.
-    let mut placed = [torn(), Ok(Some("new"))].into_iter();
-    let pair = read_pair(|| Ok(None), || placed.next().unwrap()).unwrap();
+    let mut installed = [torn(), Ok(Some("new"))].into_iter();
+    let pair = read_pair(|| Ok(None), || installed.next().unwrap()).unwrap();
     assert_eq!(pair, Some("new"));
     // A pair that stays torn is damaged.
     let mut reads = 0;
@@ -188,12 +190,12 @@ fn missing_and_damaged_files_are_named() {
 fn nothing_is_left_after_wiping_and_a_new_join_works() {
     let (world, _) = World::member();
     // A backup of the state directory includes the contents of the tmpfs.
-    let copied = world.folder.path().join("certificates.open");
+    let copied = world.dir.path().join("certificates.open");
     fs::create_dir(&copied).unwrap();
-    fs::write(copied.join("seals"), "opening\n").unwrap();
+    fs::write(copied.join("seals"), "unsealing\n").unwrap();
     world.store.wipe().unwrap();
     assert!(world.store.load().unwrap().is_none());
-    assert_eq!(fs::read_dir(world.folder.path()).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(world.dir.path()).unwrap().count(), 0);
     world.store.wipe().unwrap();
     world.store.save_roots(world.ca.roots()).unwrap();
     world.store.save(&world.credentials("again")).unwrap();
@@ -203,7 +205,7 @@ fn nothing_is_left_after_wiping_and_a_new_join_works() {
 #[test]
 fn an_interrupted_wipe_is_finished() {
     let (world, _) = World::member();
-    let wiped = world.folder.path().join(FOLDER_WIPED);
+    let wiped = world.dir.path().join(WIPED_DIR);
     fs::rename(world.store.dir(), &wiped).unwrap();
     assert!(world.store.load().unwrap().is_none());
     world.store.settle().unwrap();
@@ -211,34 +213,34 @@ fn an_interrupted_wipe_is_finished() {
 }
 
 #[test]
-fn a_managers_key_is_sealed_while_its_host_knows_a_seal() {
+fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
     if !nix::unistd::Uid::effective().is_root() {
-        return; // Mounting is for root only, and so are agent and manager.
+        return; // Mounting requires root.
     }
     let (world, _) = World::member();
     let manager = world.credentials_as("manager", Role::Manager);
-    let (seal, newer) = (crate::Seal::from_bytes([1; 32]), crate::Seal::from_bytes([2; 32]));
+    let (wrapping_key, newer) = (crate::Seal::from_bytes([1; 32]), crate::Seal::from_bytes([2; 32]));
     let on_disk = || fs::read_to_string(world.store.path(KEY)).unwrap();
     world.store.save(&manager).unwrap();
     assert_eq!((world.store.seal_in_force().unwrap(), world.store.sealed_with().unwrap()), (None, None));
 
-    world.store.keep_seals(std::slice::from_ref(&seal), true).unwrap();
-    assert!(same(&world.loaded().credentials, &manager), "what lies open stays readable");
-    for steps_done in 1..=Step::ALL.len() {
-        for step in &Step::ALL[..steps_done] {
+    world.store.keep_seals(std::slice::from_ref(&wrapping_key), true).unwrap();
+    assert!(same(&world.loaded().credentials, &manager), "an unsealed key stays readable");
+    for steps_done in 1..=SaveStep::ALL.len() {
+        for step in &SaveStep::ALL[..steps_done] {
             world.store.perform(*step, &manager).unwrap();
         }
         assert!(same(&world.loaded().credentials, &manager), "after {steps_done} steps");
-        assert_eq!(world.store.sealed_with().unwrap(), Some(seal.name()));
+        assert_eq!(world.store.sealed_with().unwrap(), Some(wrapping_key.name()));
     }
     assert!(!on_disk().contains("BEGIN PRIVATE KEY"));
-    assert_eq!(world.store.seal_in_force().unwrap(), Some(seal.name()));
+    assert_eq!(world.store.seal_in_force().unwrap(), Some(wrapping_key.name()));
 
     // The host reboots, and the operator unlocks the manager.
-    world.store.remove_seals().unwrap();
+    world.store.remove_key_ring().unwrap();
     assert!(matches!(world.store.load(), Err(StoreError::Locked { .. })));
     world.store.settle().unwrap();
-    world.store.keep_seals(&[newer.clone(), seal], true).unwrap();
+    world.store.keep_seals(&[newer.clone(), wrapping_key], true).unwrap();
     assert!(same(&world.loaded().credentials, &manager));
     world.store.save(&manager).unwrap();
     assert_eq!(world.store.sealed_with().unwrap(), Some(newer.name()));
@@ -249,7 +251,7 @@ fn a_managers_key_is_sealed_while_its_host_knows_a_seal() {
     assert!(on_disk().contains("BEGIN PRIVATE KEY"));
     world.store.keep_seals(&[newer], true).unwrap();
     world.store.save(&world.credentials("worker")).unwrap();
-    assert!(on_disk().contains("BEGIN PRIVATE KEY"), "nobody would open that of a worker");
+    assert!(on_disk().contains("BEGIN PRIVATE KEY"), "a worker's key is never sealed");
     world.store.wipe().unwrap();
-    assert_eq!(fs::read_dir(world.folder.path()).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(world.dir.path()).unwrap().count(), 0);
 }

@@ -64,12 +64,12 @@ fn live(credentials: Credentials) -> Arc<LiveIdentity> {
 }
 
 #[derive(Debug)]
-struct Connected {
+struct TlsPair {
     client: ClientConnection,
     server: ServerConnection,
 }
 
-impl Connected {
+impl TlsPair {
     /// Returns the client as the server sees it.
     fn peer(&self) -> Peer {
         Peer::from_chain(self.server.peer_certificates()).unwrap()
@@ -77,12 +77,12 @@ impl Connected {
 }
 
 #[derive(Debug, PartialEq)]
-enum Refused {
+enum Rejection {
     ByServer(Error),
     ByClient(Error),
 }
 
-fn shake(client: &Arc<ClientConfig>, name: ServerName<'static>, server: &Arc<ServerConfig>) -> Result<Connected, Refused> {
+fn handshake(client: &Arc<ClientConfig>, name: ServerName<'static>, server: &Arc<ServerConfig>) -> Result<TlsPair, Rejection> {
     let mut client = ClientConnection::new(Arc::clone(client), name).unwrap();
     let mut server = ServerConnection::new(Arc::clone(server)).unwrap();
     while client.is_handshaking() || server.is_handshaking() || client.wants_write() {
@@ -93,7 +93,7 @@ fn shake(client: &Arc<ClientConfig>, name: ServerName<'static>, server: &Arc<Ser
         let mut wire = wire.as_slice();
         while !wire.is_empty() {
             server.read_tls(&mut wire).unwrap();
-            server.process_new_packets().map_err(Refused::ByServer)?;
+            server.process_new_packets().map_err(Rejection::ByServer)?;
         }
         let mut wire = Vec::new();
         while server.wants_write() {
@@ -102,16 +102,16 @@ fn shake(client: &Arc<ClientConfig>, name: ServerName<'static>, server: &Arc<Ser
         let mut wire = wire.as_slice();
         while !wire.is_empty() {
             client.read_tls(&mut wire).unwrap();
-            client.process_new_packets().map_err(Refused::ByClient)?;
+            client.process_new_packets().map_err(Rejection::ByClient)?;
         }
     }
-    Ok(Connected { client, server })
+    Ok(TlsPair { client, server })
 }
 
-fn certificate_error(refused: Refused) -> (&'static str, CertificateError) {
+fn certificate_error(refused: Rejection) -> (&'static str, CertificateError) {
     match refused {
-        Refused::ByServer(Error::InvalidCertificate(error)) => ("server", error),
-        Refused::ByClient(Error::InvalidCertificate(error)) => ("client", error),
+        Rejection::ByServer(Error::InvalidCertificate(error)) => ("server", error),
+        Rejection::ByClient(Error::InvalidCertificate(error)) => ("client", error),
         other => panic!("refused for another reason: {other:?}"),
     }
 }
@@ -122,7 +122,7 @@ fn nodes_are_recognised() {
     for role in [Role::Worker, Role::Manager] {
         let node = cluster.credentials("n7", role);
         let client = cluster.client(node.clone());
-        let connected = shake(&client, manager_server_name(), &cluster.manager()).unwrap();
+        let connected = handshake(&client, manager_server_name(), &cluster.manager()).unwrap();
         assert_eq!(connected.peer(), Peer::from(node.identity().clone()));
         assert_eq!(connected.client.alpn_protocol(), Some(b"h2".as_slice()));
         let shown = Peer::from_chain(connected.client.peer_certificates()).unwrap();
@@ -134,7 +134,7 @@ fn nodes_are_recognised() {
 fn a_node_without_certificate_is_anonymous() {
     let cluster = Cluster::new(CLUSTER);
     let client = Arc::new(client_config_ca(cluster.ca.roots()));
-    let connected = shake(&client, ca_server_name(), &cluster.manager()).unwrap();
+    let connected = handshake(&client, ca_server_name(), &cluster.manager()).unwrap();
     assert_eq!(connected.peer(), Peer::Anonymous);
 }
 
@@ -142,7 +142,7 @@ fn a_node_without_certificate_is_anonymous() {
 fn any_root_can_be_fetched_unverified() {
     let cluster = Cluster::new(CLUSTER);
     let client = Arc::new(client_config_unverified());
-    let connected = shake(&client, ca_server_name(), &cluster.manager()).unwrap();
+    let connected = handshake(&client, ca_server_name(), &cluster.manager()).unwrap();
     assert_eq!(connected.peer(), Peer::Anonymous);
     assert!(connected.client.peer_certificates().is_some());
 }
@@ -152,7 +152,7 @@ fn expired_certificates_are_refused_by_either_side() {
     let cluster = Cluster::new(CLUSTER);
     for role in [Role::Worker, Role::Manager] {
         let client = cluster.client(cluster.expired("n7", role));
-        let refused = shake(&client, manager_server_name(), &cluster.manager()).unwrap_err();
+        let refused = handshake(&client, manager_server_name(), &cluster.manager()).unwrap_err();
         let (side, error) = certificate_error(refused);
         assert_eq!(side, "server");
         assert!(matches!(error, CertificateError::ExpiredContext { .. }), "{error:?}");
@@ -160,7 +160,7 @@ fn expired_certificates_are_refused_by_either_side() {
 
     let server = cluster.server(cluster.expired("m1", Role::Manager));
     let client = cluster.client(cluster.credentials("n7", Role::Worker));
-    let (side, error) = certificate_error(shake(&client, manager_server_name(), &server).unwrap_err());
+    let (side, error) = certificate_error(handshake(&client, manager_server_name(), &server).unwrap_err());
     assert_eq!(side, "client");
     assert!(matches!(error, CertificateError::ExpiredContext { .. }), "{error:?}");
 }
@@ -172,21 +172,23 @@ fn certificates_that_begin_in_the_future_are_accepted_by_either_side() {
     let next_year = |node_id, role| cluster.credentials_signed(node_id, role, SystemTime::now() + 365 * DAY);
     for role in [Role::Worker, Role::Manager] {
         let client = cluster.client(next_year("n7", role));
-        let connected = shake(&client, manager_server_name(), &cluster.server(next_year("m1", Role::Manager))).unwrap();
+        let connected = handshake(&client, manager_server_name(), &cluster.server(next_year("m1", Role::Manager))).unwrap();
         assert_eq!(connected.peer().identity().unwrap().node_id, "n7");
     }
     let foreign = Cluster::new(CLUSTER);
     let client =
         Arc::new(client_config(live(foreign.credentials_signed("n7", Role::Manager, SystemTime::now() + DAY)), cluster.ca.roots()));
-    assert_eq!(certificate_error(shake(&client, manager_server_name(), &cluster.manager()).unwrap_err()).0, "server");
+    assert_eq!(certificate_error(handshake(&client, manager_server_name(), &cluster.manager()).unwrap_err()).0, "server");
 }
 
 #[test]
-fn a_certificate_that_seems_to_have_ended_tells_of_a_wrong_clock() {
+fn an_expired_server_certificate_reveals_a_wrong_clock() {
     let cluster = Cluster::new(CLUSTER);
     let client = cluster.client(cluster.credentials("n7", Role::Worker));
     let server = cluster.server(cluster.expired("m1", Role::Manager));
-    let Refused::ByClient(error) = shake(&client, manager_server_name(), &server).unwrap_err() else { panic!("the client judges") };
+    let Rejection::ByClient(error) = handshake(&client, manager_server_name(), &server).unwrap_err() else {
+        panic!("the client must reject the server")
+    };
     let wrapped = io::Error::other(error);
     let fault = ClockFault::from_connection_error(&wrapped).unwrap().to_string();
     assert!(fault.starts_with("this host's clock says 20") && fault.ends_with(": set the clock"), "{fault}");
@@ -199,14 +201,14 @@ fn certificates_of_another_root_are_refused_by_either_side() {
     let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(CLUSTER));
     // Same names, same cluster id, other key.
     let intruder = Arc::new(client_config(live(theirs.credentials("n7", Role::Manager)), ours.ca.roots()));
-    let refused = shake(&intruder, manager_server_name(), &ours.manager()).unwrap_err();
+    let refused = handshake(&intruder, manager_server_name(), &ours.manager()).unwrap_err();
     assert_eq!(certificate_error(refused).0, "server");
 
     let client = ours.client(ours.credentials("n7", Role::Worker));
-    let refused = shake(&client, manager_server_name(), &theirs.manager()).unwrap_err();
+    let refused = handshake(&client, manager_server_name(), &theirs.manager()).unwrap_err();
     assert_eq!(certificate_error(refused).0, "client");
     let joining = Arc::new(client_config_ca(ours.ca.roots()));
-    let refused = shake(&joining, ca_server_name(), &theirs.manager()).unwrap_err();
+    let refused = handshake(&joining, ca_server_name(), &theirs.manager()).unwrap_err();
     assert_eq!(certificate_error(refused).0, "client");
 }
 
@@ -216,7 +218,7 @@ fn a_worker_cannot_pose_as_manager() {
     let server = cluster.server(cluster.credentials("w1", Role::Worker));
     let client = cluster.client(cluster.credentials("n7", Role::Worker));
     for name in [manager_server_name(), ca_server_name()] {
-        let (side, error) = certificate_error(shake(&client, name, &server).unwrap_err());
+        let (side, error) = certificate_error(handshake(&client, name, &server).unwrap_err());
         assert_eq!(side, "client");
         assert!(matches!(error, CertificateError::NotValidForNameContext { .. }));
     }
@@ -227,7 +229,7 @@ fn another_cluster_under_the_same_root_is_denied_by_the_table() {
     let cluster = Cluster::new(CLUSTER);
     let sibling = Cluster { ca: RootCa::from_pem(cluster.ca.cert_pem(), cluster.ca.key_pem()).unwrap(), id: "c2" };
     let client = cluster.client(sibling.credentials("n7", Role::Manager));
-    let connected = shake(&client, manager_server_name(), &cluster.manager()).unwrap();
+    let connected = handshake(&client, manager_server_name(), &cluster.manager()).unwrap();
     let denied = permits(Allow::Node, &connected.peer(), CLUSTER, |_| RoleInState::Worker).unwrap_err();
     assert_eq!(denied, Denied::OtherCluster { cluster_id: CLUSTER.into() });
 }
@@ -239,13 +241,13 @@ fn renewal_reaches_new_connections_of_existing_configurations() {
     let server_identity = live(cluster.credentials("m1", Role::Manager));
     let client = Arc::new(client_config(Arc::clone(&client_identity), cluster.ca.roots()));
     let server = Arc::new(server_config(Arc::clone(&server_identity), cluster.ca.roots()));
-    let before = shake(&client, manager_server_name(), &server).unwrap();
+    let before = handshake(&client, manager_server_name(), &server).unwrap();
     assert!(matches!(before.peer(), Peer::Worker(_)));
 
     client_identity.replace(cluster.credentials("n7", Role::Manager));
     let renewed = cluster.credentials("m1", Role::Manager);
     server_identity.replace(renewed.clone());
-    let after = shake(&client, manager_server_name(), &server).unwrap();
+    let after = handshake(&client, manager_server_name(), &server).unwrap();
     assert!(matches!(after.peer(), Peer::Manager(_)));
     assert_eq!(after.client.peer_certificates().unwrap(), renewed.chain());
     // The earlier connection keeps its certificate.
@@ -270,7 +272,7 @@ fn sessions_are_never_resumed() {
     }
     for client in eager.iter().chain([&ours]) {
         for _ in 0..3 {
-            let connected = shake(client, manager_server_name(), &server).unwrap();
+            let connected = handshake(client, manager_server_name(), &server).unwrap();
             assert_eq!(connected.server.handshake_kind(), Some(HandshakeKind::Full));
             assert!(matches!(connected.peer(), Peer::Worker(_)));
         }
@@ -285,23 +287,23 @@ fn both_roots_are_trusted_while_the_root_changes() {
     for cluster in [&old, &new] {
         let node = cluster.credentials("n7", Role::Worker);
         let client = Arc::new(client_config(live(node.clone()), &both));
-        shake(&client, manager_server_name(), &server).unwrap();
+        handshake(&client, manager_server_name(), &server).unwrap();
         assert_eq!(both.tls_info_of(node.chain()).unwrap().cert_issuer_public_key, cluster.ca.roots().tls_info().cert_issuer_public_key);
     }
 }
 
 #[test]
-fn received_chains_are_judged() {
+fn received_chains_are_verified() {
     let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(CLUSTER));
     let now = SystemTime::now();
-    let verdict = |credentials: &Credentials, at| ours.ca.roots().check_chain(credentials.chain(), at);
+    let verify = |credentials: &Credentials, at| ours.ca.roots().check_chain(credentials.chain(), at);
     let node = ours.credentials("n7", Role::Worker);
-    assert!(verdict(&node, now).is_ok());
-    assert!(verdict(&node, now - 50 * Duration::from_secs(60)).is_ok(), "backdated");
-    assert!(verdict(&node, now - DAY).is_ok(), "by a clock that is behind");
-    assert!(matches!(verdict(&node, now + 91 * DAY), Err(ChainError::Expired)));
+    assert!(verify(&node, now).is_ok());
+    assert!(verify(&node, now - 50 * Duration::from_secs(60)).is_ok(), "backdated");
+    assert!(verify(&node, now - DAY).is_ok(), "by a clock that is behind");
+    assert!(matches!(verify(&node, now + 91 * DAY), Err(ChainError::Expired)));
     let foreign = theirs.credentials("n7", Role::Worker);
-    assert!(matches!(verdict(&foreign, now), Err(ChainError::UnknownAuthority)));
+    assert!(matches!(verify(&foreign, now), Err(ChainError::UnknownAuthority)));
     assert!(matches!(ours.ca.roots().check_chain(&[], now), Err(ChainError::Empty)));
 }
 
@@ -368,7 +370,7 @@ fn a_client_learns_that_it_was_refused() {
     let client = cluster.client(cluster.expired("n7", Role::Worker));
     let mut client = ClientConnection::new(client, manager_server_name()).unwrap();
     let mut server = ServerConnection::new(cluster.manager()).unwrap();
-    let mut told = None;
+    let mut alert = None;
     for _ in 0..10 {
         let mut wire = Vec::new();
         while client.wants_write() {
@@ -388,9 +390,9 @@ fn a_client_learns_that_it_was_refused() {
         while !wire.is_empty() {
             client.read_tls(&mut wire).unwrap();
             if let Err(error) = client.process_new_packets() {
-                told = Some(error);
+                alert = Some(error);
             }
         }
     }
-    assert_eq!(told, Some(Error::AlertReceived(AlertDescription::CertificateExpired)));
+    assert_eq!(alert, Some(Error::AlertReceived(AlertDescription::CertificateExpired)));
 }

@@ -70,7 +70,7 @@ fn extension<'a>(text: &'a str, name: &str) -> &'a str {
 }
 
 #[test]
-fn the_root_is_what_swarm_makes() {
+fn the_root_matches_dockers_profile() {
     let world = World::new();
     let text = world.openssl("x509 -in root.crt -noout -text -nameopt RFC2253");
     assert!(text.contains("Subject: CN=swarm-ca\n") && text.contains("Issuer: CN=swarm-ca\n"));
@@ -150,7 +150,7 @@ fn renewing_the_same_key_gives_another_serial_number() {
 }
 
 #[test]
-fn openssl_accepts_our_request_and_it_names_nobody() {
+fn openssl_accepts_our_csr_with_its_empty_subject() {
     let world = World::new();
     world.write("node.csr", &NodeKey::generate().unwrap().csr_pem().unwrap());
     let text = world.openssl("req -in node.csr -noout -verify -subject");
@@ -280,7 +280,7 @@ fn an_authority_is_restored_from_its_pem() {
 }
 
 #[test]
-fn roots_of_openssl_are_judged() {
+fn roots_from_openssl_are_validated() {
     let world = World::new();
     let make = |name: &str, key: &str, more: &str| {
         world.openssl(&format!(

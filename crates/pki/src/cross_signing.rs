@@ -11,24 +11,25 @@ use rustls_pki_types::CertificateDer;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::x509::X509Name;
 
-use crate::ca::{NODE_BACKDATE, RootCa, SignError, certificate_time, serial_number};
+use crate::ca::{RootCa, SignError, certificate_time, serial_number};
+use crate::identity::NODE_BACKDATE;
 use crate::roots::RootBundle;
 use crate::x509;
 
 /// The minimum remaining validity of a new root: one year.
-const LIFE_MIN: Duration = Duration::from_secs(365 * 86_400);
+const REMAINING_VALIDITY_MIN: Duration = Duration::from_secs(365 * 86_400);
 
 /// The reason for rejecting a new root. The messages are Docker's where it has one.
 #[derive(Debug, thiserror::Error)]
 pub enum CrossSignError {
-    #[error("a root certificate is to be one certificate, not several")]
+    #[error("a root certificate bundle must contain exactly one certificate")]
     Several,
     #[error("CA certificate expires too soon")]
     ExpiresSoon,
     /// Rotation identifies issuers by their key, so the key must change.
     #[error("Cannot update to a cert with an identical key")]
     SameKey,
-    #[error("could not sign the new root certificate with the present one")]
+    #[error("could not sign the new root certificate with the current one")]
     Sign(#[from] SignError),
 }
 
@@ -36,7 +37,7 @@ pub enum CrossSignError {
 pub fn check_successor(new: &RootBundle, old: &RootBundle, now: SystemTime) -> Result<(), CrossSignError> {
     let [certificate] = new.certificates() else { return Err(CrossSignError::Several) };
     let root = x509::parse(certificate).map_err(|_| SignError::IssuerName)?;
-    if x509::system_time(root.validity().not_after) < now + LIFE_MIN {
+    if x509::system_time(root.validity().not_after) < now + REMAINING_VALIDITY_MIN {
         return Err(CrossSignError::ExpiresSoon);
     }
     let has_key = |der: &CertificateDer<'_>| x509::parse(der).is_ok_and(|old| old.public_key().raw == root.public_key().raw);
@@ -56,7 +57,7 @@ impl RootCa {
         params.not_before = certificate_time(start).ok_or(SignError::Time)?;
         params.not_after = certificate_time(x509::system_time(root.validity().not_after).min(self.not_after())).ok_or(SignError::Time)?;
         params.serial_number = Some(serial_number()?);
-        params.distinguished_name = name(root.subject()).ok_or(SignError::IssuerName)?;
+        params.distinguished_name = to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = true;
@@ -64,7 +65,8 @@ impl RootCa {
         let certificate = params.signed_by(&key, self.issuer()).map_err(SignError::Sign)?;
         let signed = x509::parse(certificate.der()).map_err(|_| SignError::IssuerName)?;
         // Chain building compares names byte for byte.
-        let is_same = signed.subject().as_raw() == root.subject().as_raw() && key.der_bytes() == new_key(&root);
+        let is_same =
+            signed.subject().as_raw() == root.subject().as_raw() && key.der_bytes() == &*root.public_key().subject_public_key.data;
         if !is_same {
             return Err(SignError::IssuerName);
         }
@@ -73,12 +75,8 @@ impl RootCa {
     }
 }
 
-fn new_key<'a>(root: &'a x509_parser::certificate::X509Certificate<'_>) -> &'a [u8] {
-    &root.public_key().subject_public_key.data
-}
-
 /// Converts a parsed name for rcgen. Returns `None` if an attribute has an unsupported string type.
-pub(crate) fn name(from: &X509Name<'_>) -> Option<DistinguishedName> {
+pub(crate) fn to_distinguished_name(from: &X509Name<'_>) -> Option<DistinguishedName> {
     let mut name = DistinguishedName::new();
     for attribute in from.iter_attributes() {
         let oid: Vec<u64> = attribute.attr_type().iter()?.collect();
@@ -116,30 +114,30 @@ mod tests {
     }
 
     #[test]
-    fn what_the_new_key_signs_holds_under_both_roots_with_the_old_ones_word_for_it() {
+    fn a_cross_signed_chain_is_valid_under_both_roots() {
         let (old, new) = (root(), root());
         let now = SystemTime::now();
         let cross = old.cross_sign(new.roots(), now).expect("signs");
         let node = credentials(&new, &cross);
-        old.roots().check_chain(node.chain(), now).expect("holds under the old root");
-        new.roots().check_chain(node.chain(), now).expect("holds under the new root");
+        old.roots().check_chain(node.chain(), now).expect("valid under the old root");
+        new.roots().check_chain(node.chain(), now).expect("valid under the new root");
         let alone = credentials(&new, "");
         assert!(matches!(old.roots().check_chain(alone.chain(), now), Err(ChainError::UnknownAuthority)));
         let stranger = root();
         assert!(matches!(stranger.roots().check_chain(node.chain(), now), Err(ChainError::UnknownAuthority)));
         // The new key is the issuer under either root.
         let issuer = new.roots().tls_info().cert_issuer_public_key;
-        assert_eq!(old.roots().tls_info_of(node.chain()).expect("is known").cert_issuer_public_key, issuer);
-        assert_eq!(new.roots().tls_info_of(node.chain()).expect("is known").cert_issuer_public_key, issuer);
+        assert_eq!(old.roots().tls_info_of(node.chain()).expect("the issuer is found").cert_issuer_public_key, issuer);
+        assert_eq!(new.roots().tls_info_of(node.chain()).expect("the issuer is found").cert_issuer_public_key, issuer);
     }
 
     #[test]
-    fn a_root_that_cannot_follow_is_refused() {
+    fn an_unsuitable_new_root_is_rejected() {
         let (old, now) = (root(), SystemTime::now());
         let check = |new: &RootCa, now| check_successor(new.roots(), old.roots(), now);
         assert!(matches!(check(&old, now), Err(CrossSignError::SameKey)));
         let late = now + Duration::from_secs(19 * 365 * 86_400 + 7200 + 86_400 * 5);
         assert!(matches!(check(&root(), late), Err(CrossSignError::ExpiresSoon)));
-        check(&root(), now).expect("may follow");
+        check(&root(), now).expect("the new root is accepted");
     }
 }

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use swarm_aead::Cipher;
 use zeroize::Zeroizing;
 
-use crate::random::{RandomError, random_bytes};
+use crate::crypto::{RandomError, random_bytes};
 
 /// The first line of a sealed key. The second line is the name of the wrapping key. The third is nonce, ciphertext and tag in base64.
 pub(crate) const BEGIN: &str = "-----BEGIN SEALED PRIVATE KEY-----";
@@ -34,7 +34,7 @@ impl Seal {
         digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    pub(crate) fn close(&self, key: &str) -> Result<String, RandomError> {
+    pub(crate) fn seal(&self, key: &str) -> Result<String, RandomError> {
         let mut sealed = Vec::new();
         Cipher::new(&self.0).seal(random_bytes()?, LABEL, key.as_bytes(), &mut sealed);
         Ok(format!("{BEGIN}\n{}\n{}\n{END}\n", self.name(), BASE64.encode(sealed)))
@@ -55,34 +55,34 @@ impl fmt::Debug for Seal {
 }
 
 /// Returns the name of the wrapping key, or `None` if `key` is not sealed.
-pub(crate) fn name_of(key: &str) -> Option<&str> {
+pub(crate) fn wrapping_key_name(key: &str) -> Option<&str> {
     let sealed = key.split_once(BEGIN)?.1;
     sealed.lines().nth(1)
 }
 
 /// The wrapping keys that a host holds until it reboots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Seals {
+pub(crate) struct KeyRing {
     /// Whether new node keys are sealed with the first key in `all`.
-    pub(crate) is_closing: bool,
+    pub(crate) is_sealing: bool,
     pub(crate) all: Vec<Seal>,
 }
 
 /// The two possible first lines of the key ring file.
-const CLOSING: &str = "closing";
-const OPENING: &str = "opening";
+const SEALING: &str = "sealing";
+const UNSEALING: &str = "unsealing";
 
-impl Seals {
+impl KeyRing {
     /// Returns the key that seals new node keys.
-    pub(crate) fn in_force(&self) -> Option<&Seal> {
-        self.all.first().filter(|_| self.is_closing)
+    pub(crate) fn active_key(&self) -> Option<&Seal> {
+        self.all.first().filter(|_| self.is_sealing)
     }
 
     /// Serializes the key ring: a line with the mode, then one line per key.
     pub(crate) fn text(&self) -> Zeroizing<String> {
-        let mut text = Zeroizing::new(format!("{}\n", if self.is_closing { CLOSING } else { OPENING }));
-        for seal in &self.all {
-            text.push_str(&Zeroizing::new(BASE64.encode(&seal.0[..])));
+        let mut text = Zeroizing::new(format!("{}\n", if self.is_sealing { SEALING } else { UNSEALING }));
+        for wrapping_key in &self.all {
+            text.push_str(&Zeroizing::new(BASE64.encode(&wrapping_key.0[..])));
             text.push('\n');
         }
         text
@@ -90,16 +90,16 @@ impl Seals {
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let is_closing = match lines.next()? {
-            CLOSING => true,
-            OPENING => false,
+        let is_sealing = match lines.next()? {
+            SEALING => true,
+            UNSEALING => false,
             _ => return None,
         };
-        let seal = |line: &str| {
+        let wrapping_key = |line: &str| {
             let bytes = Zeroizing::new(BASE64.decode(line).ok()?);
             Some(Seal::from_bytes(bytes.as_slice().try_into().ok()?))
         };
-        Some(Self { is_closing, all: lines.map(seal).collect::<Option<_>>()? })
+        Some(Self { is_sealing, all: lines.map(wrapping_key).collect::<Option<_>>()? })
     }
 }
 
@@ -108,33 +108,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sealed_key_opens_with_its_seal_alone_and_unaltered() {
-        let (seal, other) = (Seal::from_bytes([7; 32]), Seal::from_bytes([8; 32]));
-        let sealed = seal.close("the key").unwrap();
+    fn unsealing_needs_the_right_key_and_intact_data() {
+        let (wrapping_key, other) = (Seal::from_bytes([7; 32]), Seal::from_bytes([8; 32]));
+        let sealed = wrapping_key.seal("the key").unwrap();
         assert!(!sealed.contains("the key") && !sealed.contains(&BASE64.encode("the key")));
-        assert_eq!(name_of(&format!("chain\n{sealed}")), Some(seal.name().as_str()));
-        assert_eq!(name_of("-----BEGIN PRIVATE KEY-----"), None);
-        assert_eq!(seal.open(&sealed).unwrap().as_str(), "the key");
+        assert_eq!(wrapping_key_name(&format!("chain\n{sealed}")), Some(wrapping_key.name().as_str()));
+        assert_eq!(wrapping_key_name("-----BEGIN PRIVATE KEY-----"), None);
+        assert_eq!(wrapping_key.open(&sealed).unwrap().as_str(), "the key");
         assert!(other.open(&sealed).is_none());
-        assert_ne!(seal.close("the key").unwrap(), sealed);
+        assert_ne!(wrapping_key.seal("the key").unwrap(), sealed);
         let content = sealed.lines().nth(2).unwrap();
         let mut altered = BASE64.decode(content).unwrap();
         altered[30] ^= 1;
-        assert!(seal.open(&sealed.replace(content, &BASE64.encode(altered))).is_none());
+        assert!(wrapping_key.open(&sealed.replace(content, &BASE64.encode(altered))).is_none());
         for end in 0..sealed.trim_end().len() {
-            assert!(seal.open(&sealed[..end]).is_none());
+            assert!(wrapping_key.open(&sealed[..end]).is_none());
         }
     }
 
     #[test]
-    fn known_seals_read_as_they_are_written() {
-        for is_closing in [true, false] {
-            let seals = Seals { is_closing, all: vec![Seal::from_bytes([1; 32]), Seal::from_bytes([2; 32])] };
-            assert_eq!(Seals::parse(&seals.text()), Some(seals.clone()));
-            assert_eq!(seals.in_force(), seals.all.first().filter(|_| is_closing));
+    fn the_key_ring_round_trips() {
+        for is_sealing in [true, false] {
+            let wrapping_keys = KeyRing { is_sealing, all: vec![Seal::from_bytes([1; 32]), Seal::from_bytes([2; 32])] };
+            assert_eq!(KeyRing::parse(&wrapping_keys.text()), Some(wrapping_keys.clone()));
+            assert_eq!(wrapping_keys.active_key(), wrapping_keys.all.first().filter(|_| is_sealing));
         }
-        for text in ["", "closing\nx", "other\n"] {
-            assert_eq!(Seals::parse(text), None);
+        for text in ["", "sealing\nx", "other\n"] {
+            assert_eq!(KeyRing::parse(text), None);
         }
     }
 }

@@ -4,43 +4,31 @@ use std::time::SystemTime;
 
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use rustls_pki_types::CertificateDer;
-use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
 
-use crate::ca::{NodeSubject, RootCa, SignError, requested_key};
-use crate::cross::name;
-use crate::identity::{IdentityError, StateIndex, peer_identity};
-use crate::key::forget;
+use crate::ca::{RootCa, SignError, verified_csr_key};
+use crate::cross_signing::to_distinguished_name;
+use crate::identity::{IdentityError, NodeSubject, node_names, peer_identity};
+use crate::key::into_zeroizing;
 use crate::roots::{ChainError, RootBundle};
-use crate::x509::{self, PemError};
+use crate::x509::{self, PemError, dns_names};
 
 /// The reason for rejecting a certificate from an external CA.
 #[derive(Debug, thiserror::Error)]
 pub enum IssuedError {
-    #[error("it is no certificate")]
+    #[error("the response is not a PEM certificate")]
     Pem(#[from] PemError),
-    #[error("it is not a node's certificate")]
+    #[error("the certificate is not a node certificate")]
     Identity(#[from] IdentityError),
-    #[error("it is for {found}, not for {wanted}")]
-    Subject { found: String, wanted: String },
-    #[error("it does not hold for the name {0}")]
+    #[error("the certificate is for {found}, not for {expected}")]
+    Subject { found: String, expected: String },
+    #[error("the certificate lacks the DNS name {0}")]
     Name(String),
-    #[error("it certifies another key")]
+    #[error("the certificate is for another key")]
     Key,
     #[error(transparent)]
     Request(#[from] SignError),
-    #[error("it does not hold under the root certificate")]
+    #[error("the certificate is not valid under the root certificate")]
     Chain(#[from] ChainError),
-}
-
-/// Returns the subject alternative names of a node certificate.
-pub fn node_names(subject: NodeSubject<'_>) -> Vec<String> {
-    let mut names = vec![subject.role.organizational_unit().to_owned(), subject.node_id.to_owned()];
-    if subject.role == crate::Role::Manager {
-        names.push(crate::ROOT_NAME.to_owned());
-    }
-    names.extend(subject.issued_from.map(StateIndex::dns_name));
-    names
 }
 
 /// Checks that a chain (PEM, leaf first) matches the CSR and the subject, and is valid under `roots` at `now`.
@@ -54,15 +42,15 @@ pub fn check_issued(
     let chain = x509::certificates(chain_pem)?;
     let identity = peer_identity(&chain)?;
     let found = format!("{} {} of cluster {}", identity.role, identity.node_id, identity.cluster_id);
-    let wanted = format!("{} {} of cluster {}", subject.role, subject.node_id, subject.cluster_id);
-    if found != wanted {
-        return Err(IssuedError::Subject { found, wanted });
+    let expected = format!("{} {} of cluster {}", subject.role, subject.node_id, subject.cluster_id);
+    if found != expected {
+        return Err(IssuedError::Subject { found, expected });
     }
     let names = x509::parse(&chain[0]).map(|leaf| dns_names(&leaf)).unwrap_or_default();
     if let Some(missing) = node_names(subject).into_iter().find(|name| !names.contains(name)) {
         return Err(IssuedError::Name(missing));
     }
-    if key_of(&chain[0]).as_deref() != Some(requested_key(csr_pem)?.der_bytes()) {
+    if public_key_of(&chain[0]).as_deref() != Some(verified_csr_key(csr_pem)?.der_bytes()) {
         return Err(IssuedError::Key);
     }
     Ok(roots.check_chain(&chain, now)?)
@@ -73,10 +61,10 @@ impl RootCa {
     pub fn csr_pem(&self) -> Result<String, SignError> {
         let root = x509::parse(self.certificate()).map_err(|_| SignError::IssuerName)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = name(root.subject()).ok_or(SignError::IssuerName)?;
+        params.distinguished_name = to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
         let pair = KeyPair::from_pem(self.key_pem()).map_err(SignError::Sign)?;
         let pem = params.serialize_request(&pair).and_then(|request| request.pem());
-        forget(pair);
+        into_zeroizing(pair);
         pem.map_err(SignError::Sign)
     }
 
@@ -101,18 +89,7 @@ impl RootCa {
     }
 }
 
-/// Returns the DNS names among the subject alternative names.
-pub(crate) fn dns_names(certificate: &X509Certificate<'_>) -> Vec<String> {
-    let names = certificate.subject_alternative_name().ok().flatten();
-    let names = names.iter().flat_map(|extension| &extension.value.general_names);
-    let dns = names.filter_map(|name| match name {
-        GeneralName::DNSName(name) => Some((*name).to_owned()),
-        _ => None,
-    });
-    dns.collect()
-}
-
-fn key_of(der: &CertificateDer<'_>) -> Option<Vec<u8>> {
+fn public_key_of(der: &CertificateDer<'_>) -> Option<Vec<u8>> {
     x509::parse(der).ok().map(|certificate| certificate.public_key().subject_public_key.data.to_vec())
 }
 
@@ -122,29 +99,29 @@ mod tests {
     use crate::{NODE_VALIDITY_DEFAULT, NodeKey, Role};
 
     #[test]
-    fn only_what_was_asked_for_is_taken() {
+    fn only_a_certificate_that_matches_the_request_is_accepted() {
         let (now, root, other) = (SystemTime::now(), RootCa::create(SystemTime::now()), RootCa::create(SystemTime::now()));
         let (root, other) = (root.expect("a root"), other.expect("a root"));
         let csr = || NodeKey::generate().expect("a key").csr_pem().expect("a request");
-        let (asked, foreign) = (csr(), csr());
+        let (requested, foreign) = (csr(), csr());
         let subject = |node_id, role| NodeSubject { node_id, role, cluster_id: "c1", issued_from: None };
-        let wanted = subject("n1", Role::Worker);
+        let expected = subject("n1", Role::Worker);
         let signed = |ca: &RootCa, csr: &str, subject| ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, now).expect("signs");
-        let check = |chain: String| check_issued(&chain, &asked, wanted, root.roots(), now);
-        check(signed(&root, &asked, wanted)).expect("is as asked for");
-        assert!(matches!(check(signed(&root, &foreign, wanted)), Err(IssuedError::Key)));
-        assert!(matches!(check(signed(&other, &asked, wanted)), Err(IssuedError::Chain(ChainError::UnknownAuthority))));
-        let more = check(signed(&root, &asked, subject("n1", Role::Manager))).expect_err("a manager's");
-        assert_eq!(more.to_string(), "it is for manager n1 of cluster c1, not for worker n1 of cluster c1");
+        let check = |chain: String| check_issued(&chain, &requested, expected, root.roots(), now);
+        check(signed(&root, &requested, expected)).expect("the certificate matches the request");
+        assert!(matches!(check(signed(&root, &foreign, expected)), Err(IssuedError::Key)));
+        assert!(matches!(check(signed(&other, &requested, expected)), Err(IssuedError::Chain(ChainError::UnknownAuthority))));
+        let more = check(signed(&root, &requested, subject("n1", Role::Manager))).expect_err("the role differs");
+        assert_eq!(more.to_string(), "the certificate is for manager n1 of cluster c1, not for worker n1 of cluster c1");
         assert!(matches!(check("x".into()), Err(IssuedError::Pem(_))));
     }
 
     #[test]
-    fn a_word_for_a_new_root_is_that_of_the_old_one() {
+    fn a_cross_certificate_must_be_signed_by_the_old_root() {
         let root = || RootCa::create(SystemTime::now()).expect("a root");
         let (old, new, other) = (root(), root(), root());
         let cross = old.cross_sign(new.roots(), SystemTime::now()).expect("signs");
-        new.check_cross_signed(&cross, old.roots()).expect("is the old one's");
+        new.check_cross_signed(&cross, old.roots()).expect("the old root signed it");
         assert!(new.check_cross_signed(&cross, other.roots()).is_err());
         assert!(other.check_cross_signed(&cross, old.roots()).is_err());
         assert!(new.csr_pem().expect("a request").contains("CERTIFICATE REQUEST"));

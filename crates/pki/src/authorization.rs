@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_table() {
+    fn every_permission_is_checked_for_every_kind_of_peer() {
         use RoleInState::{Manager, Removed, Worker};
         let peers = [
             ("none", Peer::Anonymous, Worker),

@@ -1,0 +1,91 @@
+//! Keeps the wrapping keys in a tmpfs, and seals and unseals the node key with them.
+
+use super::{CertStore, KEY, SECRET_MODE, STAGED, StoreError, io_error, read};
+use crate::credentials::Credentials;
+use crate::identity::Role;
+use crate::in_memory;
+use crate::key_wrapping::{self, KeyRing, Seal};
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+/// The tmpfs within the state directory. It is mounted when the first wrapping key is added.
+const DIR: &str = "certificates.open";
+const FILE: &str = "seals";
+/// Beyond this limit, the oldest wrapping keys are dropped.
+const WRAPPING_KEYS_MAX: usize = 8;
+
+impl CertStore {
+    /// Shares wrapping keys with this host's processes until the next reboot. If `is_sealing`, later saves seal a manager's key with the
+    /// first one. The manager calls this, because it derives the keys.
+    pub fn keep_seals(&self, wrapping_keys: &[Seal], is_sealing: bool) -> Result<(), StoreError> {
+        let known = self.read_key_ring()?;
+        let dir = self.key_ring_dir();
+        in_memory::cover(&dir).map_err(io_error("mount a tmpfs at", &dir))?;
+        let mut all = wrapping_keys.to_vec();
+        all.extend(known.all.into_iter().filter(|wrapping_key| !wrapping_keys.contains(wrapping_key)));
+        all.truncate(WRAPPING_KEYS_MAX);
+        self.write_key_ring(&KeyRing { is_sealing, all })
+    }
+
+    /// Makes later saves write the key unsealed. A sealed key stays readable.
+    pub fn stop_sealing(&self) -> Result<(), StoreError> {
+        let known = self.read_key_ring()?;
+        if known.is_sealing { self.write_key_ring(&KeyRing { is_sealing: false, ..known }) } else { Ok(()) }
+    }
+
+    /// Returns the name of the wrapping key for later saves, or `None` if sealing is off.
+    pub fn seal_in_force(&self) -> Result<Option<String>, StoreError> {
+        Ok(self.read_key_ring()?.active_key().map(Seal::name))
+    }
+
+    /// Returns the name of the wrapping key that sealed the stored key, or `None` if that key is absent or unsealed.
+    pub fn sealed_with(&self) -> Result<Option<String>, StoreError> {
+        let text = match read(&self.path(STAGED))? {
+            Some(staged) => Some(staged),
+            None => read(&self.path(KEY))?,
+        };
+        Ok(text.and_then(|text| key_wrapping::wrapping_key_name(&text).map(str::to_owned)))
+    }
+
+    /// Returns the key as it is written to disk.
+    pub(super) fn key_for_disk(&self, credentials: &Credentials) -> Result<Zeroizing<String>, StoreError> {
+        let key = credentials.key().pem();
+        let wrapping_keys = self.read_key_ring()?;
+        // A worker is never unlocked, so it could not unseal its key after a reboot.
+        match wrapping_keys.active_key().filter(|_| credentials.identity().role == Role::Manager) {
+            Some(wrapping_key) => {
+                let sealed = wrapping_key.seal(key).map_err(|error| io_error("seal", &self.path(KEY))(std::io::Error::other(error)))?;
+                Ok(Zeroizing::new(sealed))
+            }
+            None => Ok(Zeroizing::new(key.to_owned())),
+        }
+    }
+
+    /// Unseals `text` if it is sealed.
+    pub(super) fn unseal_key(&self, text: &str, path: &Path) -> Result<Zeroizing<String>, StoreError> {
+        if key_wrapping::wrapping_key_name(text).is_none() {
+            return Ok(Zeroizing::new(text.to_owned()));
+        }
+        let opened = self.read_key_ring()?.all.iter().find_map(|wrapping_key| wrapping_key.open(text));
+        opened.ok_or_else(|| StoreError::Locked { path: path.to_owned() })
+    }
+
+    pub(super) fn remove_key_ring(&self) -> Result<(), StoreError> {
+        let dir = self.key_ring_dir();
+        in_memory::uncover(&dir).map_err(io_error("remove", &dir))
+    }
+
+    fn key_ring_dir(&self) -> PathBuf {
+        self.state_dir.join(DIR)
+    }
+
+    /// Treats a malformed file as empty. The manager rewrites it.
+    fn read_key_ring(&self) -> Result<KeyRing, StoreError> {
+        let text = read(&self.key_ring_dir().join(FILE))?;
+        Ok(text.and_then(|text| KeyRing::parse(&text)).unwrap_or_default())
+    }
+
+    fn write_key_ring(&self, wrapping_keys: &KeyRing) -> Result<(), StoreError> {
+        super::write_atomically(&self.key_ring_dir(), FILE, wrapping_keys.text().as_bytes(), SECRET_MODE)
+    }
+}

@@ -1,0 +1,113 @@
+//! Verifies certificate chains without regard to `notBefore`.
+
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+use crate::x509;
+
+/// Wraps a verifier and also accepts certificates that are not yet valid.
+///
+/// The CA never postdates a certificate. A `notBefore` in the future therefore shows a wrong clock on this host or on the signing manager.
+/// Rejecting the certificate would protect nothing, and would cut a host with a slow clock off from some nodes only. Expiry is still
+/// checked against this host's clock.
+#[derive(Debug)]
+pub(crate) struct NotBeforeIgnoringVerifier<T: ?Sized>(pub(crate) Arc<T>);
+
+/// Verifies the chain at `now`. If it is not yet valid, verifies it again at its latest `notBefore`.
+fn verify_ignoring_not_before<T>(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+    verify: impl Fn(UnixTime) -> Result<T, rustls::Error>,
+) -> Result<T, rustls::Error> {
+    match verify(now) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. })) => {
+            let begins = std::iter::once(leaf).chain(intermediates).filter_map(|der| x509::parse(der).ok());
+            let begin = begins.map(|certificate| x509::system_time(certificate.validity().not_before)).max().unwrap_or(UNIX_EPOCH);
+            verify(UnixTime::since_unix_epoch(begin.duration_since(UNIX_EPOCH).unwrap_or_default()))
+        }
+        verified => verified,
+    }
+}
+
+impl ServerCertVerifier for NotBeforeIgnoringVerifier<dyn ServerCertVerifier> {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verify = |at| self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at);
+        verify_ignoring_not_before(end_entity, intermediates, now, verify)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
+
+impl ClientCertVerifier for NotBeforeIgnoringVerifier<dyn ClientCertVerifier> {
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        verify_ignoring_not_before(end_entity, intermediates, now, |at| self.0.verify_client_cert(end_entity, intermediates, at))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
