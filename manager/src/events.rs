@@ -1,9 +1,7 @@
-//! What happened in the cluster lately, as Docker's event stream tells it.
+//! Turns state changes into Docker events, and buffers the recent ones.
 //!
-//! What always holds: every manager tells the events of its own replicated state, so all of them tell the same ones in the
-//! same order; a reader that is slow or comes late reads from the same bounded ring and never holds anything up.
-//!
-//! Deliberately absent: events of tasks (Docker has none), and of what only a leader knows.
+//! Every manager derives events from its own replicated state, so all report the same events in the same order. Readers share one bounded
+//! ring, and a slow reader blocks nothing. There are no events for tasks (Docker has none) or for leader-only state.
 
 use crate::store::Store;
 use serde::{Serialize, Serializer, ser::SerializeStruct as _};
@@ -16,7 +14,7 @@ use swarm_state::{Event as Change, Key, Node, Object, Service};
 use swarm_types::Timestamp;
 use tokio::sync::{broadcast::error::RecvError, watch};
 
-/// Events kept for readers that come late or lag. Docker keeps 256 for a host; a cluster has more to tell.
+/// The ring's capacity. Docker keeps 256 events per host, but a cluster produces more.
 const KEPT_MAX: usize = 4096;
 
 /// One event of the cluster. Its serde form is an entry of `GET /events`.
@@ -28,7 +26,6 @@ pub struct ClusterEvent {
     /// `create`, `update` or `remove`.
     #[serde(rename = "Action")]
     pub action: &'static str,
-    /// What it happened to.
     #[serde(rename = "Actor")]
     pub actor: Actor,
     /// Always `swarm`.
@@ -40,19 +37,16 @@ pub struct ClusterEvent {
     pub time_nano: i64,
 }
 
-/// The object of an event. Events are noted with every change and seldom read, so it becomes a map only for who reads it.
+/// The object of an event. Events are recorded often and read rarely, so the attribute map is built on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Actor {
-    /// Its id.
     pub id: String,
-    /// Its name.
     pub name: String,
-    /// What an update changed: old and new values by `what.old` and `what.new`.
+    /// The attributes that an update changed, as `NAME.old` and `NAME.new`.
     pub changed: Vec<(String, String)>,
 }
 
 impl Actor {
-    /// Its name, and what an update changed.
     #[must_use]
     pub fn attributes(&self) -> BTreeMap<String, String> {
         self.changed.iter().cloned().chain([("name".to_owned(), self.name.clone())]).collect()
@@ -68,7 +62,7 @@ impl Serialize for Actor {
     }
 }
 
-/// Events by number, oldest first. The first one kept has the number `first`.
+/// The buffered events, oldest first. `first` is the sequence number of the oldest.
 #[derive(Debug, Default)]
 struct Ring {
     first: u64,
@@ -79,7 +73,7 @@ struct Ring {
 #[derive(Debug, Clone)]
 pub struct EventLog {
     ring: Arc<Mutex<Ring>>,
-    /// The number that the next event gets.
+    /// The sequence number of the next event.
     next: watch::Sender<u64>,
 }
 
@@ -90,11 +84,11 @@ impl Default for EventLog {
 }
 
 impl EventLog {
-    /// Records the events of a state until that state ends. A state that came whole, from a leader's snapshot, tells no
-    /// single changes: what happened meanwhile is in the logs of other managers. Everything from this call on is recorded, not
-    /// only from when the future first runs.
+    /// Records events from this call on, even before the future is first polled, until the store closes. An installed snapshot produces no
+    /// events.
     ///
-    /// Removals have no time of their own. As long as this manager is not `up_to_date` they are of the past: it reads its log again.
+    /// A removal has no timestamp. It gets the current time if `up_to_date` returns true. During log replay, it gets the latest timestamp
+    /// seen so far.
     pub fn record(self, store: &Store, up_to_date: impl Fn() -> bool + Send + 'static) -> impl Future<Output = ()> + Send + 'static {
         let mut committed = store.subscribe();
         async move {
@@ -114,7 +108,6 @@ impl EventLog {
         }
     }
 
-    /// Appends events.
     pub fn add(&self, events: impl IntoIterator<Item = ClusterEvent>) {
         let mut ring = self.ring.lock().expect("nothing panics while holding it");
         let before = ring.kept.len();
@@ -129,7 +122,7 @@ impl EventLog {
         }
     }
 
-    /// A reader of everything that is kept and all that comes.
+    /// Returns a reader that starts at the oldest buffered event.
     #[must_use]
     pub fn reader(&self) -> EventReader {
         let next = self.next.subscribe();
@@ -137,17 +130,16 @@ impl EventLog {
     }
 }
 
-/// Reads events in order. One that falls further behind than the ring reaches goes on with the oldest kept.
+/// Reads events in order. A reader that falls behind the ring continues with the oldest buffered event.
 #[derive(Debug)]
 pub struct EventReader {
     ring: Arc<Mutex<Ring>>,
     next: watch::Receiver<u64>,
-    /// The number of the event to read next.
+    /// The sequence number of the next event to read.
     at: u64,
 }
 
 impl EventReader {
-    /// The next event if it is there already.
     pub fn ready(&mut self) -> Option<Arc<ClusterEvent>> {
         let ring = self.ring.lock().expect("nothing panics while holding it");
         self.at = self.at.max(ring.first);
@@ -156,7 +148,7 @@ impl EventReader {
         Some(event)
     }
 
-    /// The next event once it happens; `None` when the log ends. Dropping the future loses nothing.
+    /// Waits for the next event. Returns `None` when the log closes. Cancel-safe.
     pub async fn next(&mut self) -> Option<Arc<ClusterEvent>> {
         loop {
             self.next.borrow_and_update();
@@ -168,7 +160,7 @@ impl EventReader {
     }
 }
 
-/// The event of a change; `None` for what Docker tells none of. `now` dates removals.
+/// Returns the event for a change, if Docker has one. `now` is the time of a removal.
 #[must_use]
 pub fn describe(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     let kind = kind(change.key)?;
@@ -178,7 +170,7 @@ pub fn describe(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
         // A network is stored for some time after its removal.
         (Some(Object::Network(old)), Some(Object::Network(new))) if old.removed_at.is_none() && new.removed_at.is_some() => ("remove", now),
         (Some(Object::Network(old)), None) if old.removed_at.is_some() => return None,
-        // Only who gives out addresses can tell the difference.
+        // Only the allocator's bookkeeping changed.
         (Some(Object::Network(old)), Some(Object::Network(new))) if old.is_same_to_nodes(new) => return None,
         (None, Some(new)) => ("create", times(new).0),
         (Some(old), Some(new)) => {
@@ -217,7 +209,7 @@ fn named(object: &Object) -> Option<(String, String)> {
     }
 }
 
-/// When the object was made and last changed.
+/// Returns the creation time and the last update time.
 fn times(object: &Object) -> (Timestamp, Timestamp) {
     match object {
         Object::Node(node) => (node.api.created_at, node.api.updated_at),

@@ -1,14 +1,13 @@
-//! Versions of the API: what older ones do not know is taken out of their requests, as Docker does, without a word.
+//! Adapts a service spec to the client's API version. Like Docker, it silently drops fields that this version does not have.
 
 use swarm_types::{ApiVersion, ServiceSpec};
 
-/// The version of a request that names none: newer than any real one.
 pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 
-/// The spec without the fields that came after `version`.
+/// Clears the fields that were added after `version`.
 pub(super) fn without_newer(mut spec: ServiceSpec, version: ApiVersion) -> ServiceSpec {
     let template = &mut spec.task_template;
-    // The old place of networks; newer clients use the template.
+    // Older clients put networks in the service spec instead of the task template.
     let old_networks = std::mem::take(&mut spec.networks);
     if template.networks.is_empty() {
         template.networks = old_networks;
@@ -91,7 +90,7 @@ mod tests {
         .unwrap()
     }
 
-    /// Pointers of the fields that a version does not take over.
+    /// Returns the JSON pointers of the fields that are dropped for `version`.
     fn lost(version: &str) -> Vec<&'static str> {
         let container = "/TaskTemplate/ContainerSpec";
         let fields = [

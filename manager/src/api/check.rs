@@ -1,4 +1,4 @@
-//! Whether a service's spec can be stored, as far as it alone tells.
+//! Completes and validates a service spec, without access to the state.
 
 use super::{
     ApiError, expand,
@@ -13,14 +13,8 @@ use swarm_types::{
     },
 };
 
-/// Plugins are not tasks here.
 const PLUGINS: Later = Later("a plugin service (TaskTemplate.PluginSpec)");
 
-/// The spec as it is stored: checked, with the words that Docker writes where nothing was said. In Docker's order, so that
-/// of several faults the same one is named.
-///
-/// # Errors
-/// The first fault.
 pub(super) fn checked(spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     check_form(&spec)?;
     later::refuse(&spec)?;
@@ -53,7 +47,7 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
     template.resources.as_ref().map_or(Ok(()), check_resources)?;
     template.restart_policy.as_ref().map_or(Ok(()), check_restart)?;
     if let Some(placement) = &template.placement {
-        // Of preferences the scheduler passes over what it does not know, as Docker's does: stack files rely on it.
+        // Preferences are not validated. Like Docker's scheduler, ours ignores unknown ones, and stack files rely on that.
         parse_constraints(&placement.constraints)?;
     }
     let expanded = expand::test(spec).map_err(ApiError::Template)?;

@@ -1,29 +1,26 @@
-//! Writes: decided on a state, stored only if that state still holds.
+//! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
 
 use super::ApiError;
 use crate::store::{ProposeError, ReadError, Store};
 use swarm_state::{Batch, Change, Guard, State};
 use swarm_types::Actor;
 
-/// Times that a write is decided anew because something it relies on changed. Each time some other write succeeded.
+/// After this many conflicts, the write fails with "update out of sequence". Each conflict means that another write succeeded.
 const ATTEMPTS_MAX: usize = 10;
 
-/// What a write wants to store, and what it answers then.
+/// The batch that a write proposes, and the value that [`commit`] returns on success.
 pub(super) struct Decision<T> {
-    /// In whose name.
     pub(super) by: Actor,
-    /// What it relies on besides the objects it changes.
+    /// Conditions on objects that the plan reads but does not change.
     pub(super) guards: Vec<Guard>,
-    /// What it changes; nothing at all is stored as nothing.
     pub(super) changes: Vec<Change>,
-    /// For the caller.
     pub(super) answer: T,
 }
 
-/// Decides and stores, again while others are faster.
+/// Plans and proposes a write, and plans it again after a conflict. A plan without changes is not proposed.
 ///
-/// A decision is made on the newest state at hand. Refusals are believed only on a state that holds every acknowledged
-/// write: a leader that lost its office without knowing may lack the very object that is asked for.
+/// The first plan uses the local state. A rejection is confirmed on a linearizable state: a deposed leader that has not noticed yet may
+/// lack the requested object.
 pub(super) async fn commit<T>(store: &Store, mut decide: impl FnMut(&State) -> Result<Decision<T>, ApiError>) -> Result<T, ApiError> {
     let mut state = store.state();
     for _ in 0..ATTEMPTS_MAX {
@@ -51,7 +48,7 @@ pub(super) async fn commit<T>(store: &Store, mut decide: impl FnMut(&State) -> R
     Err(ApiError::OutOfSequence)
 }
 
-/// A state that holds every acknowledged write.
+/// Returns a state that includes every acknowledged write.
 pub(super) async fn newest(store: &Store) -> Result<State, ApiError> {
     store.linearizable().await.map_err(|error| match error {
         ReadError::NoLeader => ApiError::NotLeading,

@@ -1,4 +1,4 @@
-//! `GET /swarm/networks/diagnose`: what each node holds of cluster networks, beside what it should hold.
+//! Collects every node's comparison of its observed and desired cluster networks.
 
 use super::{ApiError, Context, networks, request::Call, status::json, swarm};
 use axum::body::Body;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use swarm_state::{Node, State};
 use swarm_types::{NodeDiagnosis, NodeId, NodeState};
 
-/// Asks all nodes, wherever their sessions are. With `network`, about that one.
+/// Queries the nodes through all managers. The parameter `network` limits the query to one network.
 pub(super) async fn nodes(context: &Context, call: &Call, state: &State) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let network = match call.query.get("network") {

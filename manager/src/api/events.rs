@@ -1,4 +1,4 @@
-//! `GET /events`: what happened in the cluster and what happens, as a stream of JSON objects, one a line.
+//! Streams past and live cluster events as JSON lines.
 
 use super::{ApiError, Context, filters::Filters, query::QueryError, request::Call};
 use crate::events::{ClusterEvent, EventReader};
@@ -10,12 +10,11 @@ use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration}
 use swarm_types::Timestamp;
 use tokio::time::Instant;
 
-/// Filters of Docker's stream that name an object by id or name.
+/// The filters that match an object by id or name.
 const OBJECTS: &[&str] = &["config", "container", "daemon", "image", "network", "node", "plugin", "secret", "service", "volume"];
-/// The others.
 const OTHERS: &[&str] = &["event", "label", "scope", "type"];
 
-/// `GET /events`. Without `until` the stream ends when the manager stops.
+/// Without `until`, the stream ends when the manager stops.
 pub(super) fn stream(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let accepted: Vec<&str> = OBJECTS.iter().chain(OTHERS).copied().collect();
     let filters = Filters::parse(call.query.get("filters"), &accepted)?;
@@ -28,8 +27,7 @@ pub(super) fn stream(context: &Context, call: &Call) -> Result<Response<Body>, A
         return Err(ApiError::EventTimes { since: call.query.get("since").to_owned(), until: call.query.get("until").to_owned() });
     }
     let mut reader = context.events.reader();
-    // What is kept is told only on request, and the clocks of managers differ a little: what comes from now on is told
-    // whatever its time.
+    // Past events are sent only with `since`. Live events are not filtered by time, because the managers' clocks differ slightly.
     let kept = std::iter::from_fn(|| reader.ready()).filter(|event| {
         let at = Timestamp::from_nanos(event.time_nano);
         since.is_some_and(|since| at >= since) && until.is_none_or(|until| at <= until)
@@ -41,18 +39,17 @@ pub(super) fn stream(context: &Context, call: &Call) -> Result<Response<Body>, A
     Ok(response)
 }
 
-/// One client's way through the events.
 struct Reading {
-    /// Of those that had happened before, the ones asked for.
+    /// The requested past events.
     kept: VecDeque<Arc<ClusterEvent>>,
     reader: EventReader,
     filters: Filters,
-    /// When `until` is reached on this machine.
+    /// The local time of `until`.
     ends: Option<Instant>,
 }
 
 impl Reading {
-    /// The next event that fits, as a line; `None` at the end.
+    /// Returns the next matching event, or `None` at the end of the stream.
     async fn line(&mut self) -> Option<Bytes> {
         loop {
             let event = match (self.kept.pop_front(), self.ends) {
@@ -69,7 +66,7 @@ impl Reading {
     }
 }
 
-/// Whether an event fits all filters. A filter that names an object looks at the ids and names of every kind, as Docker's does.
+/// As in Docker, an object filter matches ids and names of every object type.
 fn fits(filters: &Filters, event: &ClusterEvent) -> bool {
     let name = &event.actor.name;
     filters.is("event", event.action)
@@ -79,7 +76,7 @@ fn fits(filters: &Filters, event: &ClusterEvent) -> bool {
         && OBJECTS.iter().all(|key| filters.begins(key, &event.actor.id) || filters.begins(key, name))
 }
 
-/// Reads seconds since the Unix epoch with an optional fraction, which is how clients send times.
+/// Parses Unix seconds with an optional fraction.
 fn time(text: &str, name: &'static str) -> Result<Option<Timestamp>, QueryError> {
     if text.is_empty() {
         return Ok(None);

@@ -1,15 +1,12 @@
-//! A test of the templates in a spec, so that a mistake is told to its author and not to a task.
+//! Expands a spec's templates with sample values, so that a mistake fails the request instead of the tasks.
 
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{ContainerSpec, Mount, ServiceSpec};
 
-/// Templates of specs put names together; more than this is a mistake or malice, and costs the manager time.
+/// Templates in specs only compose names. These limits bound the CPU time that a broken or malicious one costs.
 const LIMITS: Limits = Limits { steps_max: 100_000, bytes_max: 1 << 20, depth_max: 100 };
 
-/// The container of a made-up task on a made-up node.
-///
-/// # Errors
-/// Docker's text about the first template that cannot be expanded.
+/// Returns the container spec of a sample task, or Docker's message for the first invalid template.
 pub(super) fn test(spec: &ServiceSpec) -> Result<ContainerSpec, String> {
     let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
     let data = data(spec);
@@ -46,7 +43,7 @@ fn text(data: &Value, text: &str) -> Result<String, String> {
     template.limits(LIMITS).render(data).map_err(|e| e.to_string())
 }
 
-/// The names that the agents offer to templates, with values of the right kind.
+/// Returns the fields that agents provide to templates, with sample values.
 fn data(spec: &ServiceSpec) -> Value {
     let labels = Value::string_map(spec.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())));
     let service = Struct::new("struct { ID string; Name string; Labels map[string]string }")

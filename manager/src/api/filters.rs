@@ -1,4 +1,4 @@
-//! The `filters` parameter of lists.
+//! Parses and applies the `filters` query parameter.
 
 use serde_json::Value;
 use std::{
@@ -7,31 +7,26 @@ use std::{
 };
 use swarm_types::Labels;
 
-/// A filter that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
-    /// Not JSON, or of another shape.
     #[error("invalid filter")]
     Form,
-    /// The list has no such filter.
     #[error("invalid filter '{0}'")]
     Unknown(String),
-    /// The filter takes certain words only.
     #[error("Invalid {key} filter: '{word}'")]
     Word {
-        /// The filter.
         key: &'static str,
-        /// What was given.
         word: String,
     },
 }
 
-/// Filters by key. Values of one key are alternatives, but for labels, which must all fit; keys must all fit.
+/// Filter values by key. An object must match every key, and one value of each key. Of label filters it must match all values. An absent
+/// key matches everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Filters(BTreeMap<String, BTreeSet<String>>);
 
 impl Filters {
-    /// Reads `{"key":{"value":true}}`, or the older `{"key":["value"]}`.
+    /// Parses `{"key":{"value":true}}`, or the older `{"key":["value"]}`.
     pub(super) fn parse(text: &str, accepted: &[&str]) -> Result<Self, FilterError> {
         if text.is_empty() {
             return Ok(Self::default());
@@ -52,28 +47,25 @@ impl Filters {
         }
     }
 
-    /// The values of a key; `None` where it does not filter.
     pub(super) fn get(&self, key: &str) -> Option<&BTreeSet<String>> {
         self.0.get(key).filter(|values| !values.is_empty())
     }
 
-    /// Whether a text is among the values of a key.
     pub(super) fn is(&self, key: &str, text: &str) -> bool {
         self.get(key).is_none_or(|values| values.contains(text))
     }
 
-    /// Whether a text begins with one of the values of a key.
     pub(super) fn begins(&self, key: &str, text: &str) -> bool {
         self.get(key).is_none_or(|values| values.iter().any(|value| text.starts_with(value.as_str())))
     }
 
-    /// Whether a text fits one of the values of a key, read as regular expressions for any part of it.
+    /// The expressions are not anchored.
     pub(super) fn matches(&self, key: &str, text: &str) -> bool {
         let fits = |value: &String| value == text || regex_lite::Regex::new(value).is_ok_and(|pattern| pattern.is_match(text));
         self.get(key).is_none_or(|values| values.iter().any(fits))
     }
 
-    /// Whether labels have all of `label` or `label=value`.
+    /// Each value is `label` or `label=value`.
     pub(super) fn labelled(&self, key: &str, labels: &Labels) -> bool {
         let has = |wanted: &String| {
             let (name, value) = wanted.split_once('=').unwrap_or((wanted, ""));
@@ -82,18 +74,18 @@ impl Filters {
         self.get(key).is_none_or(|values| values.iter().all(has))
     }
 
-    /// The values of a key as words of an enum; empty where it does not filter. Empty words are skipped.
+    /// Parses the values of `key`, and skips empty ones.
     pub(super) fn words<T: FromStr>(&self, key: &'static str) -> Result<Vec<T>, FilterError> {
         let values = self.get(key).into_iter().flatten().filter(|v| !v.is_empty());
         values.map(|word| word.parse().map_err(|_| FilterError::Word { key, word: word.clone() })).collect()
     }
 }
 
-/// Docker reads all keys in one form or all in the other.
+/// Docker requires the same form for all keys.
 fn values_of(values: Value, listed: bool) -> Result<BTreeSet<String>, FilterError> {
     match values {
         Value::Null => Ok(BTreeSet::new()),
-        // The truth value is not looked at, but it must be one.
+        // The boolean's value is ignored.
         Value::Object(map) if !listed => {
             map.into_iter().map(|(value, set)| if set.is_boolean() || set.is_null() { Ok(value) } else { Err(FilterError::Form) }).collect()
         }

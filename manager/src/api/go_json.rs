@@ -1,7 +1,7 @@
-//! JSON as Go reads it, because that is what Docker's clients are written against.
+//! Decodes JSON like Go's `encoding/json`, which Docker's clients rely on.
 //!
-//! `null` is the zero value of whatever is expected, names of fields ignore case where none fits exactly, unknown fields are
-//! skipped. Stricter than serde in one point: a list is never taken for a struct. Errors name the field.
+//! `null` decodes to the zero value. Field names are case-insensitive unless one matches exactly. Unknown fields are skipped. Unlike serde,
+//! the decoder never accepts an array for a struct. Errors name the field.
 
 use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess, SeqAccess, Unexpected, VariantAccess, Visitor,
@@ -9,21 +9,19 @@ use serde::de::{
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// Why a body is not what it should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodeError {
     reason: Reason,
-    /// Names of the fields that lead to the fault, innermost first.
+    /// The path to the invalid field, innermost first.
     path: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Reason {
-    /// Not JSON.
     Syntax(String),
     /// JSON of another type, or a number out of bounds.
     Type { got: String, expected: String },
-    /// A value that the type refuses; the text says all.
+    /// The target type rejected the value with this message.
     Value(String),
 }
 
@@ -70,7 +68,7 @@ impl de::Error for DecodeError {
     }
 }
 
-/// Go's word for a kind of JSON, with the number where it is one.
+/// Returns Go's name for a JSON type, with the value for numbers.
 fn word(got: Unexpected<'_>) -> String {
     match got {
         Unexpected::Bool(_) => "bool".into(),
@@ -84,10 +82,7 @@ fn word(got: Unexpected<'_>) -> String {
     }
 }
 
-/// Reads a value. Nothing at all is the zero value, as `null` is.
-///
-/// # Errors
-/// [`DecodeError`]
+/// Decodes a JSON document. Empty input decodes like `null`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let value = if bytes.is_empty() { Value::Null } else { parse(bytes)? };
     T::deserialize(Go(value))
@@ -101,7 +96,6 @@ fn parse(bytes: &[u8]) -> Result<Value, DecodeError> {
     })
 }
 
-/// A value to be read as Go would.
 struct Go(Value);
 
 fn unexpected(value: &Value) -> Unexpected<'_> {
@@ -123,7 +117,7 @@ fn mismatch<T>(value: &Value, expected: &dyn Expected) -> Result<T, DecodeError>
     Err(de::Error::invalid_type(unexpected(value), expected))
 }
 
-/// `null` is the given zero; everything else is itself.
+/// Defines methods that decode `null` as the given zero value.
 macro_rules! zero_for_null {
     ($($method:ident => $visit:ident($zero:expr)),+ $(,)?) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -195,7 +189,7 @@ impl<'de> Deserializer<'de> for Go {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        // Go's form of an enum with contents: a struct of pointers, of which one is set.
+        // Go represents a tagged union as a struct of pointers with exactly one set.
         let Value::Object(fields) = self.0 else { return mismatch(&self.0, &visitor) };
         let mut set = Fields::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
         match (set.next(), set.next()) {
@@ -233,7 +227,7 @@ struct Fields {
 }
 
 impl Fields {
-    /// The fields under the names of `known` where they fit but for case. An exact name goes before.
+    /// Renames fields that match a name in `known` except for case. An exact match takes precedence.
     fn new(fields: Map<String, Value>, known: &'static [&'static str]) -> Self {
         let mut named: Vec<(String, Value)> = Vec::with_capacity(fields.len());
         let mut loose = Vec::new();
@@ -334,7 +328,7 @@ mod tests {
             spec(r#"{"tasktemplate":{"containerspec":{"tty":true}}}"#).unwrap().task_template.container_spec.map(|c| c.tty),
             Some(true)
         );
-        // Names in maps are the user's.
+        // Map keys stay case-sensitive.
         assert_eq!(spec(r#"{"Labels":{"Name":"x","name":"y"}}"#).unwrap().labels.len(), 2);
     }
 

@@ -1,22 +1,18 @@
-//! What Docker's API offers and this version does not do yet.
+//! Rejects the features of Docker's API that this version does not implement.
 //!
-//! One table: such fields and parameters are understood and refused by name, never ignored and never half done. A
-//! later version removes a line here when it adds the thing itself.
+//! Such a feature is rejected by name, never ignored or partly applied. Remove its row when you implement it.
 
 use swarm_types::{ENGINE_NETWORKS, MountType, NetworkAttachmentConfig, NetworkCreate, PublishMode, SCOPE_SWARM, ServiceSpec};
 
-/// Something that a later version will do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is not supported by this version of Swarm yet")]
 pub struct Later(pub(super) &'static str);
 
-/// Of a secret's spec.
 pub(super) const SECRET_DRIVER: Later = Later("\"--driver\" (Spec.Driver) of a secret");
 
-/// Whether a request uses a thing.
+/// A feature, and a predicate for the specs that use it.
 type Used = fn(&ServiceSpec) -> bool;
 
-/// Parts of a service's spec.
 const SPEC: &[(Later, Used)] = &[
     (Later("an option for one of the engine's own networks (TaskTemplate.Networks.DriverOpts)"), |s| {
         engine_networks(s).any(|n| !n.driver_opts.is_empty())
@@ -38,18 +34,12 @@ fn engine_networks(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachmen
     spec.task_template.networks.iter().filter(|n| ENGINE_NETWORKS.contains(&n.target.as_str()))
 }
 
-/// Refuses what a spec uses of the table.
-///
-/// # Errors
-/// [`Later`] names the first such thing.
 pub(super) fn refuse(spec: &ServiceSpec) -> Result<(), Later> {
     SPEC.iter().find(|(_, used)| used(spec)).map_or(Ok(()), |(later, _)| Err(*later))
 }
 
-/// Whether a network is to have a thing.
 type Asked = fn(&NetworkCreate) -> bool;
 
-/// Parts of a new network.
 const NETWORK: &[(Later, Asked)] = &[
     (Later("\"--config-only\" (ConfigOnly) in the scope of the swarm"), |n| n.config_only),
     (Later("\"--config-from\" (ConfigFrom) in the scope of the swarm"), |n| {
@@ -60,10 +50,6 @@ const NETWORK: &[(Later, Asked)] = &[
     }),
 ];
 
-/// Refuses what a new network is to have of the table.
-///
-/// # Errors
-/// [`Later`] names the first such thing.
 pub(super) fn refuse_network(create: &NetworkCreate) -> Result<(), Later> {
     NETWORK.iter().find(|(_, asked)| asked(create)).map_or(Ok(()), |(later, _)| Err(*later))
 }

@@ -1,4 +1,4 @@
-//! `GET /services/{id}/logs` and `GET /tasks/{id}/logs`: what tasks wrote and write.
+//! Parses requests for service logs and task logs.
 
 use super::{ApiError, Context, request::Call, resolve, swarm};
 use crate::logs::{Whose, Wish};
@@ -9,33 +9,27 @@ use std::{convert::Infallible, time::Duration};
 use swarm_state::State;
 use swarm_types::{ContainerSpec, TaskSpec, Timestamp};
 
-/// What the body is, as newer clients want to be told. Older ones look whether there is a terminal.
+/// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
 const RAW: &str = "application/vnd.docker.raw-stream";
 const FRAMED: &str = "application/vnd.docker.multiplexed-stream";
-/// The minor version of the API that has the second of them.
+/// The minor API version that introduced [`FRAMED`].
 const FRAMED_SINCE: u16 = 42;
 
-/// Logs cannot be read as asked. Docker's texts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogsError {
-    /// Neither output was asked for.
     #[error("Bad parameters: you must choose at least one stream")]
     NoOutput,
-    /// Such as the attachment of a container to a network.
+    /// For example, a network attachment task.
     #[error("logs only supported on container tasks")]
     NoContainer,
-    /// Not a number of lines.
     #[error("tail value must be a positive integer or \"all\"")]
     Tail,
-    /// Less than none.
     #[error("negative tail values not supported")]
     NegativeTail,
-    /// Not a point in time.
     #[error("could not parse since timestamp: strconv.ParseInt: parsing {0:?}: invalid syntax")]
     Since(String),
 }
 
-/// The logs of a service.
 pub(super) fn of_service(context: &Context, call: &Call, state: &State, input: &str) -> Result<Response<Body>, ApiError> {
     check_outputs(call)?;
     swarm::required(state)?;
@@ -43,7 +37,6 @@ pub(super) fn of_service(context: &Context, call: &Call, state: &State, input: &
     stream(context, call, Whose::Service(service.id), container(&service.current.spec.task_template)?)
 }
 
-/// The log of a task.
 pub(super) fn of_task(context: &Context, call: &Call, state: &State, input: &str) -> Result<Response<Body>, ApiError> {
     check_outputs(call)?;
     swarm::required(state)?;
@@ -56,7 +49,7 @@ fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
     template.container_spec.as_ref().ok_or(LogsError::NoContainer)
 }
 
-/// First, as with Docker: a client that asks for nothing is told so whatever it asks it of.
+/// As in Docker, this check comes before the object is looked up.
 fn check_outputs(call: &Call) -> Result<(), LogsError> {
     let any = ["stdout", "stderr"].into_iter().any(|output| call.query.loose_flag(output));
     any.then_some(()).ok_or(LogsError::NoOutput)
@@ -80,7 +73,7 @@ fn stream(context: &Context, call: &Call, whose: Whose, container: &ContainerSpe
     Ok(response)
 }
 
-/// So many lines from the end; `None` for all.
+/// Returns `None` for all lines.
 fn tail(text: &str) -> Result<Option<u64>, LogsError> {
     if matches!(text, "" | "all") {
         return Ok(None);
@@ -89,7 +82,7 @@ fn tail(text: &str) -> Result<Option<u64>, LogsError> {
     u64::try_from(lines).map(Some).map_err(|_| LogsError::NegativeTail)
 }
 
-/// Reads seconds since the Unix epoch with an optional fraction. Unset if there is none, or nothing is older.
+/// Parses Unix seconds with an optional fraction. An absent or negative value gives the zero timestamp.
 fn since(text: &str) -> Result<Timestamp, LogsError> {
     if text.is_empty() {
         return Ok(Timestamp::default());

@@ -1,14 +1,14 @@
-//! The Docker Engine API of the cluster: what operators ask for, checked, and turned into one batch of the log.
+//! Serves the cluster endpoints of the Docker Engine API. `endpoints.rs` lists them, `serve.rs` decides which manager handles a request,
+//! and `admission` turns a spec into a batch for the Raft log.
 //!
-//! What always holds:
-//! - Any manager answers. What only the leader knows or may do is forwarded to it, over one hop; everything else is read
-//!   from a local state that holds every write acknowledged before.
-//! - A write is decided on a state and stored only if nothing it relied on changed since; otherwise it is decided again.
-//! - A request is refused before anything is stored, with Docker's text and status ([`status`] alone knows them), and what
-//!   a later version will do is refused by name ([`later`]), never ignored.
+//! Invariants:
+//! - Every manager accepts requests. It forwards writes and node reads to the leader, over one hop. Other reads use the local state once
+//!   that includes every acknowledged write.
+//! - A write is stored only if the objects it depends on are unchanged. Otherwise it is planned again.
+//! - A rejected request stores nothing, and gets Docker's message and status (`status.rs`). Unimplemented features are rejected by name,
+//!   never ignored (`unsupported.rs`).
 //!
-//! Deliberately absent: what is local to a host (`/swarm/init`, `/info` …, the gateway of the agent answers those), and any
-//! opinion on what runs where.
+//! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner decides where tasks run.
 
 mod api_version;
 mod check;
@@ -51,87 +51,73 @@ use swarm_pki::ClockFault;
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, RemoteManager, Timestamp};
 use tokio::sync::Mutex;
 
-/// Marks a request that another manager forwarded: it is not forwarded again.
+/// A request extension: another manager forwarded this request, so it is not forwarded again.
 #[derive(Debug, Clone, Copy)]
 pub struct Forwarded;
 
-/// A future of [`Forward`].
 pub type ForwardFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Body>, ForwardError>> + Send + 'a>>;
 
-/// What nodes answered that were asked what they hold.
 pub type DiagnosesFuture<'a> = Pin<Box<dyn Future<Output = Vec<NodeDiagnosis>> + Send + 'a>>;
 
-/// Sends requests to another manager. The daemon knows how.
+/// Sends requests to other managers.
 pub trait Forward: Send + Sync {
-    /// Sends the request and gives back the answer as it comes, error statuses included.
+    /// Returns the response unchanged, including error statuses.
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
 
-    /// What the nodes hold of this network, or of all, on whichever manager their sessions are.
+    /// Collects the nodes' diagnoses of one network or of all, from the sessions on every manager.
     fn diagnose(&self, _network: Option<NetworkId>) -> DiagnosesFuture<'_> {
         Box::pin(std::future::ready(Vec::new()))
     }
 }
 
-/// The other manager gave no answer.
 #[derive(Debug, thiserror::Error)]
 #[error("manager {} at {} gave no answer: {reason}", to.node_id, to.addr)]
 pub struct ForwardError {
-    /// Who was asked.
     pub to: RemoteManager,
-    /// Why, for people.
     pub reason: String,
-    /// Whether the request may have reached it. Only if not may a write be sent again.
+    /// Whether the request may have arrived. If so, a write must not be retried.
     pub sent: bool,
 }
 
-/// What the handlers hold.
 #[derive(Clone)]
 pub struct Context {
     store: Store,
     forward: Arc<dyn Forward>,
     node_id: NodeId,
-    /// Held while a service with published ports is stored. Such a write relies on all other services, so without this any
-    /// two of them at a time would spoil each other.
+    /// Serializes writes of services with fixed published ports. Each depends on all services, so concurrent ones would always conflict.
     ports: Arc<Mutex<()>>,
-    /// Held while a network is created.
+    /// Serializes network creation. Each creation depends on all networks.
     networks: Arc<Mutex<()>>,
-    /// What happened lately, for `GET /events`.
     events: EventLog,
-    /// What tasks wrote.
     logs: Logs,
-    /// For changes of who signs certificates.
     external: External,
-    /// Tells what is wrong with this manager's clock.
     clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
 }
 
 impl Context {
-    /// For the manager on `node_id`.
     #[must_use]
     pub fn new(store: Store, forward: Arc<dyn Forward>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
         let (ports, networks, external) = (Arc::default(), Arc::default(), External::default());
         Self { store, forward, node_id, ports, networks, events, logs, external, clock_fault: Arc::new(|| None) }
     }
 
-    /// Asks so what is wrong with this manager's clock. Where there is no leader, that is what clients are told.
+    /// Sets the clock check. Without a leader, clients receive its finding instead of the "no leader" error.
     #[must_use]
     pub fn with_clock(self, clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static) -> Self {
         Self { clock_fault: Arc::new(clock_fault), ..self }
     }
 
-    /// Asks CAs outside the cluster so.
     #[must_use]
     pub fn with_external(self, external: External) -> Self {
         Self { external, ..self }
     }
 
-    /// The only place of this room that reads the clock.
     fn now() -> Timestamp {
         Timestamp::from_system(SystemTime::now())
     }
 }
 
-/// The API as a router that answers every path, unknown ones included.
+/// Returns a router that handles every path, including unknown ones.
 pub fn router(context: Context) -> Router {
     async fn handle(Held(context): Held<Arc<Context>>, request: Request<Body>) -> Response<Body> {
         serve::serve(&context, request).await

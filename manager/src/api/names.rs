@@ -1,6 +1,5 @@
-//! Names for services whose creator gave none.
+//! Generates names for services that are created without one.
 
-/// What a service may be like.
 const ADJECTIVES: &[&str] = &[
     "able", "agile", "amber", "ample", "bold", "brave", "brisk", "bright", "calm", "candid", "careful", "cheerful", "clear", "clever",
     "cosy", "crisp", "curious", "daring", "deft", "eager", "early", "earnest", "easy", "fair", "fluent", "fond", "frank", "fresh",
@@ -10,7 +9,6 @@ const ADJECTIVES: &[&str] = &[
     "wise", "witty", "zealous",
 ];
 
-/// Whom it is named after.
 const SURNAMES: &[&str] = &[
     "abel",
     "agnesi",
@@ -93,7 +91,7 @@ const SURNAMES: &[&str] = &[
     "yalow",
 ];
 
-/// A name of two words. `random` decides which of several thousand.
+/// Returns one of several thousand names of the form `adjective_surname`.
 pub(super) fn name(random: u64) -> String {
     let pick = |words: &[&'static str], random: u64| {
         let index = random % words.len() as u64;

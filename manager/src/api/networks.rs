@@ -1,4 +1,4 @@
-//! Cluster networks: listed, shown, created, removed and pruned. Networks of one host are the agent's gateway's.
+//! Handles the endpoints for cluster networks. The agent's gateway handles host-local networks.
 
 use super::{
     ApiError, Context,
@@ -21,15 +21,12 @@ use swarm_types::{
     Timestamp, validate::check_network,
 };
 
-/// The filters of the list.
 const FILTERS: &[&str] = &["dangling", "driver", "id", "label", "name", "scope", "type"];
-/// The filters of what is pruned.
 const PRUNE_FILTERS: &[&str] = &["label", "label!", "until"];
 
-/// A network runs short when less than one address of so many is free.
+/// The API warns when less than one in this many addresses is free.
 const SHORT_OF: u128 = 10;
 
-/// `GET /networks`
 pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let filters = Filters::parse(call.query.get("filters"), FILTERS)?;
@@ -48,20 +45,17 @@ pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiErro
     json(StatusCode::OK, &networks)
 }
 
-/// `GET /networks/{id}`
 pub(super) fn inspect(state: &State, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
-    // What more there is to see in detail is known to the nodes alone.
+    // `verbose` is only validated, because only the nodes have the details.
     call.query.flag_of_read("verbose")?;
     json(StatusCode::OK, &named(state, input)?.to_api())
 }
 
-/// `POST /networks/create`
 pub(super) async fn create(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let request: NetworkCreate = call.json()?;
     later::refuse_network(&request)?;
     let checked = check_network(request)?;
-    // Each relies on all networks: without this, any two at a time would spoil each other.
     let _alone = context.networks.lock().await;
     let decide = |state: &State| {
         swarm::required(state)?;
@@ -72,7 +66,6 @@ pub(super) async fn create(context: &Context, call: &Call) -> Result<Response<Bo
     json(StatusCode::CREATED, &NetworkCreated { id: id.to_string(), warning: String::new() })
 }
 
-/// `DELETE /networks/{id}`
 pub(super) async fn remove(context: &Context, input: &str) -> Result<Response<Body>, ApiError> {
     let decide = |state: &State| {
         swarm::required(state)?;
@@ -89,7 +82,7 @@ struct Pruned {
     networks_deleted: Vec<String>,
 }
 
-/// `POST /networks/prune`: those that nothing uses, the routing mesh's excepted.
+/// Removes unused networks, except the ingress network.
 pub(super) async fn prune(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let filters = Filters::parse(call.query.get("filters"), PRUNE_FILTERS)?;
     let until = until(&filters, Context::now())?;
@@ -105,11 +98,11 @@ pub(super) async fn prune(context: &Context, call: &Call) -> Result<Response<Bod
     for network in state.live_networks().filter(|n| fits(n)) {
         match remove(context, network.id.as_str()).await {
             Ok(_) => networks_deleted.push(network.spec.name.clone()),
-            // Whether it is in use is seen best by trying; another may have removed it in between.
+            // The network is in use, or another request removed it.
             Err(ApiError::NetworkInUse(_) | ApiError::Resolve(_)) => {}
-            // Others were faster each time, which says nothing of the next one.
+            // Conflicts on this network do not affect the next one.
             Err(ApiError::OutOfSequence) => tracing::warn!(network = network.spec.name, "others write too much to prune a network"),
-            // The rest holds for all networks. What is gone is told all the same.
+            // Other errors would repeat for every network. Networks that were already removed are still reported.
             Err(error) if networks_deleted.is_empty() => return Err(error),
             Err(error) => {
                 tracing::warn!(%error, "pruning ended before all networks were looked at");
@@ -120,7 +113,7 @@ pub(super) async fn prune(context: &Context, call: &Call) -> Result<Response<Bod
     json(StatusCode::OK, &Pruned { networks_deleted })
 }
 
-/// Up to when a network must have been made: a span before now, a time, or seconds since the Unix epoch.
+/// Parses the latest creation time: a duration before `now`, a timestamp, or Unix seconds.
 fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, FilterError> {
     let Some(words) = filters.get("until") else { return Ok(None) };
     let word = words.first().filter(|_| words.len() == 1);
@@ -133,7 +126,7 @@ fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, FilterE
     read.map(Some).ok_or_else(|| FilterError::Word { key: "until", word: words() })
 }
 
-/// The network a user means; of several, Docker says how it looked.
+/// Resolves a network, with the ambiguity message of Docker's network endpoints.
 pub(super) fn named<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Network>, ApiError> {
     resolve::network(state, input).map_err(|error| match error {
         ResolveError::Ambiguous { input, found, .. } => ApiError::AmbiguousNetwork { input, found },
@@ -153,7 +146,7 @@ fn dangling(filters: &Filters) -> Result<Option<bool>, FilterError> {
     Ok(wanted)
 }
 
-/// Whether networks that somebody made are wanted, which all cluster networks are.
+/// All cluster networks have the type `custom`.
 fn is_custom_wanted(filters: &Filters) -> Result<bool, FilterError> {
     let types = filters.get("type");
     let unknown = types.into_iter().flatten().find(|word| !matches!(word.as_str(), "custom" | "builtin"));
@@ -163,15 +156,11 @@ fn is_custom_wanted(filters: &Filters) -> Result<bool, FilterError> {
     }
 }
 
-/// Whether it could be removed, and is not the routing mesh's.
 fn is_dangling(state: &State, network: &Network) -> bool {
     !network.spec.ingress && remove_network(state, network, network.created_at).is_ok()
 }
 
-/// The spec with the ids of its networks in the place of what the user wrote. The engine's own keep their names.
-///
-/// # Errors
-/// [`ResolveError`], and what a service cannot be attached to.
+/// Replaces network names with ids. The engine's predefined networks keep their names.
 pub(super) fn with_ids(state: &State, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     for config in spec.task_template.networks.iter_mut().filter(|c| !is_predefined(c)) {
         let network = resolve::network(state, &config.target)?;
@@ -183,10 +172,7 @@ pub(super) fn with_ids(state: &State, mut spec: ServiceSpec) -> Result<ServiceSp
     Ok(spec)
 }
 
-/// The cluster networks that a spec with ids needs: those that must still be there when it is stored.
-///
-/// # Errors
-/// [`ApiError::NoIngress`]
+/// Returns the cluster networks that a resolved spec needs, including the ingress network.
 pub(super) fn needed<'a>(state: &'a State, spec: &ServiceSpec) -> Result<Vec<&'a Arc<Network>>, ApiError> {
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
@@ -196,7 +182,7 @@ pub(super) fn needed<'a>(state: &'a State, spec: &ServiceSpec) -> Result<Vec<&'a
     Ok(needed)
 }
 
-/// What the operator should know of networks that run short once this service runs as it is to.
+/// Returns a warning for each network that is low on addresses once the service runs all its tasks.
 pub(super) fn shortages(state: &State, id: ServiceId) -> Vec<String> {
     let Some(service) = state.service(id) else { return Vec::new() };
     let spec = &service.current.spec;
@@ -211,7 +197,7 @@ pub(super) fn shortages(state: &State, id: ServiceId) -> Vec<String> {
     let has_vip = spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default() == EndpointMode::Vip;
     let short = |network: &Arc<Network>| {
         let FreeAddresses { all, free } = FreeAddresses::of(state, network);
-        // Through its own tasks: with those of others there may be thousands.
+        // Iterate over this service's tasks only: the network may have thousands of others.
         let of_tasks = state.tasks_of_service(id).flat_map(|task| task.attachments.iter().map(|a| (a, Key::Task(task.id))));
         let of_tasks =
             of_tasks.filter(|(a, _)| a.network == network.id).flat_map(|(a, holder)| a.addresses.iter().map(move |n| (n.addr(), holder)));

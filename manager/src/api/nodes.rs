@@ -1,4 +1,4 @@
-//! Nodes. Only the leader answers, because only it knows which managers do.
+//! Handles the node endpoints. They run on the leader, because only the leader knows which managers are reachable.
 
 use super::{
     ApiError, Context,
@@ -18,10 +18,8 @@ use swarm_planner::remove_node;
 use swarm_state::{Change, Guard, Node, Object, State, Table};
 use swarm_types::{Actor, Availability, InvalidWord, Labels, ManagerStatus, NodeSpec, NodeState, Reachability, Role, Version};
 
-/// The filters of the list.
 const FILTERS: &[&str] = &["id", "label", "membership", "name", "node.label", "role"];
 
-/// `GET /nodes`
 pub(super) async fn list(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let state = newest(&context.store).await?;
     swarm::required(&state)?;
@@ -42,14 +40,13 @@ pub(super) async fn list(context: &Context, call: &Call) -> Result<Response<Body
     json(StatusCode::OK, &nodes)
 }
 
-/// `GET /nodes/{id}`
 pub(super) async fn inspect(context: &Context, input: &str) -> Result<Response<Body>, ApiError> {
     let state = newest(&context.store).await?;
     swarm::required(&state)?;
     json(StatusCode::OK, &shown(resolve::node(&state, input)?, &context.store.peers()))
 }
 
-/// Whether a node was let in. Every node was: the token decides.
+/// Every node is `Accepted`, because a valid join token admits it immediately.
 #[derive(PartialEq, Eq)]
 enum Membership {
     Pending,
@@ -68,7 +65,7 @@ impl FromStr for Membership {
     }
 }
 
-/// The node with what Raft says of it.
+/// Adds the node's Raft status.
 fn shown(node: &Node, peers: &[Peer]) -> swarm_types::Node {
     let member = peers.iter().find(|peer| peer.node_id == node.id());
     let manager_status = member.map(|peer| ManagerStatus {
@@ -83,7 +80,7 @@ fn shown(node: &Node, peers: &[Peer]) -> swarm_types::Node {
     swarm_types::Node { manager_status, ..node.api.clone() }
 }
 
-/// Body of the update. Role and availability must be given: an absent role is not "worker".
+/// Role and availability are required: a missing role must not default to "worker".
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[derive(Default)]
@@ -106,7 +103,6 @@ impl TryFrom<NodeUpdate> for NodeSpec {
     }
 }
 
-/// `POST /nodes/{id}/update`
 pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
     let update: NodeUpdate = call.json()?;
     let version = call.query.version("node")?;
@@ -115,7 +111,6 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
         swarm::required(state)?;
         let node = resolve::node(state, input)?;
         check_role(state, &context.store.peers(), node, spec.role)?;
-        // As with services: what the managers noted of the node since its spec changed is none of the client's business.
         if version < node.spec_version || version > node.api.version {
             return Err(ApiError::OutOfSequence);
         }
@@ -123,7 +118,6 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
         updated.api.spec = spec.clone();
         updated.api.updated_at = Context::now();
         updated.spec_version = Version::default();
-        // Two demotions at once must know of each other: together they could leave no manager.
         let demotes = node.api.spec.role == Role::Manager && spec.role == Role::Worker;
         let guards = if demotes { vec![Guard::Unchanged(Table::Nodes, state.applied())] } else { Vec::new() };
         let changes = vec![Change::update(Object::Node(Arc::new(updated)))];
@@ -133,10 +127,9 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
     Ok(empty(StatusCode::OK))
 }
 
-/// Refuses the promotion of a node whose clock is wrong.
+/// Rejects the promotion of a node with a wrong clock, and a demotion that leaves no manager or no reachable quorum.
 ///
-/// Refuses a demotion that would leave no manager, or too few that answer. The leader follows the role that is recorded, so
-/// managers that are to go already count as gone. One that is no member of Raft (yet) takes nothing with it.
+/// Managers with a pending demotion count as workers. Demoting a node that is no voter cannot affect the quorum.
 fn check_role(state: &State, peers: &[Peer], node: &Node, wanted: Role) -> Result<(), ApiError> {
     if (node.api.spec.role, wanted) == (Role::Worker, Role::Manager)
         && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message)
@@ -158,20 +151,19 @@ fn check_role(state: &State, peers: &[Peer], node: &Node, wanted: Role) -> Resul
     if answering < rest().count() / 2 + 1 { Err(ApiError::DemoteQuorum) } else { Ok(()) }
 }
 
-/// `DELETE /nodes/{id}`
 pub(super) async fn remove(context: &Context, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
     let force = call.query.loose_flag("force");
     let decide = |state: &State| {
         swarm::required(state)?;
         let node = resolve::node(state, input)?;
-        // One that never became a voter may go: the leader then drops it from Raft.
+        // A learner may be removed. The leader then drops it from Raft.
         if context.store.peers().iter().any(|peer| peer.voter && peer.node_id == node.id()) {
             return Err(ApiError::RemoveManager(node.id()));
         }
         if !force && node.api.status.state == NodeState::Ready {
             return Err(ApiError::RemoveReady(node.id()));
         }
-        // Only the planner may end tasks, and those of the node end here.
+        // The removal orphans the node's tasks, which only the planner may do.
         let changes = remove_node(state, node.id(), Context::now());
         Ok(Decision { by: Actor::Planner, guards: Vec::new(), changes, answer: () })
     };

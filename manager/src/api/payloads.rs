@@ -1,4 +1,4 @@
-//! Secrets and configs: listed, shown, created, labelled and removed. The bytes of a secret never leave by here.
+//! Handles the endpoints for secrets and configs. No response contains a secret's data.
 
 use super::{
     ApiError, Context,
@@ -19,13 +19,12 @@ use swarm_types::{
     Actor, Config, ConfigId, ContainerSpec, Payload, PayloadObject, PayloadSpec, Secret, SecretId, Version, validate::check_payload,
 };
 
-/// What secrets and configs do not have in common. The type is that of their ids.
+/// Implemented by the id types of secrets and configs.
 pub(super) trait Kind: Copy + Eq + Serialize + fmt::Display + 'static {
-    /// In texts.
+    /// The noun in error messages.
     const WORD: &'static str;
-    /// The first number of bytes that is too large.
+    /// The exclusive limit for the data size.
     const BYTES_END: usize;
-    /// The filters of the list.
     const FILTERS: &'static [&'static str];
 
     fn parse(text: &str) -> Option<Self>;
@@ -34,11 +33,9 @@ pub(super) trait Kind: Copy + Eq + Serialize + fmt::Display + 'static {
     fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<PayloadObject<Self>>>;
     fn all(state: &State) -> impl Iterator<Item = &Arc<PayloadObject<Self>>>;
     fn stored(object: Arc<PayloadObject<Self>>) -> Object;
-    /// As the API shows it.
+    /// Returns the object without secret data.
     fn shown(object: &Arc<PayloadObject<Self>>) -> Arc<PayloadObject<Self>>;
-    /// Refuses what this kind does not have.
     fn checked(spec: PayloadSpec) -> Result<PayloadSpec, ApiError>;
-    /// Whether a container gets the object.
     fn is_used(self, container: &ContainerSpec) -> bool;
 }
 
@@ -126,7 +123,6 @@ impl Kind for ConfigId {
     }
 
     fn checked(spec: PayloadSpec) -> Result<PayloadSpec, ApiError> {
-        // Docker's configs have no such field, and fields that are unknown are skipped.
         Ok(PayloadSpec { driver: None, ..spec })
     }
 
@@ -135,7 +131,6 @@ impl Kind for ConfigId {
     }
 }
 
-/// `GET /secrets`, `GET /configs`
 pub(super) fn list<K: Kind>(state: &State, call: &Call) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let filters = Filters::parse(call.query.get("filters"), K::FILTERS)?;
@@ -149,7 +144,6 @@ pub(super) fn list<K: Kind>(state: &State, call: &Call) -> Result<Response<Body>
     json(StatusCode::OK, &objects)
 }
 
-/// `GET /secrets/{id}`, `GET /configs/{id}`
 pub(super) fn inspect<K: Kind>(state: &State, input: &str) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     json(StatusCode::OK, &K::shown(resolve::payload(state, input)?))
@@ -161,7 +155,6 @@ struct Created<K> {
     id: K,
 }
 
-/// `POST /secrets/create`, `POST /configs/create`
 pub(super) async fn create<K: Kind>(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let spec = K::checked(call.json::<PayloadSpec>()?)?;
     check_payload(&spec, K::WORD, K::BYTES_END)?;
@@ -179,14 +172,12 @@ pub(super) async fn create<K: Kind>(context: &Context, call: &Call) -> Result<Re
     json(StatusCode::CREATED, &Created { id })
 }
 
-/// `POST /secrets/{id}/update`, `POST /configs/{id}/update`: labels and nothing else.
 pub(super) async fn update<K: Kind>(context: &Context, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
     let spec: PayloadSpec = call.json()?;
     let version = call.query.version(K::WORD).map_err(|_| ApiError::PayloadVersion(K::WORD))?;
     let decide = |state: &State| {
         swarm::required(state)?;
         let object: &Arc<PayloadObject<K>> = resolve::payload(state, input)?;
-        // Clients send back what they read, and of a secret they read no bytes.
         if spec.name != object.spec.name || (!spec.data.is_empty() && spec.data != object.spec.data) {
             return Err(ApiError::OnlyLabels);
         }
@@ -203,7 +194,6 @@ pub(super) async fn update<K: Kind>(context: &Context, call: &Call, input: &str)
     Ok(empty(StatusCode::OK))
 }
 
-/// `DELETE /secrets/{id}`, `DELETE /configs/{id}`
 pub(super) async fn remove<K: Kind>(context: &Context, input: &str) -> Result<Response<Body>, ApiError> {
     let decide = |state: &State| {
         swarm::required(state)?;
@@ -212,7 +202,7 @@ pub(super) async fn remove<K: Kind>(context: &Context, input: &str) -> Result<Re
         if !services.is_empty() {
             return Err(ApiError::PayloadInUse { kind: K::WORD, name: object.spec.name.clone(), services });
         }
-        // A service that comes to use it meanwhile makes this be decided anew.
+        // The guard conflicts with a concurrent write that starts to use the object.
         let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
         let changes = vec![Change::delete(&K::stored(Arc::clone(object)))];
         Ok(Decision { by: Actor::Operator, guards, changes, answer: () })
@@ -221,7 +211,7 @@ pub(super) async fn remove<K: Kind>(context: &Context, input: &str) -> Result<Re
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// Checks that the secrets and configs of a container exist under the names they are given, and gives what the answer relies on.
+/// Checks that the referenced secrets and configs exist under the given names, and returns guards for them.
 pub(super) fn check_stored(state: &State, container: Option<&ContainerSpec>) -> Result<Vec<Guard>, ApiError> {
     let Some(container) = container else { return Ok(Vec::new()) };
     let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str()));
@@ -243,7 +233,6 @@ fn stored<'a, K: Kind>(state: &State, references: impl Iterator<Item = (&'a str,
     if names.is_empty() { Ok(guards) } else { Err(ApiError::PayloadsMissing { kind: K::WORD, names }) }
 }
 
-/// Names of the services whose tasks get the object.
 fn users<K: Kind>(state: &State, id: K) -> Vec<String> {
     let uses = |container: &ContainerSpec| id.is_used(container);
     let services = state.services().filter(|s| s.current.spec.task_template.container_spec.as_ref().is_some_and(uses));

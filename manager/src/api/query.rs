@@ -1,52 +1,37 @@
-//! Query parameters, read as Docker's daemon reads them.
+//! Parses query parameters like dockerd.
 
 use axum::extract::Query as Extracted;
 use http::Uri;
 use swarm_types::Version;
 
-/// A query parameter that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// The whole query is no list of parameters.
     #[error("invalid query: {0}")]
     Form(String),
-    /// Not a version.
     #[error("invalid {kind} version '{text}': strconv.ParseUint: parsing {text:?}: {reason}")]
     Version {
-        /// `service`, `node` or `swarm`.
         kind: &'static str,
-        /// What was given.
         text: String,
-        /// Go's words.
         reason: &'static str,
     },
-    /// Not a point in time.
     #[error("invalid value for {name}: {text:?}: expected seconds since the Unix epoch")]
     Time {
-        /// The parameter.
         name: &'static str,
-        /// What was given.
         text: String,
     },
-    /// Not a truth value.
     #[error("invalid value for {name}: {text}")]
     Bool {
-        /// The parameter.
         name: &'static str,
-        /// What was given.
         text: String,
     },
-    /// Not a truth value either, for parameters of reads, where Docker gives Go's words too.
+    /// For reads, Docker appends Go's parse error.
     #[error("invalid value for {name}: {text}: strconv.ParseBool: parsing {text:?}: invalid syntax")]
     BoolOfRead {
-        /// The parameter.
         name: &'static str,
-        /// What was given.
         text: String,
     },
 }
 
-/// The parameters of a request, in order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Query(Vec<(String, String)>);
 
@@ -56,12 +41,12 @@ impl Query {
         pairs.map(|Extracted(pairs)| Self(pairs)).map_err(|e| QueryError::Form(e.body_text()))
     }
 
-    /// The first value of a parameter; empty if there is none.
+    /// Returns the first value of a parameter, or an empty string.
     pub(super) fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value.as_str())
     }
 
-    /// A truth value in one of Go's spellings; `None` if it is not given.
+    /// Parses a boolean like Go's `strconv.ParseBool`. Returns `None` if it is absent.
     pub(super) fn flag(&self, name: &'static str) -> Result<Option<bool>, QueryError> {
         match self.get(name) {
             "" => Ok(None),
@@ -71,17 +56,17 @@ impl Query {
         }
     }
 
-    /// The same for a parameter of a read; false if it is not given.
+    /// Like [`Self::flag`], with the error message of reads and the default `false`.
     pub(super) fn flag_of_read(&self, name: &'static str) -> Result<bool, QueryError> {
         self.flag(name).map(Option::unwrap_or_default).map_err(|_| QueryError::BoolOfRead { name, text: self.get(name).to_owned() })
     }
 
-    /// A truth value where everything counts as true but a few words.
+    /// Treats every value as true, except a few words for false.
     pub(super) fn loose_flag(&self, name: &str) -> bool {
         !matches!(self.get(name).trim().to_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
     }
 
-    /// The version of an object that a write names.
+    /// Parses the object version that an update is based on.
     pub(super) fn version(&self, kind: &'static str) -> Result<Version, QueryError> {
         let text = self.get("version");
         let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());

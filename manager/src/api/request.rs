@@ -1,4 +1,4 @@
-//! A request as the handlers see it: read once, bounded.
+//! Buffers a request up to a size limit, so that it can be retried or forwarded.
 
 use super::{ApiError, api_version::UNVERSIONED, go_json, query::Query, route::Route};
 use axum::body::Body;
@@ -10,44 +10,33 @@ use std::time::Duration;
 use swarm_protocol::headers;
 use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
 
-/// A client that sends too much is listened to up to here, and so long: one that is cut off while it sends reads a broken
-/// connection instead of the answer.
+/// An oversized body is read and discarded up to these limits. A client that is cut off while sending would see a broken connection instead
+/// of the response.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Registry credentials of the client.
 const REGISTRY_AUTH_HEADER: &str = "x-registry-auth";
 
-/// A body that is not read.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    /// More bytes than any spec has.
     #[error("the request body is larger than {} MiB", REQUEST_BYTES_MAX >> 20)]
     TooLarge,
-    /// Said to be something else than JSON.
     #[error("unsupported Content-Type header ({0}): must be 'application/json'")]
     ContentType(String),
-    /// There is none where one is needed.
     #[error("got EOF while reading request body")]
     Missing,
-    /// It ended early, or the connection did.
     #[error("could not read the request body: {0}")]
     Broken(String),
 }
 
-/// A request, whole.
 pub(super) struct Call {
-    /// What is asked for.
     pub(super) route: Route,
-    /// Its parameters.
     pub(super) query: Query,
-    /// What the client speaks.
     pub(super) version: ApiVersion,
     parts: Parts,
     body: Bytes,
 }
 
 impl Call {
-    /// Reads a request. What is too large is not kept.
     pub(super) async fn read(request: Request<Body>) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
         let (route, path_version) = Route::of(&parts.method, parts.uri.path())?;
@@ -58,7 +47,7 @@ impl Call {
         Ok(Self { route, query, version, parts, body })
     }
 
-    /// The body as a value. Absent fields, and an absent body, are zero values.
+    /// Decodes the body. Absent fields get zero values.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let content = text(&self.parts.headers, header::CONTENT_TYPE.as_str());
         let essence = content.split(';').next().unwrap_or_default().trim();
@@ -71,12 +60,12 @@ impl Call {
         Ok(go_json::decode(&self.body)?)
     }
 
-    /// The credentials as the client encoded them; empty if there are none.
+    /// Returns the encoded registry credentials, or an empty string.
     pub(super) fn registry_auth(&self) -> &str {
         text(&self.parts.headers, REGISTRY_AUTH_HEADER)
     }
 
-    /// The request again, for another manager.
+    /// Rebuilds the request for forwarding.
     pub(super) fn to_request(&self) -> Request<Body> {
         let mut parts = self.parts.clone();
         parts.headers.remove(header::CONTENT_LENGTH);
@@ -91,7 +80,6 @@ async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {
         let frame = frame.map_err(|error| BodyError::Broken(error.to_string()))?;
         let Some(data) = frame.data_ref() else { continue };
         if bytes.len() + data.len() > REQUEST_BYTES_MAX {
-            // A client that goes on for longer has to live with the broken connection.
             drop(tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await);
             return Err(BodyError::TooLarge);
         }

@@ -1,37 +1,28 @@
-//! Which object a user means: by its id, else by its name, else by the beginning of its id.
+//! Resolves user input to an object: by id, then by name, then by id prefix.
 
 use super::payloads::Kind;
 use std::sync::Arc;
 use swarm_state::{Network, Node, Service, State, Task};
 use swarm_types::{NetworkId, NodeId, PayloadObject, ServiceId, TaskId};
 
-/// No object or several fit what the user wrote.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
-    /// None.
     #[error("{kind} {input} not found")]
     NotFound {
-        /// Such as `service`.
         kind: &'static str,
-        /// What the user wrote.
         input: String,
     },
-    /// Several.
     #[error("{kind} {input} is ambiguous ({found} matches found)")]
     Ambiguous {
-        /// Such as `service`.
         kind: &'static str,
-        /// What the user wrote.
         input: String,
-        /// How many.
         found: usize,
     },
 }
 
-/// The service a user means.
 pub(super) fn service<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Service>, ResolveError> {
     let exact = ServiceId::parse(input).ok().and_then(|id| state.service(id));
-    // Names are unique ignoring case but found only as they are written.
+    // Uniqueness ignores case, but lookup does not.
     let named = || state.service_named(input).filter(|s| s.current.spec.name == input);
     match exact.or_else(named) {
         Some(service) => Ok(service),
@@ -39,7 +30,7 @@ pub(super) fn service<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Servi
     }
 }
 
-/// The node a user means. Its name is its hostname, which need not be unique.
+/// A node's name is its hostname, which need not be unique.
 pub(super) fn node<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Node>, ResolveError> {
     if let Some(node) = NodeId::parse(input).ok().and_then(|id| state.node(id)) {
         return Ok(node);
@@ -51,7 +42,7 @@ pub(super) fn node<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Node>, R
     }
 }
 
-/// The task a user means. Its name is `service.slot.id` in full.
+/// A task's name is `service.slot.id`.
 pub(super) fn task<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Task>, ResolveError> {
     let exact = TaskId::parse(input).ok().and_then(|id| state.task(id));
     let named = || {
@@ -64,7 +55,6 @@ pub(super) fn task<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Task>, R
     }
 }
 
-/// The cluster network a user means.
 pub(super) fn network<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Network>, ResolveError> {
     let exact = NetworkId::parse(input).ok().and_then(|id| state.live_network(id));
     let named = || state.network_named(input).filter(|n| n.spec.name == input);
@@ -74,7 +64,6 @@ pub(super) fn network<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Netwo
     }
 }
 
-/// The secret or config a user means.
 pub(super) fn payload<'a, K: Kind>(state: &'a State, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
     let exact = K::parse(input).and_then(|id| K::get(state, id));
     let named = || K::named(state, input).filter(|object| object.spec.name == input);
@@ -84,7 +73,6 @@ pub(super) fn payload<'a, K: Kind>(state: &'a State, input: &str) -> Result<&'a 
     }
 }
 
-/// The name of a task.
 pub(super) fn name(state: &State, task: &Task) -> Option<String> {
     state.spec(task.spec).map(|spec| task.full_name(spec))
 }

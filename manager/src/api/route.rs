@@ -1,10 +1,8 @@
-//! The paths of the API.
 
 use super::{ApiError, status::ApiError::NoSuchPage};
 use http::Method;
 use swarm_types::ApiVersion;
 
-/// What is asked for. Objects are named as the user wrote them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Route {
     Swarm,
@@ -37,7 +35,6 @@ pub(super) enum Route {
     PayloadRemove(PayloadKind, String),
 }
 
-/// What a payload is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PayloadKind {
     Secret,
@@ -45,7 +42,6 @@ pub(super) enum PayloadKind {
 }
 
 impl PayloadKind {
-    /// The kind behind the first part of a path.
     fn of(part: &str) -> Option<Self> {
         match part {
             "secrets" => Some(Self::Secret),
@@ -56,10 +52,6 @@ impl PayloadKind {
 }
 
 impl Route {
-    /// The route of a path, with or without a version in front.
-    ///
-    /// # Errors
-    /// [`ApiError::NoSuchPage`]
     pub(super) fn of(method: &Method, path: &str) -> Result<(Self, Option<ApiVersion>), ApiError> {
         let mut parts =
             path.strip_prefix('/').unwrap_or(path).split('/').map(decoded).collect::<Option<Vec<String>>>().ok_or(NoSuchPage)?;
@@ -100,7 +92,6 @@ impl Route {
         Ok((route, version))
     }
 
-    /// The route of a path about secrets or configs; `rest` is what follows that word.
     fn of_payload(method: &str, kind: PayloadKind, rest: &[&str]) -> Result<Self, ApiError> {
         Ok(match (method, rest) {
             ("GET", []) => Self::Payloads(kind),
@@ -112,7 +103,6 @@ impl Route {
         })
     }
 
-    /// Whether it changes nothing, so that it may be asked twice.
     pub(super) fn is_read(&self) -> bool {
         use Route::{
             Events, Network, Networks, NetworksDiagnose, Node, Nodes, Payload, Payloads, Service, ServiceLogs, Services, Swarm, Task,
@@ -122,13 +112,12 @@ impl Route {
         one || matches!(self, Swarm | UnlockKey | Nodes | Services | Tasks | Networks | NetworksDiagnose | Events | Payloads(_))
     }
 
-    /// Whether only the leader can answer: writes, and nodes, because only the leader knows which managers answer.
     pub(super) fn needs_leader(&self) -> bool {
         !self.is_read() || matches!(self, Self::Nodes | Self::Node(_))
     }
 }
 
-/// A part of a path without its percent signs; `None` if it is not text then.
+/// Returns `None` for an invalid escape or invalid UTF-8.
 fn decoded(part: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(part.len());
     let mut rest = part.as_bytes();

@@ -1,4 +1,4 @@
-//! The way of a request: answered here, or by the leader, within bounds.
+//! Runs a request on this manager or forwards it to the leader, and retries while there is no leader.
 
 use super::{
     ApiError, Context, Forwarded, diagnose, events, logs, networks, nodes, payloads,
@@ -15,22 +15,19 @@ use swarm_state::State;
 use swarm_types::{ConfigId, RemoteManager, SecretId};
 use tokio::time::Instant;
 
-/// The whole of a request takes no longer, as with Docker.
+/// The timeout for a whole request, as in Docker.
 const DEADLINE: Duration = Duration::from_secs(20);
-/// Without a leader for this long, the request is refused: elections are over in a second.
+/// A request fails after this long without a leader. An election normally takes a second.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
-/// Between two tries to reach a leader that is known but does not answer; a new leader ends the pause.
+/// The delay between attempts. A leader change ends it early.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How one try ended.
 enum Tried {
-    /// With an answer.
     Done(Result<Response<Body>, ApiError>),
-    /// Nothing was done, and a leader may be there soon.
+    /// The attempt had no effect, and a leader may be available soon.
     Again,
 }
 
-/// Answers a request, whatever it is.
 pub(super) async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
     let answer = tokio::time::timeout(DEADLINE, answer(context, request)).await;
     let answer = answer.unwrap_or(Err(ApiError::Deadline)).map_err(|error| match (error, (context.clock_fault)()) {
@@ -44,7 +41,6 @@ async fn answer(context: &Context, request: Request<Body>) -> Result<Response<Bo
     let forwarded = request.extensions().get::<Forwarded>().is_some();
     let call = Call::read(request).await?;
     if call.route == Route::Events {
-        // From this manager's own state, leader or not: a stream of what happens needs no single moment.
         return events::stream(context, &call);
     }
     let mut leadership = context.store.leadership();
@@ -63,14 +59,13 @@ async fn answer(context: &Context, request: Request<Body>) -> Result<Response<Bo
             return Err(ApiError::NoLeader);
         }
         tokio::select! {
-            // A watch that ended never matches: the manager stops, and the next try says so.
+            // A closed watch disables this branch. The manager is stopping, and the next attempt reports that.
             Ok(()) = leadership.changed() => {}
             () = tokio::time::sleep(RETRY_PAUSE) => {}
         }
     }
 }
 
-/// A read of a local state that holds every acknowledged write.
 async fn here(context: &Context, call: &Call, give_up: Instant) -> Tried {
     match tokio::time::timeout_at(give_up, context.store.linearizable()).await {
         Ok(Ok(state)) if call.route == Route::NetworksDiagnose => Tried::Done(diagnose::nodes(context, call, &state).await),

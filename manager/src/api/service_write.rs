@@ -1,4 +1,3 @@
-//! Services as they are created, changed and removed.
 
 use super::{
     ApiError, Context,
@@ -23,7 +22,7 @@ use swarm_types::{
     validate::{PortHolder, check_ports_free},
 };
 
-/// Made-up names that are tried before one gets a number.
+/// After this many collisions, the generated name gets a numeric suffix.
 const NAMES_TRIED: usize = 20;
 
 #[derive(Serialize)]
@@ -38,11 +37,10 @@ struct Created {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Updated {
-    /// Null if there are none, as Docker writes it.
+    /// `null` if there are none, as in Docker.
     warnings: Option<Vec<String>>,
 }
 
-/// `POST /services/create`
 pub(super) async fn create(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let mut spec = without_newer(call.json::<ServiceSpec>()?, call.version);
     let unnamed = spec.name.is_empty();
@@ -71,16 +69,12 @@ pub(super) async fn create(context: &Context, call: &Call) -> Result<Response<Bo
     json(StatusCode::CREATED, &Created { id, warnings: warnings(context, call, id) })
 }
 
-/// What an update does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wanted {
-    /// The spec of the request.
     Spec,
-    /// The spec before the present one.
     Previous,
 }
 
-/// `POST /services/{id}/update`
 pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
     let spec = without_newer(call.json::<ServiceSpec>()?, call.version);
     let version = call.query.version("service")?;
@@ -89,7 +83,6 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
         "previous" => Wanted::Previous,
         other => return Err(ApiError::RollbackOption(other.to_owned())),
     };
-    // A rollback stores nothing of what was sent with it.
     let spec = match wanted {
         Wanted::Spec if spec.name.is_empty() => return Err(ApiError::Rename),
         Wanted::Spec => check::checked(spec)?,
@@ -115,14 +108,11 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
         if wanted == Wanted::Spec && current.name != spec.name {
             return Err(ApiError::Rename);
         }
-        // The version named may be any since the last change of the spec: what the updater noted since is none of the
-        // client's business. The batch itself replaces the stored version.
         if version < service.spec_version || version > service.version {
             return Err(ApiError::OutOfSequence);
         }
         if wanted == Wanted::Previous {
             let changes = rollback_service(service, Context::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?;
-            // What only the previous spec uses may have been removed since.
             let mut guards = Vec::new();
             if let Some(previous) = &service.previous {
                 guards = check_change(state, service, &networks::with_ids(state, (*previous.spec).clone())?)?;
@@ -144,7 +134,6 @@ pub(super) async fn update(context: &Context, call: &Call, input: &str) -> Resul
     json(StatusCode::OK, &Updated { warnings: Some(warnings(context, call, id)).filter(|list| !list.is_empty()) })
 }
 
-/// `DELETE /services/{id}`
 pub(super) async fn remove(context: &Context, input: &str) -> Result<Response<Body>, ApiError> {
     let decide = |state: &State| {
         swarm::required(state)?;
@@ -155,7 +144,6 @@ pub(super) async fn remove(context: &Context, input: &str) -> Result<Response<Bo
     Ok(empty(StatusCode::OK))
 }
 
-/// What the operator should know besides that the service is stored.
 fn warnings(context: &Context, call: &Call, id: ServiceId) -> Vec<String> {
     let mut warnings = Vec::new();
     warnings.extend(RegistryAuth::parse(call.registry_auth()).err().map(|error| error.to_string()));
@@ -163,7 +151,7 @@ fn warnings(context: &Context, call: &Call, id: ServiceId) -> Vec<String> {
     warnings
 }
 
-/// The credentials of the request. Those that cannot be read are warned about.
+/// Malformed credentials are ignored here. The response warns about them.
 fn registry_auth(call: &Call) -> Option<Arc<RegistryAuth>> {
     RegistryAuth::parse(call.registry_auth()).ok().flatten().map(Arc::new)
 }
@@ -172,7 +160,6 @@ fn random() -> [u8; 16] {
     rand::random()
 }
 
-/// A made-up name that no service has.
 fn free_name(state: &State) -> String {
     let mut tried = (0..NAMES_TRIED).map(|_| names::name(rand::random()));
     let free = tried.find(|name| state.service_named(name).is_none());
@@ -187,7 +174,6 @@ fn has_fixed_ports(spec: &ServiceSpec) -> bool {
     published(spec).iter().any(|port| port.published_port != 0)
 }
 
-/// Keeps other writes that look at all published ports waiting, if this one does.
 async fn alone(context: &Context, looks_at_all: bool) -> Option<tokio::sync::OwnedMutexGuard<()>> {
     match looks_at_all {
         true => Some(std::sync::Arc::clone(&context.ports).lock_owned().await),
@@ -195,7 +181,6 @@ async fn alone(context: &Context, looks_at_all: bool) -> Option<tokio::sync::Own
     }
 }
 
-/// Checks what a service is to be against the other services and the networks, and gives what the answer relies on.
 fn check_change(state: &State, service: &Service, spec: &ServiceSpec) -> Result<Vec<Guard>, ApiError> {
     let ports_stay = service.current.spec.endpoint_spec == spec.endpoint_spec;
     let mut guards = if ports_stay { Vec::new() } else { check_ports(state, spec, Some(service))? };
@@ -203,13 +188,12 @@ fn check_change(state: &State, service: &Service, spec: &ServiceSpec) -> Result<
     Ok(guards)
 }
 
-/// Checks that the networks are there, and gives what the answer relies on: that they stay until it is stored.
 fn check_networks(state: &State, spec: &ServiceSpec) -> Result<Vec<Guard>, ApiError> {
     let needed = networks::needed(state, spec)?;
     Ok(needed.into_iter().map(|network| Guard::At(Key::Network(network.id), network.version)).collect())
 }
 
-/// Checks the published ports against those of all services but `own`, and gives what the answer relies on.
+/// Checks the published ports against all services except `own`. The guard covers the whole service table.
 fn check_ports(state: &State, spec: &ServiceSpec, own: Option<&Service>) -> Result<Vec<Guard>, ApiError> {
     if !has_fixed_ports(spec) {
         return Ok(Vec::new());

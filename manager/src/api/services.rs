@@ -1,4 +1,4 @@
-//! Services as they are read.
+//! Handles the service endpoints.
 
 use super::{ApiError, filters::Filters, request::Call, resolve, status::json, swarm};
 use axum::body::Body;
@@ -7,14 +7,12 @@ use swarm_planner::{insert_defaults, service_status};
 use swarm_state::State;
 use swarm_types::{Service, ServiceMode};
 
-/// The filters of the list.
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
-/// `GET /services`
 pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let filters = Filters::parse(call.query.get("filters"), FILTERS)?;
-    // Older clients do not know the counts.
+    // API 1.41 introduced the task counts.
     let status = !call.version.is_before(41) && call.query.flag_of_read("status")?;
     let fits = |service: &swarm_state::Service| {
         let spec = &service.current.spec;
@@ -30,7 +28,6 @@ pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiErro
     json(StatusCode::OK, &services)
 }
 
-/// `GET /services/{id}`
 pub(super) fn inspect(state: &State, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let defaults = call.query.flag_of_read("insertDefaults")?;
@@ -41,7 +38,6 @@ pub(super) fn inspect(state: &State, call: &Call, input: &str) -> Result<Respons
     json(StatusCode::OK, &service)
 }
 
-/// The word for a mode in filters.
 pub(super) fn mode_word(mode: &ServiceMode) -> &'static str {
     if mode.global.is_some() {
         "global"

@@ -1,4 +1,4 @@
-//! The cluster object.
+//! Handles the endpoints of the cluster object.
 
 use super::{
     ApiError, Context,
@@ -18,15 +18,11 @@ use swarm_types::{
     validate::{check_swarm, complete_swarm},
 };
 
-/// The cluster, without which nothing else is there.
-///
-/// # Errors
-/// [`ApiError::NotReady`] before this manager has the cluster's state.
+/// Returns the cluster object, or [`ApiError::NotReady`] until this manager has received it.
 pub(super) fn required(state: &State) -> Result<&Arc<Cluster>, ApiError> {
     state.cluster().ok_or(ApiError::NotReady)
 }
 
-/// The cluster as it may be shown. Join tokens are shown to operators only.
 pub(super) fn shown(cluster: &Cluster, tokens: bool) -> Swarm {
     let mut swarm = cluster.api.clone();
     if !tokens {
@@ -35,12 +31,11 @@ pub(super) fn shown(cluster: &Cluster, tokens: bool) -> Swarm {
     swarm
 }
 
-/// `GET /swarm`
 pub(super) fn inspect(state: &State) -> Result<Response<Body>, ApiError> {
     json(StatusCode::OK, &shown(required(state)?, true))
 }
 
-/// `GET /swarm/unlockkey`: empty while managers are not locked.
+/// The key is empty while autolock is off.
 pub(super) fn unlock_key(state: &State) -> Result<Response<Body>, ApiError> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -51,7 +46,6 @@ pub(super) fn unlock_key(state: &State) -> Result<Response<Body>, ApiError> {
     json(StatusCode::OK, &UnlockKey { unlock_key })
 }
 
-/// `POST /swarm/update`
 pub(super) async fn update(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
     let spec: SwarmSpec = call.json()?;
     let version = call.query.version("swarm")?;
@@ -60,7 +54,6 @@ pub(super) async fn update(context: &Context, call: &Call) -> Result<Response<Bo
     let rotate_unlock_key = call.query.flag("rotateManagerUnlockKey")?.unwrap_or(false);
     let mut spec = complete_swarm(spec);
     check_swarm(&spec)?;
-    // Whoever signs is kept apart from the spec, which is shown.
     let asked = spec.ca_config.clone();
     spec.ca_config.signing_ca_cert.clear();
     spec.ca_config.signing_ca_key.clear();
@@ -94,7 +87,7 @@ pub(super) async fn update(context: &Context, call: &Call) -> Result<Response<Bo
     Ok(empty(StatusCode::OK))
 }
 
-/// Makes the unlock key what the spec asks for. It can only be rotated while managers are locked with one.
+/// Creates, rotates or removes the unlock key to match the spec. `rotate` has no effect while autolock is off.
 fn lock(cluster: &mut Cluster, rotate: bool) {
     let (is_wanted, autolock) = (cluster.api.spec.encryption_config.auto_lock_managers, &mut cluster.autolock);
     let key = match (is_wanted, &autolock.key) {

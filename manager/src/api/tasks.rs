@@ -1,4 +1,4 @@
-//! Tasks as they are read.
+//! Handles the task endpoints.
 
 use super::{ApiError, filters::Filters, request::Call, resolve, status::json, swarm};
 use axum::body::Body;
@@ -8,10 +8,9 @@ use swarm_planner::is_up_to_date;
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskState};
 
-/// The filters of the list. The last one is for progress bars: tasks of a service's present spec.
+/// `_up-to-date` selects the tasks of a service's current spec, for progress bars.
 const FILTERS: &[&str] = &["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
-/// `GET /tasks`
 pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let filters = Filters::parse(call.query.get("filters"), FILTERS)?;
@@ -22,7 +21,6 @@ pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiErro
     json(StatusCode::OK, &tasks)
 }
 
-/// `GET /tasks/{id}`
 pub(super) fn inspect(state: &State, input: &str) -> Result<Response<Body>, ApiError> {
     swarm::required(state)?;
     let task = resolve::task(state, input)?;
@@ -30,14 +28,13 @@ pub(super) fn inspect(state: &State, input: &str) -> Result<Response<Body>, ApiE
     json(StatusCode::OK, &shown(state, task).ok_or(ApiError::NoSuchPage)?)
 }
 
-/// The task as Docker shows it: the runtime is named in services only.
+/// Docker shows the runtime in services only.
 fn shown(state: &State, task: &Task) -> Option<swarm_types::Task> {
     let mut shown = state.api_task(task)?;
     shown.spec.runtime.clear();
     Some(shown)
 }
 
-/// The filters that name objects or states, resolved.
 struct Found {
     services: Option<BTreeSet<ServiceId>>,
     nodes: Option<BTreeSet<NodeId>>,
@@ -57,7 +54,7 @@ impl Found {
         })
     }
 
-    /// Tasks by the narrowest index that the filters allow.
+    /// Iterates over the narrowest index that the filters allow.
     fn candidates<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Arc<Task>> + 'a> {
         match (&self.services, &self.nodes) {
             (Some(services), _) => Box::new(services.iter().flat_map(|id| state.tasks_of_service(*id))),

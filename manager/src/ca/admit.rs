@@ -1,4 +1,4 @@
-//! Admitting a node: from a join token to a node object and a certificate.
+//! Admits a joining node: checks its token, signs its certificate and stores its node object.
 
 use super::{Authority, certify};
 use crate::{server::CallError, store::ProposeError};
@@ -11,27 +11,19 @@ use swarm_types::{
     Version,
 };
 
-/// Why a node was not admitted.
 #[derive(Debug, thiserror::Error)]
 pub enum AdmitError {
-    /// The token is malformed, of another cluster, or not one of the two present ones.
     #[error("rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster")]
     Token,
-    /// The certificate request is at fault, or signing failed.
     #[error("could not sign the certificate")]
     Sign(CallError),
-    /// There is no cluster yet.
     #[error("there is no cluster yet")]
     NoCluster,
-    /// The node object could not be stored.
     #[error("could not record the node")]
     Record(#[from] ProposeError),
 }
 
-/// Admits a node, on the leader: checks the token, signs, and stores the node object before the certificate is given out.
-///
-/// # Errors
-/// [`AdmitError`]
+/// Runs on the leader. The node object is stored before the certificate is returned.
 pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -> Result<IssueResponse, AdmitError> {
     let Authority { store, peers, .. } = authority;
     let state = store.state();
@@ -50,11 +42,10 @@ pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -
     Ok(IssueResponse { node_id, cluster_id: cluster.id(), role, certificate, root_ca: cluster.api.tls_info.trust_root.clone(), managers })
 }
 
-/// Which role the token grants.
 fn role_of(text: &str, tokens: &swarm_types::JoinTokens) -> Result<Role, AdmitError> {
     let given: JoinToken = text.parse().map_err(|_| AdmitError::Token)?;
     let is = |stored: &str| stored.parse::<JoinToken>().is_ok_and(|stored| stored.matches(&given));
-    // Both are compared, so that the time taken does not tell which one is close.
+    // Compare both tokens, so that timing does not reveal which one matches.
     match (is(&tokens.manager), is(&tokens.worker)) {
         (true, _) => Ok(Role::Manager),
         (_, true) => Ok(Role::Worker),
@@ -62,7 +53,7 @@ fn role_of(text: &str, tokens: &swarm_types::JoinTokens) -> Result<Role, AdmitEr
     }
 }
 
-/// The node that makes the cluster: a manager from the start.
+/// Returns the node object of the manager that creates the cluster.
 #[must_use]
 pub fn first_node(node_id: NodeId, raft_id: u64, addr: &str, availability: Availability, now: Timestamp) -> Node {
     Node { manager_addr: Some(addr.to_owned()), raft_id: Some(raft_id), ..new_node(node_id, Role::Manager, availability, now) }

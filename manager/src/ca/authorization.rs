@@ -1,33 +1,34 @@
-//! What the replicated state says of a caller of port 2377.
+//! Looks up the current role of a caller of port 2377.
 //!
-//! A certificate proves which node calls. Its role may be out of date for months, because a certificate is valid for so long. So the
-//! state decides whether the node is a manager, as soon as this manager has applied at least the state that the role was read from.
+//! A certificate proves which node (CN) of which cluster (O) calls, but its role (OU) may be months old. The replicated state therefore
+//! decides per request whether the node is a manager. Each certificate names the state that its role was read from. Only a manager that has
+//! applied less than that trusts the certificate, and only for Raft.
 
 use crate::store::{ReadError, Store};
 use swarm_pki::{NodeIdentity, RoleInState, StateIndex};
 use swarm_state::State;
 use swarm_types::{NodeId, Role};
 
-/// The role that the node of this certificate has now, as far as this manager knows.
+/// Returns the node's role according to the local state.
 pub(crate) fn role_in_state(store: &Store, identity: &NodeIdentity) -> RoleInState {
     let state = store.state();
     let Ok(node_id) = NodeId::parse(&identity.node_id) else { return RoleInState::Worker };
     match recorded_role(&state, node_id, identity.issued_from) {
-        // A manager that leaves is recorded as a worker first, and takes part in Raft until the others can do without it.
+        // A leaving manager is recorded as a worker first, and takes part in Raft until the membership change completes.
         RoleInState::Worker if store.peers().iter().any(|peer| peer.node_id == node_id) => RoleInState::Manager,
         role => role,
     }
 }
 
-/// Whether the state or the Raft membership names this node as a manager, whatever its certificate says. In case of doubt this asks the
-/// leader for the newest state.
+/// Returns whether the state or the Raft membership lists the node as a manager, regardless of its certificate. A negative result is
+/// confirmed with a linearizable read.
 pub(crate) async fn is_recorded_manager(store: &Store, node_id: NodeId) -> Result<bool, ReadError> {
     let is_manager = |state: &State| state.node(node_id).is_some_and(|node| node.role == Role::Manager);
     let is_member = || store.peers().iter().any(|peer| peer.node_id == node_id);
     Ok(is_manager(&store.state()) || is_member() || is_manager(&store.linearizable().await?))
 }
 
-/// A node is recorded right after its first certificate was signed, with fewer log entries between the two than this.
+/// An upper bound for the log entries between signing a node's first certificate and storing the node.
 const ENTRIES_UNTIL_RECORDED_MAX: u64 = 100_000;
 
 fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>) -> RoleInState {
@@ -38,14 +39,13 @@ fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>
     let is_long_past = |from: StateIndex| from.epoch < now.epoch || from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX) < now.index;
     match state.node(node_id) {
         Some(node) if node.role == Role::Worker && issued_from <= Some(now) => RoleInState::Worker,
-        // It was removed so long ago that it is not on the list any more.
+        // The node was removed, and its entry in `removed_nodes` has expired.
         None if issued_from.is_some_and(is_long_past) => RoleInState::Removed,
-        // A manager, or a node that was admitted or promoted after what this manager has applied: the certificate knows better.
+        // The node is a manager, or was admitted or promoted after the local state. The certificate decides.
         Some(_) | None => RoleInState::Manager,
     }
 }
 
-/// The version of this state, as certificates name it.
 pub(crate) fn state_index(state: &State) -> StateIndex {
     StateIndex { epoch: state.cluster().map_or(0, |cluster| cluster.epoch), index: state.applied() }
 }
@@ -77,7 +77,7 @@ mod tests {
         }
     }
 
-    /// A cluster with two nodes, which are workers, in the state of index 1.
+    /// Returns a cluster with two workers.
     async fn store() -> (Store, Arc<LocalLog>) {
         let (store, log, _leadership) = LocalLog::store(made::state(&made::cluster(&made::root()), &["", ""]));
         for n in 0..2 {

@@ -1,7 +1,7 @@
-//! Certificates from authorities outside the cluster, which speak cfssl's JSON over HTTPS.
+//! Requests certificates from external CAs, with cfssl's JSON protocol over HTTPS.
 //!
-//! Such an authority is asked with this manager's certificate, so that it can tell who asks, and has to show one of the root
-//! that it signs for. What it gives is believed only if it is what was asked for.
+//! The manager authenticates with its node certificate. The CA must present a server certificate from the root that it signs for. A
+//! returned certificate is accepted only if it matches the request.
 
 use crate::peer::Peers;
 use bytes::Bytes;
@@ -19,54 +19,41 @@ use swarm_types::ExternalCa;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// An authority that takes longer has not answered. Docker's number.
+/// Docker's value.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes of an answer at most. Docker's number.
+/// Docker's value.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
-/// What cfssl's configuration calls the way of signing other authorities. Docker's word.
+/// The cfssl signing profile for CA certificates. Docker uses the same name.
 const CROSS_SIGN_PROFILE: &str = "CA";
 
-/// No certificate could be had from an authority.
 #[derive(Debug, thiserror::Error)]
 #[error("external CA {url} gave no certificate")]
 pub struct ExternalError {
-    /// Where it is.
     pub url: String,
-    /// Why.
     #[source]
     pub reason: Reason,
 }
 
-/// Why an authority outside the cluster gave no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum Reason {
-    /// The URL is not `https://host[:port]/path`.
     #[error("its URL is no HTTPS address")]
     Url,
-    /// The root that it signs for cannot be read.
     #[error("its root certificate cannot be used")]
     Root(#[from] RootsError),
-    /// There was no answer in time.
     #[error("it did not answer within {} s", ANSWER_TIMEOUT.as_secs())]
     Timeout,
-    /// No connection, or it broke.
     #[error("it cannot be reached")]
     Connect(#[source] std::io::Error),
-    /// HTTP failed.
     #[error("the connection broke")]
     Http(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// It said no.
     #[error("it refused: {0}")]
     Refused(String),
-    /// What it gave cannot be used.
     #[error("its certificate cannot be used")]
     Unfit(#[from] IssuedError),
-    /// What it gave does not make the new root one that nodes accept.
     #[error("it did not sign the new root certificate")]
     CrossSigned(#[source] SignError),
 }
 
-/// What cfssl is asked.
 #[derive(Serialize)]
 struct SignRequest<'a> {
     certificate_request: &'a str,
@@ -92,7 +79,6 @@ struct Name<'a> {
     organization: &'a str,
 }
 
-/// What cfssl answers.
 #[derive(Deserialize)]
 struct SignAnswer {
     success: bool,
@@ -113,24 +99,24 @@ struct SignFault {
     message: String,
 }
 
-/// Those of `all` that sign for the root `wanted` (PEM). One that names no root is for the present one.
+/// Returns the CAs that sign for the root `wanted` (PEM). A CA without a root certificate signs for the current root.
 pub fn of_root<'a>(all: &'a [ExternalCa], wanted: &str, present: &str) -> Vec<&'a ExternalCa> {
     let root_of = |ca: &'a ExternalCa| if ca.ca_cert.trim().is_empty() { present.trim() } else { ca.ca_cert.trim() };
     all.iter().filter(|ca| root_of(ca) == wanted.trim()).collect()
 }
 
-/// Asks authorities outside the cluster.
+/// The default client presents no certificate, as needed during `swarm init`.
 #[derive(Clone, Default)]
 pub struct External(Option<Arc<Peers>>);
 
 impl External {
-    /// Asks with the certificate that `peers` presents; by default it presents none, as a manager that has none yet.
+    /// Presents the same certificate as `peers`.
     #[must_use]
     pub fn new(peers: Arc<Peers>) -> Self {
         Self(Some(peers))
     }
 
-    /// Whether one of these authorities answers as one of the root `root` (PEM).
+    /// Returns whether a TLS handshake under `root` (PEM) succeeds with one of the CAs.
     pub async fn is_any_there(&self, authorities: &[&ExternalCa], root: &str) -> bool {
         for authority in authorities {
             let reached = tokio::time::timeout(ANSWER_TIMEOUT, self.connect(&authority.url, root)).await;
@@ -142,10 +128,7 @@ impl External {
         false
     }
 
-    /// A node's certificate chain, PEM, of the root `root` (PEM), from the first of these authorities that gives one.
-    ///
-    /// # Errors
-    /// What the last one said.
+    /// Returns a node's PEM chain from the first CA that issues one, or the error of the last CA.
     pub async fn sign(
         &self,
         authorities: &[&ExternalCa],
@@ -166,10 +149,7 @@ impl External {
         self.first(authorities, root, &request, check).await
     }
 
-    /// The root `new` signed by the authority of the present root `present` (PEM).
-    ///
-    /// # Errors
-    /// What the last one said.
+    /// Has the root `new` cross-signed by a CA of the root `present` (PEM).
     pub async fn cross_sign(&self, authorities: &[&ExternalCa], present: &str, new: &RootCa) -> Result<String, ExternalError> {
         let name = new.common_name();
         let url = || authorities.first().map(|ca| ca.url.clone()).unwrap_or_default();
@@ -212,7 +192,7 @@ impl External {
         let stream = self.connect(url, root).await?;
         let http = |source: hyper::Error| Reason::Http(Box::new(source));
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(http)?;
-        // It ends with the request's answer; its failure is the request's too.
+        // The connection ends after the response. Its errors surface through the request.
         tokio::spawn(connection);
         let body = serde_json::to_vec(request).map_err(|error| Reason::Http(Box::new(error)))?;
         let request = Request::post(uri.path_and_query().map_or("/", |path| path.as_str()))

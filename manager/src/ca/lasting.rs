@@ -1,7 +1,8 @@
-//! How long the certificates hold that this cluster gave: removed nodes are refused until none of theirs does.
+//! Tracks when the last issued certificate expires. A removed node stays on the deny list until then.
 //!
-//! Any manager renews certificates, and a thousand nodes may ask at once. So the state has one moment at which the last of them has
-//! ended. Whoever gives one that holds longer has it put off before, and far enough for those that come next.
+//! Any manager renews certificates, and a thousand nodes may renew at once. The state therefore holds a single upper bound,
+//! `Cluster::certificates_until`. A manager has the bound raised before it returns a certificate that expires later. The new bound includes
+//! a margin, so that the following renewals need no write.
 
 use super::{AdmitError, Authority, no_cluster};
 use crate::{
@@ -16,9 +17,9 @@ use swarm_protocol::{NO_LEADER, paths};
 use swarm_state::{Batch, Change, Cluster, Object, State};
 use swarm_types::{Actor, Timestamp};
 
-/// Times that the moment is put off anew because another change of the cluster was faster.
+/// The renewal fails after this many conflicts with other cluster updates.
 const ATTEMPTS_MAX: usize = 10;
-/// This part of a certificate's life is the room for those that come next.
+/// The margin is the certificate's lifetime divided by this.
 const ROOM: u32 = 4;
 
 /// `POST /ca/record-expiry`: another manager is about to give a certificate that holds until then.
@@ -29,14 +30,14 @@ pub async fn given(Held(held): Held<Authority>, Msgpack(until): Msgpack<Timestam
     record(&held.store, until).await.map(Msgpack)
 }
 
-/// When a certificate ends that was given at `now`. A CA outside the cluster decides for itself how long it holds.
+/// Reads the expiry from the certificate, because an external CA chooses its own validity period.
 pub(super) fn end_of(certificate: &str, state: &State, now: Timestamp) -> Timestamp {
     let end = NodeIdentity::from_pem(certificate).map(|identity| Timestamp::from_system(identity.not_after));
     end.unwrap_or_else(|_| now.after(super::validity(state)))
 }
 
 impl Authority {
-    /// Has the cluster count with a certificate that holds until then, whoever leads it.
+    /// Has the leader raise the bound to at least `until`.
     pub(super) async fn count_with(&self, until: Timestamp) -> Result<(), CallError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
@@ -90,7 +91,7 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
-    /// The leader, by another way than the network.
+    /// An in-process transport to the leader.
     struct Leader(Router);
 
     impl Transport for Leader {
@@ -126,7 +127,7 @@ mod tests {
         drop(ask(second).await.expect("renews"));
         assert_eq!(store.state().applied(), written, "one write is for all that come next");
 
-        // As if the cluster gave shorter ones meanwhile, and the node's first one had ended.
+        // Simulate that the node's first certificate has expired.
         let mut node = (**store.state().node(first).expect("is there")).clone();
         node.certificate_until = Timestamp::from_system(now);
         let changes = vec![Change::update(Object::Node(Arc::new(node)))];

@@ -1,9 +1,8 @@
 //! The cluster's certificate authority.
 //!
-//! The root key is part of the replicated state, so any manager signs. Admitting a node writes: the node object and its
-//! certificate come from one decision of the leader, and a node exists before its certificate is given out. Renewing writes
-//! only if the certificate holds longer than all before (`lasting.rs`). What a node may do with its certificate depends on the state,
-//! too (`authorization.rs`).
+//! The root key is part of the replicated state, so any manager can sign (`signing.rs`). Only the leader admits a node, because that stores
+//! a node object (`admit.rs`). A renewal writes only if its certificate outlasts all earlier ones (`certificate_expiry.rs`). The state also
+//! decides what a certificate permits (`authorization.rs`).
 
 mod admit;
 mod authorization;
@@ -35,34 +34,27 @@ use swarm_protocol::{ErrorCode, IssueRequest, NO_LEADER, RenewRequest, RenewResp
 use swarm_state::{Cluster, Node, State};
 use swarm_types::{NodeId, Role, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
-/// Bytes of a request at most: a certificate request and a token.
+/// A request holds only a CSR and a token.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// What the handlers hold.
+/// The state shared by the CA's handlers.
 #[derive(Clone)]
 pub struct Authority {
-    /// The replicated state.
     pub store: Store,
-    /// For asking the leader.
     pub peers: Arc<Peers>,
-    /// This manager's id in Raft.
     pub raft_id: u64,
 }
 
-/// `GET /ca/root`: the root certificates, for whoever wants to join.
-///
-/// # Errors
-/// 503 while there is no cluster yet.
+/// Returns the root certificates to a joining node, or 503 while there is no cluster.
 pub async fn root(Held(held): Held<Authority>) -> Result<Response, CallError> {
     let state = held.store.state();
     let cluster = state.cluster().ok_or_else(no_cluster)?;
     Ok(([(header::CONTENT_TYPE, "application/x-pem-file")], cluster.api.tls_info.trust_root.clone()).into_response())
 }
 
-/// `POST /ca/issue`: admits a node. A manager that does not lead passes the request to the one that does.
+/// Admits a node. A follower forwards the request to the leader.
 ///
-/// # Errors
-/// 400 with Docker's text for a wrong token or a bad request; 503 without a leader.
+/// Responds with 400 for an invalid token or CSR, and with 503 without a leader.
 pub async fn issue(Held(held): Held<Authority>, Extension(PeerAddr(from)): Extension<PeerAddr>, request: Request<Body>) -> Response {
     match held.issue(from.ip(), request).await {
         Ok(response) => response,
@@ -70,7 +62,7 @@ pub async fn issue(Held(held): Held<Authority>, Extension(PeerAddr(from)): Exten
     }
 }
 
-/// `POST /ca/renew`: a new certificate for the node that asks.
+/// Renews the caller's certificate.
 ///
 /// # Errors
 /// 403 for a removed node; 400 for a bad request; 503 while the state cannot be read.
@@ -83,7 +75,6 @@ pub async fn renew(
     held.renew(&identity.node_id, &request.csr).await.map(Json)
 }
 
-/// The node that asks for another certificate, unless it was removed.
 fn known<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError> {
     let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
     node.ok_or_else(|| {
@@ -93,10 +84,8 @@ fn known<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError
 }
 
 impl Authority {
-    /// A new certificate for a node that has proved who it is.
-    ///
-    /// # Errors
-    /// As [`renew`].
+    /// Issues a new certificate to an authenticated node. The local agent also calls this through the private socket, when its certificate
+    /// expired while the cluster was off.
     pub(crate) async fn renew(&self, node_id: &str, csr: &str) -> Result<RenewResponse, CallError> {
         let state = self.newest().await?;
         let node = known(&state, node_id)?;
@@ -107,7 +96,7 @@ impl Authority {
         let until = lasting::end_of(&certificate, &state, Timestamp::from_system(now));
         if until > cluster.certificates_until {
             self.count_with(until).await?;
-            // One that was removed before that would be refused for too short a time.
+            // A node that was removed before the bound was raised would leave the deny list too early.
             known(&self.newest().await?, node_id)?;
         }
         Ok(RenewResponse { role: node.role, certificate, root_ca: cluster.api.tls_info.trust_root.clone() })
@@ -150,10 +139,7 @@ impl Authority {
     }
 }
 
-/// A node's certificate chain, PEM: from a CA outside the cluster if one is named for the root that counts now, else signed here.
-///
-/// # Errors
-/// 400 when the request is at fault, 503 when the CA outside gives none, else 500.
+/// Returns a node's PEM chain. An external CA signs if one is configured for the issuing root. Otherwise this manager signs.
 pub async fn certify(
     peers: &Arc<Peers>,
     state: &State,
@@ -177,21 +163,17 @@ pub async fn certify(
     Ok(format!("{}\n{}", chain.trim_end(), vouchers(cluster, now)))
 }
 
-/// The word of other roots for the one that signs: of the present one while it is being replaced, and of former ones as long as a node
-/// may trust nothing newer.
+/// Returns the cross-signed certificates to append to a chain: that of a running rotation, and those of earlier rotations while a node may
+/// still trust only an old root.
 fn vouchers(cluster: &Cluster, now: SystemTime) -> String {
     let now = Timestamp::from_system(now);
     let former = cluster.former_roots.iter().rev().filter(|former| now < former.until).map(|former| former.cross_signed.as_str());
     let all = cluster.root_rotation.iter().map(|coming| coming.cross_signed.as_str()).chain(former);
-    // A CA outside the cluster may have left out the last line's end.
+    // An external CA may omit the final newline.
     all.flat_map(|pem| [pem.trim_end(), "\n"]).collect()
 }
 
-/// Signs with the root key in the state: that of the new root while the root is being changed, with the present one's word for
-/// it in the chain.
-///
-/// # Errors
-/// 400 when the request is at fault, else 500.
+/// Signs with the root key in the state. During a rotation, this is the new root's key.
 pub fn sign(state: &State, csr: &str, node_id: NodeId, role: Role, now: SystemTime) -> Result<String, CallError> {
     let cluster = state.cluster().ok_or_else(no_cluster)?;
     let internal = |e: &dyn std::error::Error| CallError::new(StatusCode::INTERNAL_SERVER_ERROR, crate::chain(e));
@@ -214,14 +196,13 @@ pub fn sign(state: &State, csr: &str, node_id: NodeId, role: Role, now: SystemTi
     })
 }
 
-/// Validity of node certificates by the cluster's spec.
+/// Returns the validity period of node certificates.
 #[must_use]
 pub fn validity(state: &State) -> Duration {
     let wish = state.cluster().map_or(0, |c| c.api.spec.ca_config.node_cert_expiry);
     swarm_pki::node_validity(Duration::from_nanos(u64::try_from(wish).unwrap_or(0)))
 }
 
-/// The certificate's word for a role.
 #[must_use]
 pub fn pki_role(role: Role) -> swarm_pki::Role {
     match role {

@@ -1,10 +1,13 @@
-//! Replacing the cluster's root certificate.
+//! Rotates the cluster's root certificate.
 //!
-//! The present root signs the new one's name and key. From then on every certificate is signed by the new key and sent with
-//! that cross-signed certificate, so it holds under both roots; agents see in their orders that their issuer is not the one
-//! wanted and renew. Once every node of the cluster has told a certificate of the new key, the new root takes the place of the
-//! present one. Nothing is remembered outside the replicated state, so a new leader goes on where the old one stopped. A node
-//! that is away holds this up until it is back or removed: it would be shut out otherwise.
+//! 1. The current root cross-signs the new root. If an external CA holds the current key, that CA does it.
+//! 2. The new key signs all further certificates. Their chains include the cross-signed certificate, so they are valid under both roots.
+//!    Agents receive the new issuer through their sessions and renew.
+//! 3. When every node has reported a certificate from the new key, the leader replaces the root and both join tokens.
+//!
+//! All progress is in the replicated state, so a new leader continues the rotation. An offline node blocks step 3 until it returns or is
+//! removed, because it would be locked out otherwise. A node that goes offline after renewing still trusts only the old root when it
+//! returns. Chains therefore include the cross-signed certificate until that node's certificate has expired.
 
 use super::external::{External, ExternalError, of_root};
 use crate::store::Store;
@@ -16,56 +19,45 @@ use swarm_pki::{CaError, CrossSignError, JoinToken, RootBundle, RootCa, RootsErr
 use swarm_state::{Batch, Change, Cluster, FormerRoot, Object, RootRotation, State};
 use swarm_types::{Actor, CaConfig, JoinTokens, Timestamp, TlsInfo};
 
-/// After a look at which the root could not be replaced.
+/// The delay after a failed attempt to finish a rotation.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// Former roots that are remembered: whoever was away for more changes than that has to join again.
+/// A node that misses more rotations than this must join again.
 const FORMER_ROOTS_MAX: usize = 3;
 
-/// A root cannot be changed as asked. The texts are Docker's where it has one.
+/// The messages are Docker's where it has one.
 #[derive(Debug, thiserror::Error)]
 pub enum RotationError {
-    /// A key without its certificate.
     #[error("if a signing CA key is provided, the signing CA cert must also be provided")]
     KeyAlone,
-    /// Certificates of a root would be signed by nobody: its key is not in the cluster, and no CA outside answers for it.
     #[error("there must be at least one valid, reachable external CA corresponding to the {0} CA certificate")]
     NoAuthority(&'static str),
-    /// A CA outside the cluster that speaks something else.
     #[error("invalid protocol: {0:?}")]
     Protocol(String),
-    /// Neither key is here, so nobody can sign one root with the other.
+    /// Cross-signing needs at least one of the two keys.
     #[error("rotating from one external CA to a different external CA is not supported")]
     BothOutside,
-    /// The CA of the present root did not sign the new one.
     #[error("{}", crate::chain(.0))]
     Outside(#[from] ExternalError),
-    /// The root or its key cannot be used.
     #[error("invalid CA certificate or key: {}", crate::chain(.0))]
     Unusable(#[source] CaError),
-    /// It cannot follow the present one.
     #[error("{}", crate::chain(.0))]
     Unfit(#[from] CrossSignError),
-    /// The present root cannot be read, or there is no randomness for a new one.
+    /// The current root cannot be read, or a new root cannot be generated.
     #[error("error loading cluster rootCA for update: {}", crate::chain(.0))]
     Present(#[source] CaError),
 }
 
-/// Where the certificates of a cluster are to come from, as an operator asks for it.
 #[derive(Debug)]
 pub enum Wanted {
-    /// As it is.
     Unchanged,
-    /// From this root.
     Root(Box<NewRoot>),
 }
 
-/// A root that certificates are to come from.
 #[derive(Debug)]
 pub struct NewRoot {
-    /// Its certificate.
     roots: RootBundle,
-    /// With its key; `None` if that is with a CA outside the cluster.
+    /// `None` if an external CA holds the key.
     own: Option<RootCa>,
 }
 
@@ -76,7 +68,7 @@ impl From<RootCa> for NewRoot {
 }
 
 impl NewRoot {
-    /// Its key, PEM; empty if it is not here.
+    /// Returns the key as PEM, or an empty string if an external CA holds it.
     fn key(&self) -> String {
         self.own.as_ref().map(|own| own.key_pem().to_string()).unwrap_or_default()
     }
@@ -86,10 +78,7 @@ impl NewRoot {
     }
 }
 
-/// What a spec asks of the root, compared with the present spec.
-///
-/// # Errors
-/// [`RotationError`] for a root that cannot be used.
+/// Returns the root that `spec` requests, or `None` if the root stays unchanged.
 pub fn wanted(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> Result<Wanted, RotationError> {
     if let Some(other) = spec.external_cas.iter().find(|ca| !ca.protocol.eq_ignore_ascii_case("cfssl")) {
         return Err(RotationError::Protocol(other.protocol.clone()));
@@ -108,15 +97,12 @@ pub fn wanted(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> Result<Wa
     }
 }
 
-/// Does what CAs outside the cluster have to do with a change: those that are to sign must be there, and a present root whose
-/// key is with one vouches for the next by it. Gives that word, PEM.
-///
-/// # Errors
-/// [`RotationError`]
+/// Checks that the external CAs in `asked` are reachable. If an external CA holds the current key, also has it cross-sign the new root, and
+/// returns that certificate.
 pub async fn prepare(external: &External, cluster: &Cluster, asked: &CaConfig, wanted: &Wanted) -> Result<Option<String>, RotationError> {
     let present = &cluster.api.tls_info.trust_root;
     let of = |root: &str| of_root(&asked.external_cas, root, present);
-    // One that is named but not there would keep every node out.
+    // A configured but unreachable CA would block every join and renewal.
     let ensure = async |root: &str, is_needed: bool, which: &'static str| {
         let authorities = of(root);
         let is_well = if authorities.is_empty() { !is_needed } else { external.is_any_there(&authorities, root).await };
@@ -137,11 +123,8 @@ pub async fn prepare(external: &External, cluster: &Cluster, asked: &CaConfig, w
     }
 }
 
-/// Begins the way to this root; the present one given again ends a change that is under way, and the one that is coming already
-/// only gets its key. `vouched` is the present root's word for it where that has to come from outside ([`prepare`]).
-///
-/// # Errors
-/// [`RotationError`] if it cannot follow the present root.
+/// Starts a rotation to `root`. Passing the current root cancels a running rotation. Passing the target of a running rotation only updates
+/// its key. `vouched` is the result of [`prepare`].
 pub fn begin(cluster: &mut Cluster, root: &NewRoot, vouched: Option<String>, now: SystemTime) -> Result<(), RotationError> {
     let present = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map_err(|error| RotationError::Present(error.into()))?;
     if root.is(present.pem()) {
@@ -167,7 +150,7 @@ pub fn begin(cluster: &mut Cluster, root: &NewRoot, vouched: Option<String>, now
     Ok(())
 }
 
-/// Shows whose key certificates are to be signed with; what is trusted stays.
+/// Publishes the issuer that agents must renew to. The trusted root is unchanged.
 fn tell_issuer(cluster: &mut Cluster, roots: &RootBundle) {
     let issuer = roots.tls_info();
     let info = &mut cluster.api.tls_info;
@@ -176,10 +159,7 @@ fn tell_issuer(cluster: &mut Cluster, roots: &RootBundle) {
     cluster.api.root_rotation_in_progress = cluster.root_rotation.is_some();
 }
 
-/// The cluster after the change of its root, once every node has a certificate of the new key; `None` until then.
-///
-/// # Errors
-/// If the new root in the state cannot be read.
+/// Returns the cluster with the new root, or `None` until every node has a certificate from the new key.
 fn finished(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError> {
     let Some((cluster, rotation)) = state.cluster().and_then(|c| Some((c, c.root_rotation.as_ref()?))) else { return Ok(None) };
     let issuer = &cluster.api.tls_info.cert_issuer_public_key;
@@ -190,7 +170,7 @@ fn finished(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError
     let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
     let info = roots.tls_info();
     let mut done = (**cluster).clone();
-    // Those that name no root are for the one that goes. They would be asked for certificates of the new one, and have none.
+    // A CA without a root certificate signs for the old root. Record that, so that it receives no requests for the new one.
     for ca in done.api.spec.ca_config.external_cas.iter_mut().filter(|ca| ca.ca_cert.trim().is_empty()) {
         ca.ca_cert.clone_from(&cluster.api.tls_info.trust_root);
     }
@@ -204,7 +184,7 @@ fn finished(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError
     done.api.updated_at = now;
     done.ca_key.clone_from(&rotation.key);
     done.former_roots.retain(|former| now < former.until);
-    // A node that goes away now has a certificate until then at the latest.
+    // The certificate of a node that goes offline now expires by this time.
     let until = cluster.certificates_until.max(now.after(super::validity(state)));
     done.former_roots.push(FormerRoot { cross_signed: rotation.cross_signed.clone(), until });
     let surplus = done.former_roots.len().saturating_sub(FORMER_ROOTS_MAX);
@@ -213,7 +193,7 @@ fn finished(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError
     Ok(Some(done))
 }
 
-/// Finishes changes of the root, on whichever manager leads, for as long as it runs.
+/// Finishes root rotations while this manager is the leader.
 pub async fn run(store: Store) {
     let (mut states, mut clusters, mut leadership) = (store.watch_state(), store.watch_cluster(), store.leadership());
     loop {
@@ -225,7 +205,7 @@ pub async fn run(store: Store) {
             tokio::time::sleep(RETRY_EVERY).await;
             continue;
         }
-        // All are cancel-safe; they end with the manager. Nodes matter only while something is to be finished.
+        // All branches are cancel-safe. Node changes matter only during a rotation.
         let changed = tokio::select! {
             changed = states.changed(), if is_due => changed,
             changed = clusters.changed() => changed,

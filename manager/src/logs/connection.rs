@@ -1,4 +1,4 @@
-//! One node's connection for a reading: what it is to read goes out, what it has read comes in.
+//! Serves one node's log connection: sends read commands and credit, and forwards entries to the client.
 
 use super::{
     form::Form,
@@ -15,33 +15,27 @@ use swarm_protocol::{
 use swarm_types::{NodeId, TaskId};
 use tokio::sync::{Notify, mpsc};
 
-/// The body of the answer to a node.
+/// Feeds the response body to the node.
 type Orders = mpsc::Sender<Result<Bytes, Infallible>>;
 
-/// A node has come for a reading.
 pub(super) struct Arrival {
     pub(super) node: NodeId,
-    /// When its certificate ends, the connection does.
+    /// The connection closes when the node's certificate expires.
     pub(super) valid_for: Duration,
-    /// What it says.
     pub(super) news: BodyDataStream,
-    /// What it is told.
     pub(super) orders: Orders,
 }
 
-/// What a connection has of its reading.
 pub(super) struct Connection {
     pub(super) form: Form,
     pub(super) logs: Arc<LogsOfNode>,
-    /// To the client.
     pub(super) out: mpsc::Sender<Bytes>,
-    /// Woken when there is something to tell of the logs.
+    /// Notified when a log fails or the node's last log ends.
     pub(super) changed: Arc<Notify>,
-    /// Bytes that the node may send before the client has taken any.
+    /// The bytes that the node may send before the client reads any.
     pub(super) allowance: u32,
 }
 
-/// Why a connection is over.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("the client is gone")]
@@ -57,7 +51,7 @@ enum End {
 }
 
 impl Connection {
-    /// Serves until the connection is over. Whether anything came over it.
+    /// Serves the connection until it closes. Returns whether the node sent anything.
     pub(super) async fn run(self, arrival: Arrival) -> bool {
         let (node, valid_for) = (arrival.node, arrival.valid_for);
         let mut came = false;
@@ -75,7 +69,7 @@ impl Connection {
             return end;
         }
         loop {
-            // Both are cancel-safe: what has come in part stays in the decoder.
+            // Both branches are cancel-safe: a partial frame stays in the decoder.
             let done = tokio::select! {
                 Ok(()) = all.changed() => {
                     let new = all.borrow_and_update()[asked.len()..].to_vec();
@@ -100,11 +94,11 @@ impl Connection {
                 let log = asked.get(&task).ok_or(End::Unasked)?;
                 let mut out = BytesMut::with_capacity(entries.len());
                 let last = self.form.write(&entries, &log.origin, &mut out).map_err(|error| End::Broken(error.to_string()))?;
-                // Here a slow client holds up the node: it is allowed no more before this went on.
+                // Backpressure: the node gets new credit only after the client's queue accepts the chunk.
                 self.out.send(out.freeze()).await.map_err(|_| End::NoClient)?;
                 log.came_to(last);
                 *came = true;
-                // One that hears nothing any more may have said more before it went.
+                // Ignore the error: frames from a disconnected node may still be buffered.
                 let _ = order(orders, &LogCommand::Credit(cost(entries.len()))).await;
                 Ok(())
             }

@@ -1,20 +1,19 @@
-//! Entries as clients read them: as Docker writes them.
+//! Formats log entries for the client, as Docker does.
 
 use super::Wish;
 use bytes::{Bytes, BytesMut};
 use swarm_protocol::logs::{Entry, InvalidEntry, put_entry};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
-/// Attributes that only managers write.
+/// Only the manager sets these attributes, so a node cannot forge them.
 const CONTEXT: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
-/// Bytes of a time at most.
 const TIME_BYTES_MAX: usize = 40;
 
-/// Outputs of an entry.
+/// Stream ids in Docker's frame header.
 const STDERR: u8 = 2;
 const DAEMON: u8 = 3;
 
-/// Whose an entry is, as attributes.
+/// The attributes that identify an entry's node, service and task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Origin(String);
 
@@ -25,7 +24,7 @@ impl Origin {
         Self(format!("{of_node}={node},{of_service}={service},{of_task}={task}"))
     }
 
-    /// With what a log driver noted, in the order of the names.
+    /// Merges in the log driver's attributes, sorted by name.
     fn with(&self, noted: &str) -> String {
         let name = |pair: &&str| pair.split('=').next().unwrap_or_default().to_owned();
         let noted = noted.split(',').filter(|pair| !CONTEXT.contains(&name(pair).as_str()));
@@ -35,7 +34,6 @@ impl Origin {
     }
 }
 
-/// What of an entry a client wants to see.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Form {
     timestamps: bool,
@@ -48,8 +46,8 @@ impl Form {
         Self { timestamps: wish.timestamps, details: wish.details, framed: wish.framed }
     }
 
-    /// Writes a node's entries, and gives the time of the last one. They begin with their time; with details follow the log
-    /// driver's attributes.
+    /// Formats a node's entries and returns the time of the last one. Each input entry starts with its time. With `details`, the log
+    /// driver's attributes follow.
     pub(super) fn write(self, mut entries: &[u8], origin: &Origin, out: &mut BytesMut) -> Result<Timestamp, InvalidEntry> {
         let mut last: &[u8] = &[];
         while let Some(Entry { output, text }) = Entry::take(&mut entries)? {
@@ -72,7 +70,7 @@ impl Form {
         last.filter(|time| entries.is_empty() && !time.is_zero()).ok_or(InvalidEntry)
     }
 
-    /// A line in the midst of the others, as if a task had written it to its standard error.
+    /// Formats a warning as a line of the task's standard error.
     pub(super) fn warning(self, text: &str, origin: &Origin, now: Timestamp) -> Bytes {
         let mut out = BytesMut::new();
         let time = if self.timestamps { format!("{} ", fixed(now)) } else { String::new() };
@@ -81,7 +79,7 @@ impl Form {
         out.freeze()
     }
 
-    /// What the daemon has to say of the whole. Docker's client ends with it.
+    /// Formats a daemon error. Docker's client exits when it receives one.
     pub(super) fn failure(self, text: &str) -> Bytes {
         let mut out = BytesMut::new();
         let text = format!("Error grabbing logs: rpc error: code = Unknown desc = {text}\n");
@@ -103,7 +101,7 @@ fn until_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&text[..end], &text[end + 1..]))
 }
 
-/// With all nine digits of the nanoseconds, as the times of logs are written.
+/// Formats `time` with all nine fractional digits, as in container logs.
 fn fixed(time: Timestamp) -> String {
     let text = time.to_string();
     let (seconds, fraction) = text.trim_end_matches('Z').split_once('.').unwrap_or((text.trim_end_matches('Z'), ""));
@@ -120,7 +118,6 @@ mod tests {
         Origin::new(NodeId::from_random([1; 16]), Some(ServiceId::from_random([2; 16])), TaskId::from_random([3; 16]))
     }
 
-    /// What becomes of one entry, with the header where there is one.
     fn written(timestamps: bool, details: bool, framed: bool, text: &str) -> Result<String, InvalidEntry> {
         let (mut entry, mut out) = (BytesMut::new(), BytesMut::new());
         put_entry(1, &[text.as_bytes()], &mut entry);

@@ -1,16 +1,15 @@
-//! The logs of services and tasks: one answer out of what many nodes send.
+//! Merges the logs of a service or task from many nodes into one response.
 //!
-//! The manager that a client asks answers it, whoever leads. It has the nodes concerned called, wherever their sessions are,
-//! and each that comes sends the logs of its own tasks over a connection of its own ([`swarm_protocol::logs`]).
+//! The manager that receives the request serves it, even as a follower. It notifies the nodes through their sessions, on any manager. Each
+//! node then opens a separate connection to this manager and sends the logs of its tasks ([`swarm_protocol::logs`]).
 //!
-//! What always holds:
-//! - A client that does not read holds up the reading of what it asked for, on every node, and nothing else. What is held for
-//!   it meanwhile is bounded.
-//! - Without its client a reading ends, here and on the nodes, at once.
-//! - A node sends only what it was asked for: logs of tasks that the state has on it. Whose they are is written here.
-//! - A connection that breaks is taken up again after the last entry that came. A node that cannot be had costs a warning.
+//! Invariants:
+//! - A client that does not read blocks only its own request, down to the engines. The data buffered for it is bounded.
+//! - When the client disconnects, the manager and the nodes stop reading at once.
+//! - A node may send only the requested logs of its own tasks. The manager adds the node, service and task ids.
+//! - A broken connection resumes after the last received entry. An unavailable node causes only a warning.
 //!
-//! Deliberately absent: an order among the entries of different tasks. As with Docker they come as they come.
+//! As in Docker, entries of different tasks are not ordered.
 
 mod connection;
 mod form;
@@ -32,52 +31,45 @@ use swarm_types::{NodeId, ReadingId, ServiceId, TaskId, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Pieces that wait for the client. As long as there are so many, nodes get no further allowance.
+/// While this many chunks wait for the client, nodes get no new credit.
 const PIECES_WAITING_MAX: usize = 4;
-/// Nodes that wait to be taken into a reading; the next one is let in when there is room.
+/// Further node connections wait until the subscription accepts one.
 const ARRIVALS_WAITING_MAX: usize = 16;
-/// Orders that wait for a node.
+/// A connection pauses while this many commands wait for its node.
 const ORDERS_WAITING_MAX: usize = 16;
 
-/// Calls nodes, wherever their sessions are. The daemon knows how.
+/// Notifies nodes through their sessions, on any manager.
 pub trait CallNodes: Send + Sync {
-    /// Asks the nodes to come to this manager for the reading. Ends soon, whether they were reached or not.
+    /// Requests that the nodes connect to this manager. Returns promptly, even if some are unreachable.
     fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()>;
 }
 
-/// Whose logs a client wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whose {
-    /// Of all tasks of a service, those that ended included as long as their containers are there.
+    /// All tasks of a service, including finished ones whose containers still exist.
     Service(ServiceId),
-    /// Of one task.
     Task(TaskId),
 }
 
-/// What a client wants.
 #[derive(Debug, Clone)]
 pub struct Wish {
-    /// Whose logs.
     pub whose: Whose,
-    /// Goes on, also with tasks that come later, until the service is gone or the task has ended.
+    /// Keep streaming, including new tasks, until the service is removed or the task finishes.
     pub follow: bool,
-    /// What the tasks wrote to their standard outputs.
     pub stdout: bool,
-    /// What they wrote to their standard errors.
     pub stderr: bool,
-    /// Each entry begins with its time.
     pub timestamps: bool,
-    /// Each entry tells whose it is, and what else its log driver noted.
+    /// Prefix each entry with its origin and its log driver's attributes.
     pub details: bool,
-    /// Each entry has a header. Logs of services with a terminal have none.
+    /// Add Docker's frame header to each entry. Services with a TTY have none.
     pub framed: bool,
-    /// Nothing from before; unset for all.
+    /// Zero selects all entries.
     pub since: Timestamp,
-    /// So many entries from the end of each log that is there; `None` for all.
+    /// The number of entries from the end of each existing log; `None` for all.
     pub tail: Option<u64>,
 }
 
-/// The room's handle. Cheap to clone.
+/// The log subscriptions of this manager. Cheap to clone.
 #[derive(Clone)]
 pub struct Logs {
     store: Store,
@@ -85,17 +77,15 @@ pub struct Logs {
     readings: Readings,
 }
 
-/// Where nodes that come for a reading are taken in.
 type Readings = Arc<Mutex<HashMap<ReadingId, mpsc::Sender<Arrival>>>>;
 
 impl Logs {
-    /// No readings yet.
     #[must_use]
     pub fn new(store: Store, nodes: Arc<dyn CallNodes>) -> Self {
         Self { store, nodes, readings: Readings::default() }
     }
 
-    /// Begins to read. The stream is the body of the answer; dropping it ends the reading.
+    /// Starts a subscription and returns the response body. Dropping the stream ends the subscription.
     #[must_use]
     pub fn read(&self, wish: Wish) -> ReceiverStream<Bytes> {
         let id = ReadingId::from_random(rand::random());
@@ -111,8 +101,8 @@ impl Logs {
         ReceiverStream::new(pieces)
     }
 
-    /// Answers `POST /logs`: a node comes for a reading, with a certificate that is valid for so long. `None` if there is no
-    /// such reading, as when its client is gone.
+    /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the node's certificate. Returns `None` if
+    /// the subscription has ended.
     pub async fn arrive(&self, node: NodeId, reading: ReadingId, valid_for: Duration, news: Body) -> Option<Response> {
         let come = self.readings.lock().expect("nothing panics while holding it").get(&reading).cloned()?;
         let (orders, told) = mpsc::channel(ORDERS_WAITING_MAX);
@@ -121,7 +111,7 @@ impl Logs {
     }
 }
 
-/// A reading that nodes can come for, until this is dropped.
+/// Unregisters a subscription on drop.
 struct Listed(Readings, ReadingId);
 
 impl Drop for Listed {

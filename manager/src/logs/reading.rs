@@ -1,4 +1,4 @@
-//! One reading: which nodes have what is wanted, which of them are here, and when it is over.
+//! Runs one client's log request: finds the nodes with matching tasks, tracks their connections, and decides when the response ends.
 
 use super::{
     CallNodes, Whose, Wish,
@@ -23,22 +23,20 @@ use tokio::{
     time::Instant,
 };
 
-/// A node that has not come by then is told missing. Longer than an agent takes to restart, or to find another manager.
+/// A node that has not connected by then is reported as unavailable. An agent restarts or changes managers faster than this.
 const COME_MAX: Duration = Duration::from_secs(5);
-/// Between two calls of a node that does not come.
+/// The interval between notifications of a node that has not connected.
 const CALL_EVERY: Duration = Duration::from_millis(500);
 
-/// Bytes that all nodes together may have sent before the client has taken any.
+/// The initial credit of all nodes together.
 const ALLOWANCE_BYTES: usize = 8 << 20;
-/// Of that, one node has at most so much; at least a few pieces, lest each is a round trip.
+/// The minimum and maximum credit of one node. The minimum avoids a round trip per chunk.
 const ALLOWANCE_OF_NODE: (usize, usize) = (2 * CHUNK_BYTES, 16 * CHUNK_BYTES);
 
 const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: ";
 
-/// The client does not listen any more.
 struct Gone;
 
-/// One client's request for logs.
 pub(super) struct Reading {
     id: ReadingId,
     wish: Wish,
@@ -49,22 +47,21 @@ pub(super) struct Reading {
     places: BTreeMap<NodeId, Place>,
     known: BTreeSet<TaskId>,
     connections: JoinSet<bool>,
-    /// Something became known of a log.
+    /// Notified when a log fails or a node's last log ends.
     changed: Arc<Notify>,
-    /// Why the answer is not complete.
+    /// The reasons why the response is incomplete.
     reasons: Vec<String>,
 }
 
-/// A node that has logs which are wanted.
+/// A node with requested logs.
 struct Place {
     logs: Arc<LogsOfNode>,
-    /// Its connection, and since when it is there.
+    /// The current connection and its start time.
     connection: Option<(AbortHandle, Instant)>,
-    /// It came anew before the end of its former connection was noticed.
+    /// A new connection that waits for the previous one to end.
     next: Option<Arrival>,
     away_since: Instant,
     called_at: Option<Instant>,
-    /// The client was told that it is missing.
     is_told: bool,
 }
 
@@ -85,17 +82,17 @@ impl Reading {
         }
     }
 
-    /// Ends when everything was read, or nobody listens any more.
+    /// Runs until all logs end or the client disconnects.
     pub(super) async fn run(mut self, arrivals: mpsc::Receiver<Arrival>) {
         if self.until_over(arrivals).await.is_ok() && !self.reasons.is_empty() {
             let failure = self.form.failure(&format!("{INCOMPLETE}{}", self.reasons.join(", ")));
-            // If the client is gone there is nobody to tell.
+            // The client may have disconnected.
             let _ = self.out.send(failure).await;
         }
     }
 
     async fn until_over(&mut self, mut arrivals: mpsc::Receiver<Arrival>) -> Result<(), Gone> {
-        // Before the state is read, so that no change falls between.
+        // Subscribe before reading the state, so that no change is missed.
         let mut changes = self.store.subscribe();
         let out = self.out.clone();
         let mut calling: Option<BoxFuture<'static, ()>> = None;
@@ -115,7 +112,7 @@ impl Reading {
                 let (caller, id) = (Arc::clone(&self.caller), self.id);
                 calling = Some(Box::pin(async move { caller.call(&absent, id).await }));
             }
-            // All are cancel-safe; what wakes the loop carries no data but for the arrivals.
+            // All branches are cancel-safe.
             tokio::select! {
                 () = out.closed() => return Err(Gone),
                 Some(arrival) = arrivals.recv() => self.admit(arrival),
@@ -131,7 +128,7 @@ impl Reading {
         }
     }
 
-    /// Takes in the logs that there are. A log is there with its container, and stays until that is removed.
+    /// Adds the logs of new tasks. A task has a log while it has a container.
     fn find_logs(&mut self, state: &State, is_first: bool) {
         let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = match self.wish.whose {
             Whose::Service(id) => Box::new(state.tasks_of_service(id)),
@@ -153,19 +150,18 @@ impl Reading {
     fn options(&self, state: &State, task: &Task, is_first: bool) -> LogOptions {
         let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
         LogOptions {
-            // One that is over gets no more, though its container may still look as if it was to start.
+            // A finished task writes nothing more, even if its container was never started.
             follow: self.wish.follow && !task.status.state.is_terminal(),
             stdout: self.wish.stdout,
             stderr: self.wish.stderr,
             details: self.wish.details,
             since: self.wish.since,
-            // Of a task that came later the client has seen nothing yet.
+            // `tail` does not apply to tasks that appear later.
             tail: self.wish.tail.filter(|_| is_first),
             tty: container.is_some_and(|container| container.tty),
         }
     }
 
-    /// Notes logs that could not be read.
     async fn tell_failed(&mut self) -> Result<(), Gone> {
         let failed: Vec<_> = self.places.values().flat_map(|place| place.logs.take_failed()).collect();
         for (log, error) in failed {
@@ -174,7 +170,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Gives the nodes to call, and when to look again if nothing happens. Tells of those that do not come.
+    /// Reports unavailable nodes. Returns the nodes to notify and the time of the next check.
     async fn look_for_nodes(&mut self, state: &State) -> Result<(Vec<NodeId>, Option<Instant>), Gone> {
         let now = Instant::now();
         let (mut absent, mut missing, mut look_again) = (Vec::new(), Vec::new(), None::<Instant>);
@@ -209,7 +205,7 @@ impl Reading {
         Ok((absent, look_again))
     }
 
-    /// Tells a client that follows at once, any other one at the end.
+    /// Warns a following client immediately, and any other client at the end.
     async fn tell(&mut self, reason: String, origin: &Origin) -> Result<(), Gone> {
         if !self.wish.follow {
             self.reasons.push(reason);
@@ -234,7 +230,7 @@ impl Reading {
     fn admit(&mut self, arrival: Arrival) {
         let Some(place) = self.places.get_mut(&arrival.node) else { return };
         match &place.connection {
-            // An agent comes once; if it comes again it has lost the other connection.
+            // An agent reconnects only after it has lost its previous connection.
             Some((old, _)) => {
                 old.abort();
                 place.next = Some(arrival);
@@ -257,12 +253,11 @@ impl Reading {
         place.connection = Some((self.connections.spawn(connection.run(arrival)), Instant::now()));
     }
 
-    /// A connection ended over which something `came` or not.
     fn note_end(&mut self, id: LoopId, came: bool) {
         let ended = |place: &&mut Place| place.connection.as_ref().is_some_and(|(connection, _)| connection.id() == id);
         let Some(place) = self.places.values_mut().find(ended) else { return };
         let held = place.connection.take().is_some_and(|(_, since)| since.elapsed() >= COME_MAX);
-        // A node that comes and goes without having brought anything is away all the time.
+        // A short connection without data does not restart the timeout.
         if came || held {
             (place.away_since, place.is_told) = (Instant::now(), false);
         }
@@ -285,7 +280,7 @@ async fn called(calling: &mut Option<BoxFuture<'static, ()>>) {
     }
 }
 
-/// Ends with the next entry of the log that may matter to a reading.
+/// Waits for a committed change that may affect the subscription.
 async fn concerned(changes: &mut broadcast::Receiver<Arc<Committed>>, whose: Whose) {
     loop {
         match changes.recv().await {

@@ -1,4 +1,4 @@
-//! The logs that a reading has of one node, and how far each has come.
+//! Tracks the progress of each task log of a node, so that a new connection can resume it.
 
 use super::form::Origin;
 use std::{
@@ -12,19 +12,18 @@ use swarm_protocol::{LogOptions, TaskLog};
 use swarm_types::{TaskId, Timestamp};
 use tokio::sync::watch;
 
-/// The log of one task in a reading.
 #[derive(Debug)]
 pub(super) struct LogOfTask {
     pub(super) task: TaskId,
     pub(super) origin: Origin,
-    /// Which part is wanted as long as nothing of it has come.
+    /// The options of the first read.
     options: LogOptions,
     progress: Mutex<Progress>,
 }
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// Time of the last entry that went on to the client.
+    /// The time of the last entry forwarded to the client.
     last: Timestamp,
     is_over: bool,
 }
@@ -34,7 +33,7 @@ impl LogOfTask {
         Self { task, origin, options, progress: Mutex::default() }
     }
 
-    /// What is still to be read of it; `None` when that is nothing.
+    /// Returns the read command for the remainder, or `None` if the log has ended.
     fn rest(&self) -> Option<TaskLog> {
         let progress = self.progress.lock().expect("nothing panics while holding it");
         let mut options = self.options.clone();
@@ -44,40 +43,36 @@ impl LogOfTask {
         (!progress.is_over).then_some(TaskLog { task: self.task, options })
     }
 
-    /// Entries up to this time went on to the client.
     pub(super) fn came_to(&self, last: Timestamp) {
         self.progress.lock().expect("nothing panics while holding it").last = last;
     }
 }
 
-/// The logs of one node's tasks. They outlive the connections over which they come.
+/// The logs of one node's tasks. They outlive the node's connections.
 #[derive(Debug, Default)]
 pub(super) struct LogsOfNode {
     all: watch::Sender<Vec<Arc<LogOfTask>>>,
-    /// How many of them are not over.
+    /// The number of logs that have not ended.
     open: AtomicUsize,
-    /// Why some could not be read, by task; taken by who tells the client.
+    /// Read errors that were not yet reported to the client.
     failed: Mutex<Vec<(Arc<LogOfTask>, String)>>,
 }
 
 impl LogsOfNode {
-    /// One more.
     pub(super) fn add(&self, log: LogOfTask) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.all.send_modify(|all| all.push(Arc::new(log)));
     }
 
-    /// Those that there are, and changes when one more comes.
     pub(super) fn watch(&self) -> watch::Receiver<Vec<Arc<LogOfTask>>> {
         self.all.subscribe()
     }
 
-    /// Any of them.
     pub(super) fn first(&self) -> Option<Arc<LogOfTask>> {
         self.all.borrow().first().cloned()
     }
 
-    /// Nothing more comes of this one. Whether there is something to tell: it was the last one, or could not be read.
+    /// Marks a log as ended. Returns whether the subscription must wake up: the log failed or was the last one.
     pub(super) fn end(&self, log: &Arc<LogOfTask>, error: String) -> bool {
         let was_over = std::mem::replace(&mut log.progress.lock().expect("nothing panics while holding it").is_over, true);
         if was_over {
@@ -91,18 +86,15 @@ impl LogsOfNode {
         is_last || failed
     }
 
-    /// Whether nothing more comes of any.
     pub(super) fn are_over(&self) -> bool {
         self.open.load(Ordering::Relaxed) == 0
     }
 
-    /// Those that could not be read, once.
     pub(super) fn take_failed(&self) -> Vec<(Arc<LogOfTask>, String)> {
         std::mem::take(&mut self.failed.lock().expect("nothing panics while holding it"))
     }
 }
 
-/// What is to be read of these logs.
 pub(super) fn rests(logs: &[Arc<LogOfTask>]) -> Vec<TaskLog> {
     logs.iter().filter_map(|log| log.rest()).collect()
 }

@@ -1,4 +1,4 @@
-//! Readings with nodes that are made up frame by frame, over a log without Raft.
+//! Tests log subscriptions with scripted agents and a store without Raft.
 
 use super::*;
 use crate::store::testing::LocalLog;
@@ -12,7 +12,6 @@ use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_types::{Actor, ContainerStatus, SpecId, TaskState, TaskStatus};
 use tokio::time::{Instant, timeout};
 
-/// Notes who is called.
 struct Called(mpsc::Sender<(Vec<NodeId>, ReadingId)>);
 
 impl CallNodes for Called {
@@ -25,7 +24,6 @@ struct World {
     store: Store,
     logs: Logs,
     calls: mpsc::Receiver<(Vec<NodeId>, ReadingId)>,
-    /// Readings that nodes were called for.
     seen: Vec<ReadingId>,
 }
 
@@ -92,12 +90,11 @@ impl World {
         self.put(Object::Task(Arc::new(stored))).await;
     }
 
-    /// The next call: who, and for which reading.
     async fn called(&mut self) -> (Vec<NodeId>, ReadingId) {
         timeout(Duration::from_secs(10), self.calls.recv()).await.expect("a call in time").expect("the room lives")
     }
 
-    /// The first call for a reading that was not heard of. Nodes that do not come are called again and again.
+    /// Waits for the first notification of a new subscription, and skips repeated ones.
     async fn called_first(&mut self) -> (Vec<NodeId>, ReadingId) {
         loop {
             let (nodes, reading) = self.called().await;
@@ -108,7 +105,6 @@ impl World {
         }
     }
 
-    /// A node comes for a reading.
     async fn come(&self, n: u8, reading: ReadingId) -> Agent {
         let (news, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
@@ -125,7 +121,7 @@ struct Agent {
 }
 
 impl Agent {
-    /// The next logs to read; `None` when the connection is ended by the manager.
+    /// Returns the next read command, or `None` when the manager closes the connection.
     async fn told(&mut self) -> Option<Vec<TaskLog>> {
         loop {
             match self.decoder.next_value().expect("an order") {
@@ -152,7 +148,7 @@ impl Agent {
     }
 }
 
-/// The texts that come, up to the end of the answer.
+/// Collects the remaining lines of the response.
 async fn rest(mut answer: ReceiverStream<Bytes>) -> Vec<String> {
     let mut texts = Vec::new();
     while let Some(piece) = timeout(Duration::from_secs(60), answer.next()).await.expect("no hanging") {
@@ -231,7 +227,7 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
     assert_eq!(one.told().await.expect("a log")[0].options.tail, Some(3));
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
-    // On another node, whole.
+    // A later task on another node is read from its start.
     world.put_task(2, 2).await;
     assert_eq!(world.called().await, (vec![node(2)], reading));
     let mut two = world.come(2, reading).await;
@@ -242,7 +238,7 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
         texts.extend(texts_of(&answer.next().await.expect("goes on")));
     }
     assert_eq!(texts, ["a\n", "b\n"]);
-    // The node breaks off, and goes on after the last line that came.
+    // The node reconnects and resumes after the last received line.
     drop(two);
     world.called().await;
     let mut two = world.come(2, reading).await;
@@ -252,7 +248,7 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
     world.put_node(2, "down").await;
     let warning = texts_of(&answer.next().await.expect("goes on"));
     assert!(warning[0].starts_with("warning: incomplete log stream.") && warning[0].contains(node(2).as_str()), "{warning:?}");
-    // Without the service nothing more can come.
+    // Removing the service ends the response.
     let stored = world.store.state().get(swarm_state::Key::Service(service())).expect("the service");
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::delete(&stored)] };
     world.store.propose(batch).await.expect("deleted");
@@ -271,7 +267,7 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
         agent.told().await.expect("a log");
         agents.push((reading, agent));
     }
-    // Which of the two was called first is open: both say the same, as far as they may.
+    // The order of the two subscriptions is unknown, so both agents send the same lines as far as their credit allows.
     const LINES: usize = 400;
     let text = format!("{}\n", "x".repeat(CHUNK_BYTES - 100));
     let writers = agents.into_iter().map(|(_, mut agent)| {
@@ -299,7 +295,7 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
     });
     let writers: Vec<_> = writers.collect();
     assert_eq!(rest(free).await.len(), LINES);
-    // The other one got what is held for it, and ends when its client does.
+    // The blocked subscription only filled its buffers, and ends with its client.
     drop(stuck);
     let mut sent: Vec<usize> = futures_util::future::try_join_all(writers).await.expect("no panic");
     sent.sort_unstable();
@@ -313,7 +309,7 @@ async fn a_node_sends_only_what_it_was_asked_for() {
     world.put_task(2, 2).await;
     let answer = world.logs.read(wish());
     let (_, reading) = world.called_first().await;
-    // It has no task of the service.
+    // Node 3 has no task of the service.
     let mut stranger = world.come(3, reading).await;
     assert_eq!(stranger.told().await, None);
     let mut liar = world.come(1, reading).await;

@@ -1,4 +1,4 @@
-//! Walks the whole table of port 2377 with every kind of certificate, over real TLS.
+//! Calls every route of port 2377 with every kind of certificate, over real TLS.
 
 use axum::body::Body;
 use http::{Method, Request, StatusCode};
@@ -113,13 +113,12 @@ fn swarm(id: ClusterId, root: &RootCa, at: Timestamp) -> Swarm {
     }
 }
 
-/// Who knocks, by certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Caller {
     None,
     Worker,
     Manager,
-    /// With the certificate that it had as a manager.
+    /// Still presents its manager certificate.
     DemotedManager,
     RemovedWorker,
     RemovedManager,
@@ -182,7 +181,7 @@ async fn every_route_answers_exactly_those_it_is_for() {
         let peers = caller.peers(&world);
         for (path, allow) in &world.routes {
             let method = if *path == paths::CA_ROOT { Method::GET } else { Method::POST };
-            // A body that no route takes, so that being let in is all that is seen.
+            // No route accepts this body, so the status shows only whether the caller is authorized.
             let target = if *path == paths::FORWARD_PREFIX { format!("{path}/no-such-thing") } else { (*path).to_owned() };
             let request = Request::builder().method(method).uri(target).body(Body::from("\u{1}?")).expect("a request");
             let answer = tokio::time::timeout(Duration::from_secs(20), peers.send(&world.addr.to_string(), request)).await;
@@ -203,14 +202,14 @@ async fn every_route_answers_exactly_those_it_is_for() {
 
 type Answer = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
 
-/// After the highest term there can be no election any more.
+/// A vote with the highest term would make further elections impossible.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_raft_message_of_a_node_stops_the_cluster() {
     let world = world().await;
     let ask = async |caller: Caller, raft_id, term, index| {
         let last = LogId::new(CommittedLeaderId::new(term, raft_id), index);
         let request = VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(last) };
-        // The leader does not vote for others as long as a majority answers it, which here is the leader itself.
+        // A leader with a quorum rejects vote requests. Here it is its own quorum.
         match caller.peers(&world).call::<_, Answer>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_VOTE), &request).await {
             Err(RpcError::Status { status, message, .. }) => (status, message),
             other => panic!("{caller:?} with term {term} was heard: {other:?}"),
@@ -228,7 +227,7 @@ async fn no_raft_message_of_a_node_stops_the_cluster() {
     world.store.linearizable().await.expect("the manager still leads");
 }
 
-/// It may not know that it was taken out, and would lead on for ever.
+/// A removed leader may not know of its removal, and would otherwise stay leader forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_leader_hears_of_its_successor() {
     let world = world().await;
@@ -255,13 +254,13 @@ async fn a_demoted_manager_reads_no_secrets_through_other_managers() {
     }
 }
 
-/// A node that came back under a new id answers where its former self did. It must not vote in that one's name.
+/// A rebuilt manager has a new Raft id at its old address. It must not vote under the old id.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_for_a_former_member_is_refused() {
     let world = world().await;
     let peers = Caller::Manager.peers(&world);
     let addr = world.addr.to_string();
-    // Recorded members that are not in the group were taken out; this one joins under another id.
+    // A recorded Raft id outside the membership counts as removed, so the caller uses a new id.
     let last = LogId::new(CommittedLeaderId::new(8, 33), 1_000_000);
     let request = VoteRequest { vote: Vote::new(9, 33), last_log_id: Some(last) };
     let to_former = peers.call::<_, Answer>(&addr, &format!("{}?to=77", paths::RAFT_VOTE), &request).await;
@@ -289,12 +288,12 @@ fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
     let (at, spec) = (Timestamp::default(), PayloadSpec { data: vec![0; payload_bytes].into(), ..PayloadSpec::default() });
     let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at, updated_at: at, spec };
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
-    // As earlier versions wrote it, without any limit.
+    // Deserializing bypasses the size limit.
     let proposal: Proposal = rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("has a form")).expect("is read");
     Entry { log_id: LogId::new(CommittedLeaderId::new(0, 3), 0), payload: EntryPayload::Normal(proposal) }
 }
 
-/// An entry that a log holds and no message carries would leave the managers without a leader for ever.
+/// A log entry that is too large to replicate would leave the cluster without a leader forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn managers_take_the_largest_entry_of_a_log_and_no_such_message_of_a_worker() {
     let world = world().await;

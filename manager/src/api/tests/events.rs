@@ -1,10 +1,9 @@
-//! `GET /events`.
+//! Tests `GET /events`.
 
 use super::*;
 use futures_util::StreamExt as _;
 use std::time::Duration;
 
-/// The next events of a stream.
 async fn take(body: Body, count: usize) -> Vec<Value> {
     let mut stream = body.into_data_stream();
     let mut text = Vec::new();
@@ -40,7 +39,7 @@ async fn changes_are_told_as_they_happen_and_again_on_request() {
     );
     assert!(events.iter().all(|e| e["Type"] == "service" && e["scope"] == "swarm" && e["Actor"]["ID"] == id.to_string()));
 
-    // Asked later, with a name of another kind too: only what fits both.
+    // A replay returns only events that match every filter.
     let again = world.send(get("/events?since=0&filters=%7B%22service%22%3A%5B%22we%22%5D%2C%22event%22%3A%5B%22remove%22%5D%7D")).await;
     assert_eq!(take(again.into_body(), 1).await[0]["Action"], "remove");
     let nodes = world.send(get("/events?since=0&filters=%7B%22node%22%3A%5B%22w2%22%5D%7D")).await;

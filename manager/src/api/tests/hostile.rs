@@ -1,4 +1,4 @@
-//! Bodies that no client should send.
+//! Tests malformed, oversized and random requests.
 
 use super::*;
 use bytes::Bytes;
@@ -48,7 +48,7 @@ async fn a_huge_body_is_refused_and_never_held() {
     for announced in [true, false] {
         let read_chunks = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&read_chunks);
-        // 1 GiB in all: more than is listened to.
+        // 1 GiB exceeds the discard limit.
         let piece = Bytes::from(vec![b' '; 1 << 20]);
         let chunks = stream::iter((0..1024).map(move |_| {
             counter.fetch_add(1, Ordering::Relaxed);
@@ -58,7 +58,7 @@ async fn a_huge_body_is_refused_and_never_held() {
         let request = if announced { request.header("content-length", 1 << 30) } else { request };
         let (status, body) = read(world.send(request.body(Body::from_stream(chunks)).unwrap()).await).await;
         assert_eq!((status, message(&body)), (StatusCode::PAYLOAD_TOO_LARGE, "the request body is larger than 4 MiB"));
-        // Listened to for a while, so that the client reads the answer, but not for ever.
+        // The server discards a bounded amount, so that the client can read the response.
         assert!(read_chunks.load(Ordering::Relaxed) <= 520);
     }
 }
@@ -73,7 +73,7 @@ async fn a_body_that_breaks_off_is_refused() {
     assert!(message(&body).starts_with("could not read the request body: "), "{body}");
 }
 
-/// Any JSON, with names of real fields among the keys so that it gets somewhere.
+/// Generates JSON whose keys are mostly real field names, so that it gets past decoding.
 fn any_json() -> impl Strategy<Value = Value> {
     let names = proptest::sample::select(vec![
         "Name",
@@ -138,7 +138,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A good spec in which some places hold anything.
+/// Generates a valid spec with arbitrary JSON in a few fields.
 fn nearly_good() -> impl Strategy<Value = Value> {
     let places = proptest::sample::select(vec![
         "/Name",
@@ -184,7 +184,7 @@ fn always_an_answer(body: &str) {
                 assert_eq!(after, before, "a refused request stored something");
             }
         }
-        // Whatever was stored can be read again.
+        // The stored objects are still readable.
         for path in ["/services?status=1", "/nodes", "/swarm", "/tasks"] {
             assert_eq!(world.get(path).await.0, StatusCode::OK);
         }

@@ -1,4 +1,4 @@
-//! A manager that does not lead, and one that is not sure.
+//! Tests forwarding to the leader, and requests without a leader.
 
 use super::*;
 use crate::api::Forwarded;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_protocol::{NO_LEADER, headers};
 use tokio::time::Instant;
 
-/// Another manager that records what it is sent and answers from a list, then with "forwarded".
+/// Records requests. Responds from a list, and with "forwarded" when the list is empty.
 #[derive(Default)]
 struct Other {
     seen: Mutex<Vec<String>>,
@@ -69,7 +69,7 @@ async fn nothing_is_forwarded_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn what_did_not_arrive_is_sent_again() {
-    // Last first: not reached, then reached one that does not lead, then answered.
+    // The list is used from its end: unreachable, then not the leader, then success.
     let (world, other) = follower(vec![Ok(StatusCode::INTERNAL_SERVER_ERROR), Err(false)]);
     assert_eq!(world.delete("/services/web").await.0, StatusCode::ACCEPTED);
     assert_eq!(other.seen.lock().unwrap().len(), 3);

@@ -1,6 +1,6 @@
 use super::*;
 
-/// The answer's content type, or the message of a refusal, and the body.
+/// Returns the status, content type and body.
 async fn ask(world: &World, path: &str) -> (StatusCode, String, String) {
     let response = world.send(Request::get(path).body(Body::empty()).unwrap()).await;
     let content = response.headers()["content-type"].to_str().unwrap().to_owned();

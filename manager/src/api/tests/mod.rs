@@ -1,4 +1,4 @@
-//! The API against a log of one manager: status codes and bodies.
+//! Tests the API's status codes and bodies against a single-manager log.
 
 mod events;
 mod hostile;
@@ -43,7 +43,7 @@ impl Forward for NoOtherManager {
     }
 }
 
-/// Nodes that never come.
+/// No node ever connects.
 struct NoNodes;
 
 impl CallNodes for NoNodes {
@@ -113,7 +113,6 @@ impl World {
         self.store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![change] }).await.unwrap();
     }
 
-    /// Adds a worker.
     async fn worker(&self, number: u8, hostname: &str) {
         self.put(Object::Node(Arc::new(node(number, hostname, Role::Worker)))).await;
     }
@@ -122,7 +121,6 @@ impl World {
         self.router.clone().oneshot(request).await.unwrap()
     }
 
-    /// Sends a body as it is.
     async fn raw(&self, method: Method, path: &str, body: impl Into<Body>) -> (StatusCode, Value) {
         let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
         read(self.send(request.body(body.into()).unwrap()).await).await
@@ -140,7 +138,6 @@ impl World {
         self.raw(Method::DELETE, path, Body::empty()).await
     }
 
-    /// Creates a service of that name and returns its id.
     async fn service(&self, name: &str) -> ServiceId {
         let (status, body) = self.post("/services/create", &spec(name)).await;
         assert_eq!(status, StatusCode::CREATED, "{body}");
@@ -151,12 +148,10 @@ impl World {
         (**self.store.state().service(id).unwrap()).clone()
     }
 
-    /// Updates a service naming a version.
     async fn update(&self, name: &str, version: u64, body: &Value) -> (StatusCode, Value) {
         self.post(&format!("/services/{name}/update?version={version}"), body).await
     }
 
-    /// Adds a task of a service.
     async fn task(&self, number: u8, service: ServiceId, slot: u64, on: Option<u8>) -> TaskId {
         let id = TaskId::from_random([number; 16]);
         let mut task = swarm_fixtures::task(id, self.stored(service).current.template, Timestamp::from_nanos(1));
@@ -173,12 +168,12 @@ async fn read(response: Response<Body>) -> (StatusCode, Value) {
     (status, body)
 }
 
-/// A spec that is fine.
+/// Returns a valid service spec.
 fn spec(name: &str) -> Value {
     json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "nginx:latest"}}, "Mode": {"Replicated": {"Replicas": 2}}})
 }
 
-/// The spec with one more field, by JSON pointer; objects on the way are made.
+/// Sets a field by JSON pointer, and creates missing parent objects.
 fn with(mut spec: Value, pointer: &str, value: Value) -> Value {
     let mut place = &mut spec;
     for part in pointer.split('/').skip(1) {

@@ -181,7 +181,7 @@ async fn pruning_takes_what_nothing_uses_but_not_the_mesh() {
     assert_eq!(bad, (400, "Invalid until filter: 'soon'".into()));
 }
 
-/// A log whose disk has room for so many more entries.
+/// A log whose disk is full after a number of entries.
 struct Filling(Arc<dyn Log>, AtomicUsize);
 
 impl Log for Filling {
@@ -225,7 +225,7 @@ async fn services_name_networks_by_name_or_id_and_are_stored_with_ids() {
     assert_eq!(web.pointer("/Spec/TaskTemplate/Networks"), Some(&targets));
     let found = world.refused("/services/create", &on("x", &["nope"])).await;
     assert_eq!(found, (404, "network nope not found".into()));
-    // The engine's own networks are no networks of the cluster.
+    // The engine's predefined networks are not cluster networks.
     assert_eq!(world.post("/services/create", &on("host", &[])).await.0, StatusCode::CREATED);
     let own = with(spec("own"), "/TaskTemplate/Networks", json!([{"Target": "host"}]));
     assert_eq!(world.post("/services/create", &own).await.0, StatusCode::CREATED);

@@ -127,15 +127,15 @@ async fn roles_change_unless_that_leaves_too_few_managers() {
     world.put(Object::Node(Arc::new(node(4, "m3", Role::Manager)))).await;
     world.log.set_peers(vec![peer(1, true, true), peer(3, false, true), peer(4, false, false)]);
     assert_eq!(change("m1", 1, "worker").await, quorum);
-    // Only what is wanted is written; the node follows when its leader says so.
+    // The API writes only the desired role. The leader changes the effective role later.
     assert_eq!(change("m3", 4, "worker").await.0, StatusCode::OK);
     assert_eq!(roles(4), (Role::Worker, Role::Manager));
-    // The one that goes does not count any more, neither as missing nor as there.
+    // A manager with a pending demotion does not count for the quorum.
     assert_eq!(change("m2", 3, "worker").await.0, StatusCode::OK);
     assert_eq!(change("m1", 1, "worker").await, last);
     assert_eq!(change("w1", 2, "manager").await.0, StatusCode::OK);
     assert_eq!(roles(2), (Role::Manager, Role::Worker));
-    // It is on its way, but no member yet: it cannot stand in for the last voter, but may turn back.
+    // The promoted node is no voter yet. It cannot replace the last voter, but it can be demoted.
     assert_eq!(change("m1", 1, "worker").await, quorum);
     assert_eq!(change("w1", 2, "worker").await.0, StatusCode::OK);
 }

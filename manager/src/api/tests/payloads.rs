@@ -134,14 +134,13 @@ async fn what_nothing_uses_goes() {
     }
 }
 
-/// A reference as clients send it; `key` is `SecretID` or `ConfigID`.
 fn reference(kind: &str, id: &str, name: &str, target: &str) -> Value {
     let upper = if kind == "secret" { "Secret" } else { "Config" };
     let file = json!({"Name": target, "UID": "0", "GID": "0", "Mode": 0o444});
     json!({"File": file, format!("{upper}ID"): id, format!("{upper}Name"): name})
 }
 
-/// A spec of a service that gets these.
+/// Returns a service spec with these references.
 fn using(name: &str, kind: &str, references: &[Value]) -> Value {
     let field = if kind == "secret" { "Secrets" } else { "Configs" };
     with(spec(name), &format!("/TaskTemplate/ContainerSpec/{field}"), json!(references))

@@ -1,4 +1,4 @@
-//! One line per way a service's spec can be wrong: what is added to a good spec, the status, and the text.
+//! Tests each kind of invalid service spec: the changed field, the status and the message.
 
 use super::*;
 
@@ -56,7 +56,7 @@ fn invalid() -> Vec<Case> {
     ]
 }
 
-/// What is told as it is, without a prefix.
+/// These messages have no gRPC prefix.
 fn malformed() -> Vec<Case> {
     vec![
         (CONTAINER, Value::Null, "mismatched Runtime and *Spec fields"),
@@ -82,7 +82,7 @@ fn malformed() -> Vec<Case> {
     ]
 }
 
-/// What comes later: the text begins with the flag.
+/// These messages start with the name of the feature.
 fn later() -> Vec<Case> {
     vec![
         (

@@ -57,14 +57,14 @@ async fn the_beginning_of_an_id_must_fit_one() {
     for number in 0..60 {
         world.service(&format!("s{number}")).await;
     }
-    // Two of sixty ids begin alike: there are 36 first characters. Ids hold 128 bits, so the first one is no more than "f".
+    // At least two of the sixty ids share their first character.
     let ids: Vec<String> = world.store.state().services().map(|s| s.id.to_string()).collect();
     let first = |c: &str| ids.iter().filter(|id| id.starts_with(c)).count();
     let (start, found) = ids.iter().map(|id| (&id[..1], first(&id[..1]))).max_by_key(|(_, n)| *n).unwrap();
     let (status, body) = world.get(&format!("/services/{start}")).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert_eq!(message(&body), format!("service {start} is ambiguous ({found} matches found)"));
-    // An exact name goes before the beginning of an id.
+    // An exact name takes precedence over an id prefix.
     world.service(start).await;
     let (_, service) = world.get(&format!("/services/{start}")).await;
     assert_eq!(service["Spec"]["Name"], start);
@@ -235,7 +235,7 @@ async fn host_ports_may_be_shared_and_many_may_come_at_once() {
 async fn a_port_of_the_mesh_excludes_others() {
     let world = World::new();
     let holder = world.service("holder").await;
-    // As a later version stores it: the mesh has port 80.
+    // Store ingress port 80 as the allocator would.
     let mut stored = world.stored(holder);
     stored.endpoint.ports = serde_json::from_value(json!([{"TargetPort": 80, "PublishedPort": 80, "PublishMode": "ingress"}])).unwrap();
     world.put(Object::Service(Arc::new(stored))).await;
@@ -276,7 +276,7 @@ async fn credentials_are_kept_and_never_shown() {
         let text = world.get(path).await.1.to_string();
         assert!(!text.contains(auth) && !text.contains("registry"), "{text}");
     }
-    // An update without credentials keeps them; other ones take their place, and the previous ones can be had again.
+    // An update keeps the credentials unless it has new ones or requests the previous ones.
     let update = async |query: &str, auth: &str| {
         let path = format!("/services/c/update?version={}{query}", stored().version.index);
         let answer = send(&path, &spec("c"), auth).await;
