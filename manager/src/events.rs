@@ -15,7 +15,7 @@ use swarm_types::Timestamp;
 use tokio::sync::{broadcast::error::RecvError, watch};
 
 /// The ring's capacity. Docker keeps 256 events per host, but a cluster produces more.
-const KEPT_MAX: usize = 4096;
+const RING_CAPACITY: usize = 4096;
 
 /// One event of the cluster. Its serde form is an entry of `GET /events`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -64,15 +64,15 @@ impl Serialize for Actor {
 
 /// The buffered events, oldest first. `first` is the sequence number of the oldest.
 #[derive(Debug, Default)]
-struct Ring {
+struct EventRing {
     first: u64,
-    kept: VecDeque<Arc<ClusterEvent>>,
+    buffered: VecDeque<Arc<ClusterEvent>>,
 }
 
 /// The events of this manager's state. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct EventLog {
-    ring: Arc<Mutex<Ring>>,
+    ring: Arc<Mutex<EventRing>>,
     /// The sequence number of the next event.
     next: watch::Sender<u64>,
 }
@@ -97,11 +97,11 @@ impl EventLog {
                 match committed.recv().await {
                     Ok(entry) => {
                         let written = entry.events.iter().filter_map(|change| change.new.as_ref());
-                        latest = written.map(|new| times(new).1).fold(latest, Timestamp::max);
+                        latest = written.map(|new| timestamps(new).1).fold(latest, Timestamp::max);
                         let now = if up_to_date() { Timestamp::from_system(SystemTime::now()) } else { latest };
-                        self.add(entry.events.iter().filter_map(|change| describe(change, now)));
+                        self.add(entry.events.iter().filter_map(|change| event_for(change, now)));
                     }
-                    Err(RecvError::Lagged(entries)) => tracing::warn!(entries, "changes came faster than their events could be told"),
+                    Err(RecvError::Lagged(entries)) => tracing::warn!(entries, "the event log fell behind and skipped changes"),
                     Err(RecvError::Closed) => return,
                 }
             }
@@ -109,12 +109,12 @@ impl EventLog {
     }
 
     pub fn add(&self, events: impl IntoIterator<Item = ClusterEvent>) {
-        let mut ring = self.ring.lock().expect("nothing panics while holding it");
-        let before = ring.kept.len();
-        ring.kept.extend(events.into_iter().map(Arc::new));
-        let added = ring.kept.len() - before;
-        let surplus = ring.kept.len().saturating_sub(KEPT_MAX);
-        ring.kept.drain(..surplus);
+        let mut ring = self.ring.lock().expect("the lock is not poisoned");
+        let before = ring.buffered.len();
+        ring.buffered.extend(events.into_iter().map(Arc::new));
+        let added = ring.buffered.len() - before;
+        let surplus = ring.buffered.len().saturating_sub(RING_CAPACITY);
+        ring.buffered.drain(..surplus);
         ring.first += u64::try_from(surplus).unwrap_or(u64::MAX);
         drop(ring);
         if added > 0 {
@@ -133,17 +133,17 @@ impl EventLog {
 /// Reads events in order. A reader that falls behind the ring continues with the oldest buffered event.
 #[derive(Debug)]
 pub struct EventReader {
-    ring: Arc<Mutex<Ring>>,
+    ring: Arc<Mutex<EventRing>>,
     next: watch::Receiver<u64>,
     /// The sequence number of the next event to read.
     at: u64,
 }
 
 impl EventReader {
-    pub fn ready(&mut self) -> Option<Arc<ClusterEvent>> {
-        let ring = self.ring.lock().expect("nothing panics while holding it");
+    pub fn try_next(&mut self) -> Option<Arc<ClusterEvent>> {
+        let ring = self.ring.lock().expect("the lock is not poisoned");
         self.at = self.at.max(ring.first);
-        let event = ring.kept.get(usize::try_from(self.at - ring.first).ok()?).cloned()?;
+        let event = ring.buffered.get(usize::try_from(self.at - ring.first).ok()?).cloned()?;
         self.at += 1;
         Some(event)
     }
@@ -152,7 +152,7 @@ impl EventReader {
     pub async fn next(&mut self) -> Option<Arc<ClusterEvent>> {
         loop {
             self.next.borrow_and_update();
-            if let Some(event) = self.ready() {
+            if let Some(event) = self.try_next() {
                 return Some(event);
             }
             self.next.changed().await.ok()?;
@@ -162,9 +162,9 @@ impl EventReader {
 
 /// Returns the event for a change, if Docker has one. `now` is the time of a removal.
 #[must_use]
-pub fn describe(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
+pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     let kind = kind(change.key)?;
-    let (id, name) = change.new.as_ref().or(change.old.as_ref()).and_then(named)?;
+    let (id, name) = change.new.as_ref().or(change.old.as_ref()).and_then(id_and_name)?;
     let mut changed = Vec::new();
     let (action, time) = match (&change.old, &change.new) {
         // A network is stored for some time after its removal.
@@ -172,10 +172,10 @@ pub fn describe(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
         (Some(Object::Network(old)), None) if old.removed_at.is_some() => return None,
         // Only the allocator's bookkeeping changed.
         (Some(Object::Network(old)), Some(Object::Network(new))) if old.is_same_to_nodes(new) => return None,
-        (None, Some(new)) => ("create", times(new).0),
+        (None, Some(new)) => ("create", timestamps(new).0),
         (Some(old), Some(new)) => {
             describe_update(old, new, &mut changed);
-            ("update", times(new).1)
+            ("update", timestamps(new).1)
         }
         _ => ("remove", now),
     };
@@ -195,7 +195,7 @@ fn kind(key: Key) -> Option<&'static str> {
     }
 }
 
-fn named(object: &Object) -> Option<(String, String)> {
+fn id_and_name(object: &Object) -> Option<(String, String)> {
     match object {
         Object::Node(node) => {
             let name = Some(&node.api.spec.name).filter(|name| !name.is_empty()).unwrap_or(&node.api.description.hostname);
@@ -210,7 +210,7 @@ fn named(object: &Object) -> Option<(String, String)> {
 }
 
 /// Returns the creation time and the last update time.
-fn times(object: &Object) -> (Timestamp, Timestamp) {
+fn timestamps(object: &Object) -> (Timestamp, Timestamp) {
     match object {
         Object::Node(node) => (node.api.created_at, node.api.updated_at),
         Object::Service(service) => (service.created_at, service.updated_at),
@@ -222,10 +222,10 @@ fn times(object: &Object) -> (Timestamp, Timestamp) {
 }
 
 fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, String)>) {
-    let mut changed = |what: &str, old: Option<String>, new: Option<String>| {
+    let mut changed = |name: &str, old: Option<String>, new: Option<String>| {
         if old != new {
             let values = [("old", old), ("new", new)];
-            attributes.extend(values.into_iter().filter_map(|(side, value)| Some((format!("{what}.{side}"), value?))));
+            attributes.extend(values.into_iter().filter_map(|(side, value)| Some((format!("{name}.{side}"), value?))));
         }
     };
     match (old, new) {
@@ -238,8 +238,8 @@ fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, Str
                     ("state", node.api.status.state.to_string()),
                 ]
             };
-            for ((what, old), (_, new)) in words(old).into_iter().zip(words(new)) {
-                changed(what, Some(old), Some(new));
+            for ((name, old), (_, new)) in words(old).into_iter().zip(words(new)) {
+                changed(name, Some(old), Some(new));
             }
         }
         (Object::Service(old), Object::Service(new)) => {
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
     use crate::store::testing::LocalLog;
     use swarm_state::{Batch, Change as Put, State};
-    use swarm_types::{Actor as By, Version};
+    use swarm_types::{Actor as BatchActor, Version};
 
     fn event(n: i64) -> ClusterEvent {
         let actor = Actor { id: n.to_string(), name: String::new(), changed: Vec::new() };
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn removals_of_the_past_are_not_told_as_new() {
+    async fn replayed_removals_get_past_timestamps() {
         let (store, _log, _leadership) = LocalLog::store(State::default());
         let log = EventLog::default();
         let mut reader = log.reader();
@@ -276,29 +276,29 @@ mod tests {
         let spec = swarm_types::PayloadSpec::default();
         let id = swarm_types::ConfigId::from_random([1; 16]);
         let config = swarm_types::Config { id, version: Version::default(), created_at: at, updated_at: at, spec };
-        let stored = |change| store.propose(Batch { by: By::Operator, guards: vec![], changes: vec![change] });
+        let stored = |change| store.propose(Batch { by: BatchActor::Operator, guards: vec![], changes: vec![change] });
         let replaces = stored(Put::create(Object::Config(Arc::new(config)))).await.expect("stored");
         stored(Put::Delete { replaces, key: Key::Config(id) }).await.expect("removed");
-        let told = [reader.next().await, reader.next().await].map(|event| event.map(|event| (event.action, event.time)));
-        assert_eq!(told, [Some(("create", 5)), Some(("remove", 5))]);
+        let events = [reader.next().await, reader.next().await].map(|event| event.map(|event| (event.action, event.time)));
+        assert_eq!(events, [Some(("create", 5)), Some(("remove", 5))]);
     }
 
     #[tokio::test]
-    async fn late_and_slow_readers_miss_only_what_is_not_kept() {
+    async fn late_and_slow_readers_miss_only_evicted_events() {
         let log = EventLog::default();
         let mut early = log.reader();
         log.add((0..3).map(event));
         let mut late = log.reader();
-        assert_eq!(late.ready().map(|e| e.time), Some(0));
-        let kept = i64::try_from(KEPT_MAX).expect("small");
-        log.add((3..kept + 10).map(event));
-        assert_eq!(early.ready().map(|e| e.time), Some(10));
+        assert_eq!(late.try_next().map(|e| e.time), Some(0));
+        let buffered = i64::try_from(RING_CAPACITY).expect("small");
+        log.add((3..buffered + 10).map(event));
+        assert_eq!(early.try_next().map(|e| e.time), Some(10));
         assert_eq!(late.next().await.map(|e| e.time), Some(10));
         let mut rest = 0;
-        while late.ready().is_some() {
+        while late.try_next().is_some() {
             rest += 1;
         }
-        assert_eq!(rest, KEPT_MAX - 1);
+        assert_eq!(rest, RING_CAPACITY - 1);
         drop(log);
         assert_eq!(late.next().await, None);
     }

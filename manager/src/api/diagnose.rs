@@ -1,30 +1,36 @@
 //! Collects every node's comparison of its observed and desired cluster networks.
 
-use super::{ApiError, Context, networks, request::Call, status::json, swarm};
-use axum::body::Body;
-use http::{Response, StatusCode};
+use super::{
+    Context,
+    commit::require_cluster,
+    networks,
+    request::ApiRequest,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_state::{Node, State};
 use swarm_types::{NodeDiagnosis, NodeId, NodeState};
 
 /// Queries the nodes through all managers. The parameter `network` limits the query to one network.
-pub(super) async fn nodes(context: &Context, call: &Call, state: &State) -> Result<Response<Body>, ApiError> {
-    swarm::required(state)?;
-    let network = match call.query.get("network") {
+pub(super) async fn networks(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let network = match request.query.get("network") {
         "" => None,
-        input => Some(networks::named(state, input)?.id),
+        input => Some(networks::resolve_network(state, input)?.id),
     };
-    let answers = context.forward.diagnose(network).await;
-    let mut answers: BTreeMap<NodeId, NodeDiagnosis> = answers.into_iter().filter_map(|answer| Some((answer.node_id?, answer))).collect();
-    let mut diagnoses: Vec<NodeDiagnosis> = state.nodes().map(|node| of(node, answers.remove(&node.id()))).collect();
+    let responses = context.forward.diagnose(network).await;
+    let mut responses: BTreeMap<NodeId, NodeDiagnosis> =
+        responses.into_iter().filter_map(|response| Some((response.node_id?, response))).collect();
+    let mut diagnoses: Vec<NodeDiagnosis> = state.nodes().map(|node| node_diagnosis(node, responses.remove(&node.id()))).collect();
     diagnoses.sort_by(|a, b| (&a.hostname, a.node_id).cmp(&(&b.hostname, b.node_id)));
     json(StatusCode::OK, &diagnoses)
 }
 
-fn of(node: &Node, answer: Option<NodeDiagnosis>) -> NodeDiagnosis {
+fn node_diagnosis(node: &Node, response: Option<NodeDiagnosis>) -> NodeDiagnosis {
     let hostname = node.api.description.hostname.clone();
-    match answer {
-        Some(answer) => NodeDiagnosis { hostname, ..answer },
+    match response {
+        Some(response) => NodeDiagnosis { hostname, ..response },
         None => {
             let error = match node.api.status.state {
                 NodeState::Ready => "the node did not answer in time".to_owned(),

@@ -1,6 +1,6 @@
 //! Streams past and live cluster events as JSON lines.
 
-use super::{ApiError, Context, filters::Filters, query::QueryError, request::Call};
+use super::{ApiError, Context, filters::Filters, query::QueryError, request::ApiRequest, status::ApiResult};
 use crate::events::{ClusterEvent, EventReader};
 use axum::body::Body;
 use bytes::Bytes;
@@ -11,53 +11,54 @@ use swarm_types::Timestamp;
 use tokio::time::Instant;
 
 /// The filters that match an object by id or name.
-const OBJECTS: &[&str] = &["config", "container", "daemon", "image", "network", "node", "plugin", "secret", "service", "volume"];
-const OTHERS: &[&str] = &["event", "label", "scope", "type"];
+const OBJECT_FILTERS: &[&str] = &["config", "container", "daemon", "image", "network", "node", "plugin", "secret", "service", "volume"];
+const OTHER_FILTERS: &[&str] = &["event", "label", "scope", "type"];
 
 /// Without `until`, the stream ends when the manager stops.
-pub(super) fn stream(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
-    let accepted: Vec<&str> = OBJECTS.iter().chain(OTHERS).copied().collect();
-    let filters = Filters::parse(call.query.get("filters"), &accepted)?;
+pub(super) fn stream(context: &Context, request: &ApiRequest) -> ApiResult {
+    let accepted: Vec<&str> = OBJECT_FILTERS.iter().chain(OTHER_FILTERS).copied().collect();
+    let filters = Filters::parse(request.query.get("filters"), &accepted)?;
     let now = Context::now();
-    let since = time(call.query.get("since"), "since")?;
-    let until = time(call.query.get("until"), "until")?;
+    let since = parse_time(request.query.get("since"), "since")?;
+    let until = parse_time(request.query.get("until"), "until")?;
     if let (Some(since), Some(until)) = (since, until)
         && until < since
     {
-        return Err(ApiError::EventTimes { since: call.query.get("since").to_owned(), until: call.query.get("until").to_owned() });
+        return Err(ApiError::EventTimes { since: request.query.get("since").to_owned(), until: request.query.get("until").to_owned() });
     }
     let mut reader = context.events.reader();
     // Past events are sent only with `since`. Live events are not filtered by time, because the managers' clocks differ slightly.
-    let kept = std::iter::from_fn(|| reader.ready()).filter(|event| {
+    let backlog = std::iter::from_fn(|| reader.try_next()).filter(|event| {
         let at = Timestamp::from_nanos(event.time_nano);
         since.is_some_and(|since| at >= since) && until.is_none_or(|until| at <= until)
     });
-    let reading = Reading { kept: kept.collect(), reader, filters, ends: until.map(|until| Instant::now() + until.since(now)) };
-    let lines = stream::unfold(reading, |mut reading| async move { Some((Ok::<_, Infallible>(reading.line().await?), reading)) });
+    let events =
+        EventStream { backlog: backlog.collect(), reader, filters, deadline: until.map(|until| Instant::now() + until.since(now)) };
+    let lines = stream::unfold(events, |mut events| async move { Some((Ok::<_, Infallible>(events.next_line().await?), events)) });
     let mut response = Response::new(Body::from_stream(lines));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 
-struct Reading {
+struct EventStream {
     /// The requested past events.
-    kept: VecDeque<Arc<ClusterEvent>>,
+    backlog: VecDeque<Arc<ClusterEvent>>,
     reader: EventReader,
     filters: Filters,
     /// The local time of `until`.
-    ends: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
-impl Reading {
+impl EventStream {
     /// Returns the next matching event, or `None` at the end of the stream.
-    async fn line(&mut self) -> Option<Bytes> {
+    async fn next_line(&mut self) -> Option<Bytes> {
         loop {
-            let event = match (self.kept.pop_front(), self.ends) {
+            let event = match (self.backlog.pop_front(), self.deadline) {
                 (Some(event), _) => event,
                 (None, None) => self.reader.next().await?,
-                (None, Some(ends)) => tokio::time::timeout_at(ends, self.reader.next()).await.ok().flatten()?,
+                (None, Some(deadline)) => tokio::time::timeout_at(deadline, self.reader.next()).await.ok().flatten()?,
             };
-            if fits(&self.filters, &event) {
+            if is_match(&self.filters, &event) {
                 let mut line = serde_json::to_vec(&*event).expect("events are plain JSON");
                 line.push(b'\n');
                 return Some(line.into());
@@ -67,17 +68,17 @@ impl Reading {
 }
 
 /// As in Docker, an object filter matches ids and names of every object type.
-fn fits(filters: &Filters, event: &ClusterEvent) -> bool {
+fn is_match(filters: &Filters, event: &ClusterEvent) -> bool {
     let name = &event.actor.name;
-    filters.is("event", event.action)
-        && filters.is("scope", event.scope)
-        && filters.is("type", event.kind)
-        && filters.labelled("label", &event.actor.attributes())
-        && OBJECTS.iter().all(|key| filters.begins(key, &event.actor.id) || filters.begins(key, name))
+    filters.matches_exactly("event", event.action)
+        && filters.matches_exactly("scope", event.scope)
+        && filters.matches_exactly("type", event.kind)
+        && filters.matches_labels("label", &event.actor.attributes())
+        && OBJECT_FILTERS.iter().all(|key| filters.matches_prefix(key, &event.actor.id) || filters.matches_prefix(key, name))
 }
 
 /// Parses Unix seconds with an optional fraction.
-fn time(text: &str, name: &'static str) -> Result<Option<Timestamp>, QueryError> {
+fn parse_time(text: &str, name: &'static str) -> Result<Option<Timestamp>, QueryError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn times_are_seconds_with_a_fraction() {
-        let read = |text| time(text, "since").map(|t| t.map(Timestamp::as_nanos)).map_err(|e| e.to_string());
+        let read = |text| parse_time(text, "since").map(|t| t.map(Timestamp::as_nanos)).map_err(|e| e.to_string());
         assert_eq!(read(""), Ok(None));
         assert_eq!(read("12"), Ok(Some(12_000_000_000)));
         assert_eq!(read("12.5"), Ok(Some(12_500_000_000)));

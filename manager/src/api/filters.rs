@@ -10,14 +10,11 @@ use swarm_types::Labels;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     #[error("invalid filter")]
-    Form,
+    Malformed,
     #[error("invalid filter '{0}'")]
     Unknown(String),
-    #[error("Invalid {key} filter: '{word}'")]
-    Word {
-        key: &'static str,
-        word: String,
-    },
+    #[error("Invalid {key} filter: '{value}'")]
+    Value { key: &'static str, value: String },
 }
 
 /// Filter values by key. An object must match every key, and one value of each key. Of label filters it must match all values. An absent
@@ -31,15 +28,15 @@ impl Filters {
         if text.is_empty() {
             return Ok(Self::default());
         }
-        let map = match serde_json::from_str(text).map_err(|_| FilterError::Form)? {
+        let map = match serde_json::from_str(text).map_err(|_| FilterError::Malformed)? {
             Value::Null => serde_json::Map::new(),
             Value::Object(map) => map,
-            _ => return Err(FilterError::Form),
+            _ => return Err(FilterError::Malformed),
         };
-        let listed = map.values().any(Value::is_array);
+        let is_list_form = map.values().any(Value::is_array);
         let mut filters = BTreeMap::new();
         for (key, values) in map {
-            filters.insert(key, values_of(values, listed)?);
+            filters.insert(key, values_of(values, is_list_form)?);
         }
         match filters.keys().find(|key| !accepted.contains(&key.as_str())) {
             Some(key) => Err(FilterError::Unknown(key.clone())),
@@ -51,46 +48,49 @@ impl Filters {
         self.0.get(key).filter(|values| !values.is_empty())
     }
 
-    pub(super) fn is(&self, key: &str, text: &str) -> bool {
+    pub(super) fn matches_exactly(&self, key: &str, text: &str) -> bool {
         self.get(key).is_none_or(|values| values.contains(text))
     }
 
-    pub(super) fn begins(&self, key: &str, text: &str) -> bool {
+    pub(super) fn matches_prefix(&self, key: &str, text: &str) -> bool {
         self.get(key).is_none_or(|values| values.iter().any(|value| text.starts_with(value.as_str())))
     }
 
     /// The expressions are not anchored.
-    pub(super) fn matches(&self, key: &str, text: &str) -> bool {
-        let fits = |value: &String| value == text || regex_lite::Regex::new(value).is_ok_and(|pattern| pattern.is_match(text));
-        self.get(key).is_none_or(|values| values.iter().any(fits))
+    pub(super) fn matches_regex(&self, key: &str, text: &str) -> bool {
+        let is_match = |value: &String| value == text || regex_lite::Regex::new(value).is_ok_and(|pattern| pattern.is_match(text));
+        self.get(key).is_none_or(|values| values.iter().any(is_match))
     }
 
     /// Each value is `label` or `label=value`.
-    pub(super) fn labelled(&self, key: &str, labels: &Labels) -> bool {
-        let has = |wanted: &String| {
-            let (name, value) = wanted.split_once('=').unwrap_or((wanted, ""));
+    pub(super) fn matches_labels(&self, key: &str, labels: &Labels) -> bool {
+        let has = |expected: &String| {
+            let (name, value) = expected.split_once('=').unwrap_or((expected, ""));
             labels.get(name).is_some_and(|have| value.is_empty() || have == value)
         };
         self.get(key).is_none_or(|values| values.iter().all(has))
     }
 
     /// Parses the values of `key`, and skips empty ones.
-    pub(super) fn words<T: FromStr>(&self, key: &'static str) -> Result<Vec<T>, FilterError> {
+    pub(super) fn parse_values<T: FromStr>(&self, key: &'static str) -> Result<Vec<T>, FilterError> {
         let values = self.get(key).into_iter().flatten().filter(|v| !v.is_empty());
-        values.map(|word| word.parse().map_err(|_| FilterError::Word { key, word: word.clone() })).collect()
+        values.map(|value| value.parse().map_err(|_| FilterError::Value { key, value: value.clone() })).collect()
     }
 }
 
 /// Docker requires the same form for all keys.
-fn values_of(values: Value, listed: bool) -> Result<BTreeSet<String>, FilterError> {
+fn values_of(values: Value, is_list_form: bool) -> Result<BTreeSet<String>, FilterError> {
     match values {
         Value::Null => Ok(BTreeSet::new()),
         // The boolean's value is ignored.
-        Value::Object(map) if !listed => {
-            map.into_iter().map(|(value, set)| if set.is_boolean() || set.is_null() { Ok(value) } else { Err(FilterError::Form) }).collect()
+        Value::Object(map) if !is_list_form => map
+            .into_iter()
+            .map(|(value, set)| if set.is_boolean() || set.is_null() { Ok(value) } else { Err(FilterError::Malformed) })
+            .collect(),
+        Value::Array(list) if is_list_form => {
+            list.into_iter().map(|value| value.as_str().map(str::to_owned).ok_or(FilterError::Malformed)).collect()
         }
-        Value::Array(list) if listed => list.into_iter().map(|value| value.as_str().map(str::to_owned).ok_or(FilterError::Form)).collect(),
-        _ => Err(FilterError::Form),
+        _ => Err(FilterError::Malformed),
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(parse("null"), Ok(Filters::default()));
         assert_eq!(parse(r#"{"c":{"x":true}}"#), Err(FilterError::Unknown("c".into())));
         for bad in ["x", "[]", "1", r#"{"a":"x"}"#, r#"{"a":{"x":1}}"#, r#"{"a":[1]}"#, r#"{"a":["x"],"b":{"y":true}}"#] {
-            assert_eq!(parse(bad), Err(FilterError::Form), "{bad}");
+            assert_eq!(parse(bad), Err(FilterError::Malformed), "{bad}");
         }
     }
 
@@ -120,14 +120,14 @@ mod tests {
             &["id", "label", "role"],
         )
         .unwrap();
-        assert!(filters.begins("id", "abc") && filters.begins("id", "cd") && !filters.begins("id", "xab"));
-        assert!(filters.is("id", "ab") && !filters.is("id", "abc") && filters.is("other", "abc"));
+        assert!(filters.matches_prefix("id", "abc") && filters.matches_prefix("id", "cd") && !filters.matches_prefix("id", "xab"));
+        assert!(filters.matches_exactly("id", "ab") && !filters.matches_exactly("id", "abc") && filters.matches_exactly("other", "abc"));
         let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<Labels>();
-        assert!(filters.labelled("label", &labels(&[("x", "any"), ("y", "1")])));
-        assert!(!filters.labelled("label", &labels(&[("x", "any"), ("y", "2")])));
-        assert!(!filters.labelled("label", &labels(&[("y", "1")])));
-        assert_eq!(filters.words::<Role>("role"), Ok(vec![Role::Manager]));
+        assert!(filters.matches_labels("label", &labels(&[("x", "any"), ("y", "1")])));
+        assert!(!filters.matches_labels("label", &labels(&[("x", "any"), ("y", "2")])));
+        assert!(!filters.matches_labels("label", &labels(&[("y", "1")])));
+        assert_eq!(filters.parse_values::<Role>("role"), Ok(vec![Role::Manager]));
         let bad = Filters::parse(r#"{"role":{"boss":true}}"#, &["role"]).unwrap();
-        assert_eq!(bad.words::<Role>("role").unwrap_err().to_string(), "Invalid role filter: 'boss'");
+        assert_eq!(bad.parse_values::<Role>("role").unwrap_err().to_string(), "Invalid role filter: 'boss'");
     }
 }

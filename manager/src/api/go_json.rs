@@ -11,16 +11,19 @@ use std::fmt;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodeError {
-    reason: Reason,
+    reason: DecodeErrorKind,
     /// The path to the invalid field, innermost first.
     path: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Reason {
+enum DecodeErrorKind {
     Syntax(String),
     /// JSON of another type, or a number out of bounds.
-    Type { got: String, expected: String },
+    Type {
+        got: String,
+        expected: String,
+    },
     /// The target type rejected the value with this message.
     Value(String),
 }
@@ -28,12 +31,12 @@ enum Reason {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.reason {
-            Reason::Syntax(text) => write!(f, "invalid JSON: {text}"),
-            Reason::Value(text) => f.write_str(text),
-            Reason::Type { got, expected } if self.path.is_empty() => {
+            DecodeErrorKind::Syntax(text) => write!(f, "invalid JSON: {text}"),
+            DecodeErrorKind::Value(text) => f.write_str(text),
+            DecodeErrorKind::Type { got, expected } if self.path.is_empty() => {
                 write!(f, "invalid JSON: cannot unmarshal {got} into {expected}")
             }
-            Reason::Type { got, expected } => {
+            DecodeErrorKind::Type { got, expected } => {
                 let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
                 write!(f, "invalid JSON: cannot unmarshal {got} into field {} of type {expected}", path.join("."))
             }
@@ -44,7 +47,7 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 impl DecodeError {
-    fn new(reason: Reason) -> Self {
+    fn new(reason: DecodeErrorKind) -> Self {
         Self { reason, path: Vec::new() }
     }
 
@@ -56,11 +59,11 @@ impl DecodeError {
 
 impl de::Error for DecodeError {
     fn custom<T: fmt::Display>(text: T) -> Self {
-        Self::new(Reason::Value(text.to_string()))
+        Self::new(DecodeErrorKind::Value(text.to_string()))
     }
 
     fn invalid_type(got: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::new(Reason::Type { got: word(got), expected: expected.to_string() })
+        Self::new(DecodeErrorKind::Type { got: go_type_name(got), expected: expected.to_string() })
     }
 
     fn invalid_value(got: Unexpected<'_>, expected: &dyn Expected) -> Self {
@@ -69,7 +72,7 @@ impl de::Error for DecodeError {
 }
 
 /// Returns Go's name for a JSON type, with the value for numbers.
-fn word(got: Unexpected<'_>) -> String {
+fn go_type_name(got: Unexpected<'_>) -> String {
     match got {
         Unexpected::Bool(_) => "bool".into(),
         Unexpected::Unsigned(n) => format!("number {n}"),
@@ -85,18 +88,18 @@ fn word(got: Unexpected<'_>) -> String {
 /// Decodes a JSON document. Empty input decodes like `null`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let value = if bytes.is_empty() { Value::Null } else { parse(bytes)? };
-    T::deserialize(Go(value))
+    T::deserialize(GoDeserializer(value))
 }
 
 fn parse(bytes: &[u8]) -> Result<Value, DecodeError> {
     serde_json::from_slice(bytes).map_err(|error| {
         let text =
             if bytes.iter().all(u8::is_ascii_whitespace) { "got EOF while reading request body".to_owned() } else { error.to_string() };
-        DecodeError::new(Reason::Syntax(text))
+        DecodeError::new(DecodeErrorKind::Syntax(text))
     })
 }
 
-struct Go(Value);
+struct GoDeserializer(Value);
 
 fn unexpected(value: &Value) -> Unexpected<'_> {
     match value {
@@ -126,7 +129,7 @@ macro_rules! zero_for_null {
     };
 }
 
-impl<'de> Deserializer<'de> for Go {
+impl<'de> Deserializer<'de> for GoDeserializer {
     type Error = DecodeError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -139,8 +142,8 @@ impl<'de> Deserializer<'de> for Go {
                 (None, None, n) => visitor.visit_f64(n.unwrap_or(f64::NAN)),
             },
             Value::String(s) => visitor.visit_string(s),
-            Value::Array(items) => visitor.visit_seq(Items { items: items.into_iter(), index: 0 }),
-            Value::Object(fields) => visitor.visit_map(Fields::new(fields, &[])),
+            Value::Array(items) => visitor.visit_seq(ArrayAccess { items: items.into_iter(), index: 0 }),
+            Value::Object(fields) => visitor.visit_map(ObjectAccess::new(fields, &[])),
         }
     }
 
@@ -151,13 +154,13 @@ impl<'de> Deserializer<'de> for Go {
         deserialize_f32 => visit_f64(0.0), deserialize_f64 => visit_f64(0.0),
         deserialize_char => visit_str(""), deserialize_str => visit_str(""), deserialize_string => visit_str(""),
         deserialize_bytes => visit_bytes(&[]), deserialize_byte_buf => visit_bytes(&[]),
-        deserialize_seq => visit_seq(Items { items: Vec::new().into_iter(), index: 0 }),
+        deserialize_seq => visit_seq(ArrayAccess { items: Vec::new().into_iter(), index: 0 }),
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         match self.0 {
-            Value::Null => visitor.visit_map(Fields::new(Map::new(), &[])),
-            Value::Object(fields) => visitor.visit_map(Fields::new(fields, &[])),
+            Value::Null => visitor.visit_map(ObjectAccess::new(Map::new(), &[])),
+            Value::Object(fields) => visitor.visit_map(ObjectAccess::new(fields, &[])),
             other => mismatch(&other, &visitor),
         }
     }
@@ -169,8 +172,8 @@ impl<'de> Deserializer<'de> for Go {
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
         match self.0 {
-            Value::Null => visitor.visit_map(Fields::new(Map::new(), known)),
-            Value::Object(fields) => visitor.visit_map(Fields::new(fields, known)),
+            Value::Null => visitor.visit_map(ObjectAccess::new(Map::new(), known)),
+            Value::Object(fields) => visitor.visit_map(ObjectAccess::new(fields, known)),
             other => mismatch(&other, &visitor),
         }
     }
@@ -191,7 +194,7 @@ impl<'de> Deserializer<'de> for Go {
     ) -> Result<V::Value, DecodeError> {
         // Go represents a tagged union as a struct of pointers with exactly one set.
         let Value::Object(fields) = self.0 else { return mismatch(&self.0, &visitor) };
-        let mut set = Fields::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
+        let mut set = ObjectAccess::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
         match (set.next(), set.next()) {
             (Some((variant, value)), None) => visitor.visit_enum(Variant { variant, value }),
             _ => Err(de::Error::custom(format!("exactly one of {} must be set", variants.join(" and ")))),
@@ -201,19 +204,19 @@ impl<'de> Deserializer<'de> for Go {
     serde::forward_to_deserialize_any! { i128 u128 unit unit_struct tuple tuple_struct identifier ignored_any }
 }
 
-struct Items {
+struct ArrayAccess {
     items: std::vec::IntoIter<Value>,
     index: usize,
 }
 
-impl<'de> SeqAccess<'de> for Items {
+impl<'de> SeqAccess<'de> for ArrayAccess {
     type Error = DecodeError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, DecodeError> {
         let Some(item) = self.items.next() else { return Ok(None) };
         let index = self.index;
         self.index += 1;
-        seed.deserialize(Go(item)).map(Some).map_err(|e| e.in_field(&index.to_string()))
+        seed.deserialize(GoDeserializer(item)).map(Some).map_err(|e| e.in_field(&index.to_string()))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -221,12 +224,12 @@ impl<'de> SeqAccess<'de> for Items {
     }
 }
 
-struct Fields {
+struct ObjectAccess {
     fields: std::vec::IntoIter<(String, Value)>,
     value: Option<(String, Value)>,
 }
 
-impl Fields {
+impl ObjectAccess {
     /// Renames fields that match a name in `known` except for case. An exact match takes precedence.
     fn new(fields: Map<String, Value>, known: &'static [&'static str]) -> Self {
         let mut named: Vec<(String, Value)> = Vec::with_capacity(fields.len());
@@ -247,19 +250,19 @@ impl Fields {
     }
 }
 
-impl<'de> MapAccess<'de> for Fields {
+impl<'de> MapAccess<'de> for ObjectAccess {
     type Error = DecodeError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, DecodeError> {
         let Some((name, value)) = self.fields.next() else { return Ok(None) };
-        let key = seed.deserialize(Go(Value::String(name.clone())))?;
+        let key = seed.deserialize(GoDeserializer(Value::String(name.clone())))?;
         self.value = Some((name, value));
         Ok(Some(key))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, DecodeError> {
         let (name, value) = self.value.take().ok_or_else(|| de::Error::custom("a value was asked for before its name"))?;
-        seed.deserialize(Go(value)).map_err(|e| e.in_field(&name))
+        seed.deserialize(GoDeserializer(value)).map_err(|e| e.in_field(&name))
     }
 }
 
@@ -270,15 +273,15 @@ struct Variant {
 
 impl<'de> EnumAccess<'de> for Variant {
     type Error = DecodeError;
-    type Variant = Go;
+    type Variant = GoDeserializer;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Go), DecodeError> {
-        let variant = seed.deserialize(Go(Value::String(self.variant)))?;
-        Ok((variant, Go(self.value)))
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, GoDeserializer), DecodeError> {
+        let variant = seed.deserialize(GoDeserializer(Value::String(self.variant)))?;
+        Ok((variant, GoDeserializer(self.value)))
     }
 }
 
-impl<'de> VariantAccess<'de> for Go {
+impl<'de> VariantAccess<'de> for GoDeserializer {
     type Error = DecodeError;
 
     fn unit_variant(self) -> Result<(), DecodeError> {
@@ -321,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_fields_ignore_case_but_an_exact_one_goes_before() {
+    fn field_names_ignore_case_but_an_exact_match_wins() {
         assert_eq!(spec(r#"{"name":"a"}"#).unwrap().name, "a");
         assert_eq!(spec(r#"{"NAME":"a","Name":"b","name":"c"}"#).unwrap().name, "b");
         assert_eq!(

@@ -1,7 +1,13 @@
 //! Parses requests for service logs and task logs.
 
-use super::{ApiError, Context, request::Call, resolve, swarm};
-use crate::logs::{Whose, Wish};
+use super::{
+    Context,
+    commit::require_cluster,
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, LogsError},
+};
+use crate::logs::{LogQuery, LogSource};
 use axum::body::Body;
 use futures_util::StreamExt as _;
 use http::{HeaderValue, Response, header};
@@ -15,34 +21,19 @@ const FRAMED: &str = "application/vnd.docker.multiplexed-stream";
 /// The minor API version that introduced [`FRAMED`].
 const FRAMED_SINCE: u16 = 42;
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum LogsError {
-    #[error("Bad parameters: you must choose at least one stream")]
-    NoOutput,
-    /// For example, a network attachment task.
-    #[error("logs only supported on container tasks")]
-    NoContainer,
-    #[error("tail value must be a positive integer or \"all\"")]
-    Tail,
-    #[error("negative tail values not supported")]
-    NegativeTail,
-    #[error("could not parse since timestamp: strconv.ParseInt: parsing {0:?}: invalid syntax")]
-    Since(String),
+pub(super) fn service_logs(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    check_outputs(request)?;
+    require_cluster(state)?;
+    let service = resolve::service(state, &request.target)?;
+    stream(context, request, LogSource::Service(service.id), container(&service.current.spec.task_template)?)
 }
 
-pub(super) fn of_service(context: &Context, call: &Call, state: &State, input: &str) -> Result<Response<Body>, ApiError> {
-    check_outputs(call)?;
-    swarm::required(state)?;
-    let service = resolve::service(state, input)?;
-    stream(context, call, Whose::Service(service.id), container(&service.current.spec.task_template)?)
-}
-
-pub(super) fn of_task(context: &Context, call: &Call, state: &State, input: &str) -> Result<Response<Body>, ApiError> {
-    check_outputs(call)?;
-    swarm::required(state)?;
-    let task = resolve::task(state, input)?;
+pub(super) fn task_logs(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    check_outputs(request)?;
+    require_cluster(state)?;
+    let task = resolve::task(state, &request.target)?;
     let spec = state.spec(task.spec).ok_or(LogsError::NoContainer)?;
-    stream(context, call, Whose::Task(task.id), container(&spec.template)?)
+    stream(context, request, LogSource::Task(task.id), container(&spec.template)?)
 }
 
 fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
@@ -50,31 +41,31 @@ fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
 }
 
 /// As in Docker, this check comes before the object is looked up.
-fn check_outputs(call: &Call) -> Result<(), LogsError> {
-    let any = ["stdout", "stderr"].into_iter().any(|output| call.query.loose_flag(output));
+fn check_outputs(request: &ApiRequest) -> Result<(), LogsError> {
+    let any = ["stdout", "stderr"].into_iter().any(|output| request.query.lenient_flag(output));
     any.then_some(()).ok_or(LogsError::NoOutput)
 }
 
-fn stream(context: &Context, call: &Call, whose: Whose, container: &ContainerSpec) -> Result<Response<Body>, ApiError> {
-    let wish = Wish {
-        whose,
-        follow: call.query.loose_flag("follow"),
-        stdout: call.query.loose_flag("stdout"),
-        stderr: call.query.loose_flag("stderr"),
-        timestamps: call.query.loose_flag("timestamps"),
-        details: call.query.loose_flag("details"),
+fn stream(context: &Context, request: &ApiRequest, source: LogSource, container: &ContainerSpec) -> ApiResult {
+    let query = LogQuery {
+        source,
+        follow: request.query.lenient_flag("follow"),
+        stdout: request.query.lenient_flag("stdout"),
+        stderr: request.query.lenient_flag("stderr"),
+        timestamps: request.query.lenient_flag("timestamps"),
+        details: request.query.lenient_flag("details"),
         framed: !container.tty,
-        tail: tail(call.query.get("tail"))?,
-        since: since(call.query.get("since"))?,
+        tail: parse_tail(request.query.get("tail"))?,
+        since: parse_since(request.query.get("since"))?,
     };
-    let content = if wish.framed && !call.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
-    let mut response = Response::new(Body::from_stream(context.logs.read(wish).map(Ok::<_, Infallible>)));
+    let content = if query.framed && !request.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
+    let mut response = Response::new(Body::from_stream(context.logs.read(query).map(Ok::<_, Infallible>)));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content));
     Ok(response)
 }
 
 /// Returns `None` for all lines.
-fn tail(text: &str) -> Result<Option<u64>, LogsError> {
+fn parse_tail(text: &str) -> Result<Option<u64>, LogsError> {
     if matches!(text, "" | "all") {
         return Ok(None);
     }
@@ -83,7 +74,7 @@ fn tail(text: &str) -> Result<Option<u64>, LogsError> {
 }
 
 /// Parses Unix seconds with an optional fraction. An absent or negative value gives the zero timestamp.
-fn since(text: &str) -> Result<Timestamp, LogsError> {
+fn parse_since(text: &str) -> Result<Timestamp, LogsError> {
     if text.is_empty() {
         return Ok(Timestamp::default());
     }
@@ -103,13 +94,16 @@ mod tests {
 
     #[test]
     fn a_tail_is_a_number_or_all() {
-        assert_eq!((tail(""), tail("all"), tail("0"), tail("7")), (Ok(None), Ok(None), Ok(Some(0)), Ok(Some(7))));
-        assert_eq!((tail("x"), tail("1.5"), tail("-1")), (Err(LogsError::Tail), Err(LogsError::Tail), Err(LogsError::NegativeTail)));
+        assert_eq!((parse_tail(""), parse_tail("all"), parse_tail("0"), parse_tail("7")), (Ok(None), Ok(None), Ok(Some(0)), Ok(Some(7))));
+        assert_eq!(
+            (parse_tail("x"), parse_tail("1.5"), parse_tail("-1")),
+            (Err(LogsError::Tail), Err(LogsError::Tail), Err(LogsError::NegativeTail))
+        );
     }
 
     #[test]
     fn since_is_seconds_with_a_fraction() {
-        let read = |text| since(text).map(Timestamp::as_nanos);
+        let read = |text| parse_since(text).map(Timestamp::as_nanos);
         assert_eq!((read(""), read("0"), read("-5"), read("12")), (Ok(0), Ok(0), Ok(0), Ok(12_000_000_000)));
         assert_eq!(read("12.0000000019"), Ok(12_000_000_001));
         for bad in ["x", "1.", "1.x", "1.-1", "99999999999999999999"] {

@@ -1,44 +1,31 @@
 //! Parses query parameters like dockerd.
 
-use axum::extract::Query as Extracted;
+use axum::extract::Query as AxumQuery;
 use http::Uri;
 use swarm_types::Version;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
     #[error("invalid query: {0}")]
-    Form(String),
+    Malformed(String),
     #[error("invalid {kind} version '{text}': strconv.ParseUint: parsing {text:?}: {reason}")]
-    Version {
-        kind: &'static str,
-        text: String,
-        reason: &'static str,
-    },
+    Version { kind: &'static str, text: String, reason: &'static str },
     #[error("invalid value for {name}: {text:?}: expected seconds since the Unix epoch")]
-    Time {
-        name: &'static str,
-        text: String,
-    },
+    Time { name: &'static str, text: String },
     #[error("invalid value for {name}: {text}")]
-    Bool {
-        name: &'static str,
-        text: String,
-    },
+    Bool { name: &'static str, text: String },
     /// For reads, Docker appends Go's parse error.
     #[error("invalid value for {name}: {text}: strconv.ParseBool: parsing {text:?}: invalid syntax")]
-    BoolOfRead {
-        name: &'static str,
-        text: String,
-    },
+    StrictBool { name: &'static str, text: String },
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
-    pub(super) fn of(uri: &Uri) -> Result<Self, QueryError> {
-        let pairs = Extracted::<Vec<(String, String)>>::try_from_uri(uri);
-        pairs.map(|Extracted(pairs)| Self(pairs)).map_err(|e| QueryError::Form(e.body_text()))
+    pub(super) fn parse(uri: &Uri) -> Result<Self, QueryError> {
+        let pairs = AxumQuery::<Vec<(String, String)>>::try_from_uri(uri);
+        pairs.map(|AxumQuery(pairs)| Self(pairs)).map_err(|e| QueryError::Malformed(e.body_text()))
     }
 
     /// Returns the first value of a parameter, or an empty string.
@@ -57,12 +44,12 @@ impl Query {
     }
 
     /// Like [`Self::flag`], with the error message of reads and the default `false`.
-    pub(super) fn flag_of_read(&self, name: &'static str) -> Result<bool, QueryError> {
-        self.flag(name).map(Option::unwrap_or_default).map_err(|_| QueryError::BoolOfRead { name, text: self.get(name).to_owned() })
+    pub(super) fn strict_flag(&self, name: &'static str) -> Result<bool, QueryError> {
+        self.flag(name).map(Option::unwrap_or_default).map_err(|_| QueryError::StrictBool { name, text: self.get(name).to_owned() })
     }
 
     /// Treats every value as true, except a few words for false.
-    pub(super) fn loose_flag(&self, name: &str) -> bool {
+    pub(super) fn lenient_flag(&self, name: &str) -> bool {
         !matches!(self.get(name).trim().to_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
     }
 
@@ -81,7 +68,7 @@ mod tests {
     use super::*;
 
     fn query(text: &str) -> Query {
-        Query::of(&format!("/x?{text}").parse().unwrap()).unwrap()
+        Query::parse(&format!("/x?{text}").parse().unwrap()).unwrap()
     }
 
     #[test]
@@ -102,13 +89,13 @@ mod tests {
     }
 
     #[test]
-    fn truth_has_two_spellings() {
+    fn booleans_are_parsed_strictly_or_leniently() {
         assert_eq!(query("a=T").flag("a"), Ok(Some(true)));
         assert_eq!(query("b=0").flag("b"), Ok(Some(false)));
         assert_eq!(query("").flag("a"), Ok(None));
         assert!(query("a=yes").flag("a").is_err());
-        assert!(query("force=yes").loose_flag("force"));
-        assert!(!query("force=None").loose_flag("force"));
-        assert!(!query("").loose_flag("force"));
+        assert!(query("force=yes").lenient_flag("force"));
+        assert!(!query("force=None").lenient_flag("force"));
+        assert!(!query("").lenient_flag("force"));
     }
 }

@@ -1,6 +1,6 @@
 //! Buffers a request up to a size limit, so that it can be retried or forwarded.
 
-use super::{ApiError, api_version::UNVERSIONED, go_json, query::Query, route::Route};
+use super::{ApiError, go_json, query::Query, status::BodyError};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, header, request::Parts};
@@ -10,46 +10,37 @@ use std::time::Duration;
 use swarm_protocol::headers;
 use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
 
+/// The version of a request that names none: newer than any real one.
+pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
+
 /// An oversized body is read and discarded up to these limits. A client that is cut off while sending would see a broken connection instead
 /// of the response.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 const REGISTRY_AUTH_HEADER: &str = "x-registry-auth";
 
-#[derive(Debug, thiserror::Error)]
-pub enum BodyError {
-    #[error("the request body is larger than {} MiB", REQUEST_BYTES_MAX >> 20)]
-    TooLarge,
-    #[error("unsupported Content-Type header ({0}): must be 'application/json'")]
-    ContentType(String),
-    #[error("got EOF while reading request body")]
-    Missing,
-    #[error("could not read the request body: {0}")]
-    Broken(String),
-}
-
-pub(super) struct Call {
-    pub(super) route: Route,
+pub(super) struct ApiRequest {
+    /// The `{id}` segment of the path: an id, a name or an id prefix. Empty if the path has none.
+    pub(super) target: String,
     pub(super) query: Query,
     pub(super) version: ApiVersion,
     parts: Parts,
     body: Bytes,
 }
 
-impl Call {
-    pub(super) async fn read(request: Request<Body>) -> Result<Self, ApiError> {
+impl ApiRequest {
+    pub(super) async fn read(request: Request<Body>, target: String, path_version: Option<ApiVersion>) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
-        let (route, path_version) = Route::of(&parts.method, parts.uri.path())?;
-        let query = Query::of(&parts.uri)?;
-        let header_version = ApiVersion::parse_lenient(text(&parts.headers, headers::API_VERSION));
+        let query = Query::parse(&parts.uri)?;
+        let header_version = ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
         let body = read_bounded(body).await?;
-        Ok(Self { route, query, version, parts, body })
+        Ok(Self { target, query, version, parts, body })
     }
 
     /// Decodes the body. Absent fields get zero values.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        let content = text(&self.parts.headers, header::CONTENT_TYPE.as_str());
+        let content = header_text(&self.parts.headers, header::CONTENT_TYPE.as_str());
         let essence = content.split(';').next().unwrap_or_default().trim();
         if !self.body.is_empty() && !essence.is_empty() && !essence.eq_ignore_ascii_case("application/json") {
             return Err(BodyError::ContentType(content.to_owned()).into());
@@ -62,7 +53,7 @@ impl Call {
 
     /// Returns the encoded registry credentials, or an empty string.
     pub(super) fn registry_auth(&self) -> &str {
-        text(&self.parts.headers, REGISTRY_AUTH_HEADER)
+        header_text(&self.parts.headers, REGISTRY_AUTH_HEADER)
     }
 
     /// Rebuilds the request for forwarding.
@@ -98,6 +89,6 @@ async fn discard(mut body: Body) {
     }
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

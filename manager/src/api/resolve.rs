@@ -1,6 +1,6 @@
 //! Resolves user input to an object: by id, then by name, then by id prefix.
 
-use super::payloads::Kind;
+use super::payload_kind::PayloadKind;
 use std::sync::Arc;
 use swarm_state::{Network, Node, Service, State, Task};
 use swarm_types::{NetworkId, NodeId, PayloadObject, ServiceId, TaskId};
@@ -8,16 +8,9 @@ use swarm_types::{NetworkId, NodeId, PayloadObject, ServiceId, TaskId};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
     #[error("{kind} {input} not found")]
-    NotFound {
-        kind: &'static str,
-        input: String,
-    },
+    NotFound { kind: &'static str, input: String },
     #[error("{kind} {input} is ambiguous ({found} matches found)")]
-    Ambiguous {
-        kind: &'static str,
-        input: String,
-        found: usize,
-    },
+    Ambiguous { kind: &'static str, input: String, found: usize },
 }
 
 pub(super) fn service<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Service>, ResolveError> {
@@ -26,7 +19,7 @@ pub(super) fn service<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Servi
     let named = || state.service_named(input).filter(|s| s.current.spec.name == input);
     match exact.or_else(named) {
         Some(service) => Ok(service),
-        None => only("service", input, state.services().filter(|s| s.id.as_str().starts_with(input))),
+        None => single_match("service", input, state.services().filter(|s| s.id.as_str().starts_with(input))),
     }
 }
 
@@ -37,8 +30,8 @@ pub(super) fn node<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Node>, R
     }
     let mut named = state.nodes().filter(|n| n.api.description.hostname == input).peekable();
     match named.peek() {
-        Some(_) => only("node", input, named),
-        None => only("node", input, state.nodes().filter(|n| n.id().as_str().starts_with(input))),
+        Some(_) => single_match("node", input, named),
+        None => single_match("node", input, state.nodes().filter(|n| n.id().as_str().starts_with(input))),
     }
 }
 
@@ -47,11 +40,11 @@ pub(super) fn task<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Task>, R
     let exact = TaskId::parse(input).ok().and_then(|id| state.task(id));
     let named = || {
         let id = TaskId::parse(input.rsplit('.').next()?).ok()?;
-        state.task(id).filter(|t| name(state, t).as_deref() == Some(input))
+        state.task(id).filter(|t| task_name(state, t).as_deref() == Some(input))
     };
     match exact.or_else(named) {
         Some(task) => Ok(task),
-        None => only("task", input, state.tasks().filter(|t| t.id.as_str().starts_with(input))),
+        None => single_match("task", input, state.tasks().filter(|t| t.id.as_str().starts_with(input))),
     }
 }
 
@@ -60,24 +53,24 @@ pub(super) fn network<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Netwo
     let named = || state.network_named(input).filter(|n| n.spec.name == input);
     match exact.or_else(named) {
         Some(network) => Ok(network),
-        None => only("network", input, state.live_networks().filter(|n| n.id.as_str().starts_with(input))),
+        None => single_match("network", input, state.live_networks().filter(|n| n.id.as_str().starts_with(input))),
     }
 }
 
-pub(super) fn payload<'a, K: Kind>(state: &'a State, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
+pub(super) fn payload<'a, K: PayloadKind>(state: &'a State, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
     let exact = K::parse(input).and_then(|id| K::get(state, id));
     let named = || K::named(state, input).filter(|object| object.spec.name == input);
     match exact.or_else(named) {
         Some(object) => Ok(object),
-        None => only(K::WORD, input, K::all(state).filter(|object| object.id.to_string().starts_with(input))),
+        None => single_match(K::NOUN, input, K::all(state).filter(|object| object.id.to_string().starts_with(input))),
     }
 }
 
-pub(super) fn name(state: &State, task: &Task) -> Option<String> {
+pub(super) fn task_name(state: &State, task: &Task) -> Option<String> {
     state.spec(task.spec).map(|spec| task.full_name(spec))
 }
 
-fn only<'a, T>(kind: &'static str, input: &str, mut found: impl Iterator<Item = &'a Arc<T>>) -> Result<&'a Arc<T>, ResolveError> {
+fn single_match<'a, T>(kind: &'static str, input: &str, mut found: impl Iterator<Item = &'a Arc<T>>) -> Result<&'a Arc<T>, ResolveError> {
     let input = || input.to_owned();
     let first = found.next().ok_or_else(|| ResolveError::NotFound { kind, input: input() })?;
     match found.count() {

@@ -1,143 +1,90 @@
 //! Runs a request on this manager or forwards it to the leader, and retries while there is no leader.
 
 use super::{
-    ApiError, Context, Forwarded, diagnose, events, logs, networks, nodes, payloads,
-    request::Call,
-    route::{PayloadKind, Route},
-    service_write, services, swarm, tasks,
+    ApiError, Context, Forwarded,
+    commit::linearizable_state,
+    endpoints::{self, Handler},
+    request::ApiRequest,
+    status::ApiResult,
 };
-use crate::store::{Leadership, ReadError};
-use axum::{body::Body, response::IntoResponse};
+use crate::store::Leadership;
+use axum::{Router, body::Body, extract::State, response::IntoResponse};
 use http::{Request, Response};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use swarm_protocol::headers;
-use swarm_state::State;
-use swarm_types::{ConfigId, RemoteManager, SecretId};
-use tokio::time::Instant;
+use swarm_types::RemoteManager;
+use tokio::time::{Instant, timeout_at};
 
 /// The timeout for a whole request, as in Docker.
-const DEADLINE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A request fails after this long without a leader. An election normally takes a second.
-const LEADER_WAIT: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts. A leader change ends it early.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-enum Tried {
-    Done(Result<Response<Body>, ApiError>),
-    /// The attempt had no effect, and a leader may be available soon.
-    Again,
+/// Returns a router that handles every path, including unknown ones.
+pub fn router(context: Context) -> Router {
+    Router::new().fallback(serve).with_state(Arc::new(context))
 }
 
-pub(super) async fn serve(context: &Context, request: Request<Body>) -> Response<Body> {
-    let answer = tokio::time::timeout(DEADLINE, answer(context, request)).await;
-    let answer = answer.unwrap_or(Err(ApiError::Deadline)).map_err(|error| match (error, (context.clock_fault)()) {
-        (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault),
-        (error, _) => error,
-    });
-    answer.unwrap_or_else(IntoResponse::into_response)
+async fn serve(State(context): State<Arc<Context>>, request: Request<Body>) -> Response<Body> {
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(&context, request)).await.unwrap_or(Err(ApiError::Deadline));
+    result.unwrap_or_else(|error| match (error, (context.clock_fault)()) {
+        (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault).into_response(),
+        (error, _) => error.into_response(),
+    })
 }
 
-async fn answer(context: &Context, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-    let forwarded = request.extensions().get::<Forwarded>().is_some();
-    let call = Call::read(request).await?;
-    if call.route == Route::Events {
-        return events::stream(context, &call);
-    }
-    let mut leadership = context.store.leadership();
-    let give_up = Instant::now() + LEADER_WAIT;
+async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
+    let is_forwarded = request.extensions().get::<Forwarded>().is_some();
+    let (endpoint, target, path_version) = endpoints::find(request.method(), request.uri().path())?;
+    let request = ApiRequest::read(request, target, path_version).await?;
+    let needs_leader = matches!(endpoint.handler, Handler::LeaderRead(_) | Handler::Write(_));
+    let mut leadership_rx = context.store.leadership();
+    let leader_deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
-        let led = leadership.borrow_and_update().clone();
-        let tried = if call.route.needs_leader() {
-            with_leader(context, &call, &led, forwarded).await
-        } else {
-            here(context, &call, give_up).await
+        let leadership = leadership_rx.borrow_and_update().clone();
+        let result = match &leadership {
+            _ if !needs_leader || leadership.is_own() => run_locally(context, &request, endpoint.handler, leader_deadline).await,
+            Leadership::Other(leader) if !is_forwarded && leader.node_id != context.node_id => {
+                forward(context, &request, endpoint.handler, leader).await
+            }
+            _ => Err(ApiError::NotLeading),
         };
-        if let Tried::Done(answer) = tried {
-            return answer;
+        // `NotLeading` means that the attempt had no effect. A forwarded request is retried by the manager that forwarded it.
+        if !matches!(result, Err(ApiError::NotLeading)) || (needs_leader && is_forwarded) {
+            return result;
         }
-        if Instant::now() >= give_up {
+        if Instant::now() >= leader_deadline {
             return Err(ApiError::NoLeader);
         }
         tokio::select! {
             // A closed watch disables this branch. The manager is stopping, and the next attempt reports that.
-            Ok(()) = leadership.changed() => {}
-            () = tokio::time::sleep(RETRY_PAUSE) => {}
+            Ok(()) = leadership_rx.changed() => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
 }
 
-async fn here(context: &Context, call: &Call, give_up: Instant) -> Tried {
-    match tokio::time::timeout_at(give_up, context.store.linearizable()).await {
-        Ok(Ok(state)) if call.route == Route::NetworksDiagnose => Tried::Done(diagnose::nodes(context, call, &state).await),
-        Ok(Ok(state)) => Tried::Done(read(context, call, &state)),
-        Ok(Err(ReadError::Closed(reason))) => Tried::Done(Err(ApiError::Closed(reason))),
-        Ok(Err(ReadError::NoLeader)) | Err(_) => Tried::Again,
+async fn run_locally(context: &Context, request: &ApiRequest, handler: Handler, leader_deadline: Instant) -> ApiResult {
+    let state = async { timeout_at(leader_deadline, linearizable_state(&context.store)).await.unwrap_or(Err(ApiError::NotLeading)) };
+    match handler {
+        Handler::Stream(handle) => handle(context, request),
+        Handler::Read(handle) => handle(context, request, &state.await?),
+        Handler::FanOutRead(handle) => handle(context, request, &state.await?).await,
+        Handler::LeaderRead(handle) => handle(context, request, &linearizable_state(&context.store).await?),
+        Handler::Write(handle) => handle(context, request).await,
     }
 }
 
-fn read(context: &Context, call: &Call, state: &State) -> Result<Response<Body>, ApiError> {
-    match &call.route {
-        Route::Swarm => swarm::inspect(state),
-        Route::UnlockKey => swarm::unlock_key(state),
-        Route::Services => services::list(state, call),
-        Route::Service(input) => services::inspect(state, call, input),
-        Route::ServiceLogs(input) => logs::of_service(context, call, state, input),
-        Route::Tasks => tasks::list(state, call),
-        Route::Task(input) => tasks::inspect(state, input),
-        Route::TaskLogs(input) => logs::of_task(context, call, state, input),
-        Route::Networks => networks::list(state, call),
-        Route::Network(input) => networks::inspect(state, call, input),
-        Route::Payloads(PayloadKind::Secret) => payloads::list::<SecretId>(state, call),
-        Route::Payloads(PayloadKind::Config) => payloads::list::<ConfigId>(state, call),
-        Route::Payload(PayloadKind::Secret, input) => payloads::inspect::<SecretId>(state, input),
-        Route::Payload(PayloadKind::Config, input) => payloads::inspect::<ConfigId>(state, input),
-        _ => Err(ApiError::NoSuchPage),
-    }
-}
-
-async fn with_leader(context: &Context, call: &Call, led: &Leadership, forwarded: bool) -> Tried {
-    match led {
-        Leadership::Own { .. } => match lead(context, call).await {
-            Err(ApiError::NotLeading) if !forwarded => Tried::Again,
-            answer => Tried::Done(answer),
-        },
-        _ if forwarded => Tried::Done(Err(ApiError::NotLeading)),
-        Leadership::Other(leader) if leader.node_id != context.node_id => forward(context, call, leader).await,
-        Leadership::Other(_) | Leadership::None => Tried::Again,
-    }
-}
-
-async fn lead(context: &Context, call: &Call) -> Result<Response<Body>, ApiError> {
-    match &call.route {
-        Route::Nodes => nodes::list(context, call).await,
-        Route::Node(input) => nodes::inspect(context, input).await,
-        Route::NodeUpdate(input) => nodes::update(context, call, input).await,
-        Route::NodeRemove(input) => nodes::remove(context, call, input).await,
-        Route::SwarmUpdate => swarm::update(context, call).await,
-        Route::ServiceCreate => service_write::create(context, call).await,
-        Route::ServiceUpdate(input) => service_write::update(context, call, input).await,
-        Route::ServiceRemove(input) => service_write::remove(context, input).await,
-        Route::NetworkCreate => networks::create(context, call).await,
-        Route::NetworkRemove(input) => networks::remove(context, input).await,
-        Route::NetworksPrune => networks::prune(context, call).await,
-        Route::PayloadCreate(PayloadKind::Secret) => payloads::create::<SecretId>(context, call).await,
-        Route::PayloadCreate(PayloadKind::Config) => payloads::create::<ConfigId>(context, call).await,
-        Route::PayloadUpdate(PayloadKind::Secret, input) => payloads::update::<SecretId>(context, call, input).await,
-        Route::PayloadUpdate(PayloadKind::Config, input) => payloads::update::<ConfigId>(context, call, input).await,
-        Route::PayloadRemove(PayloadKind::Secret, input) => payloads::remove::<SecretId>(context, input).await,
-        Route::PayloadRemove(PayloadKind::Config, input) => payloads::remove::<ConfigId>(context, input).await,
-        _ => Err(ApiError::NoSuchPage),
-    }
-}
-
-async fn forward(context: &Context, call: &Call, leader: &RemoteManager) -> Tried {
-    match context.forward.forward(leader, call.to_request()).await {
-        Ok(answer) if answer.headers().contains_key(headers::NOT_LEADER) => Tried::Again,
-        Ok(answer) => Tried::Done(Ok(answer)),
-        Err(error) if !error.sent || call.route.is_read() => {
-            tracing::debug!(%error, "could not forward a request; trying again");
-            Tried::Again
+async fn forward(context: &Context, request: &ApiRequest, handler: Handler, leader: &RemoteManager) -> ApiResult {
+    match context.forward.forward(leader, request.to_request()).await {
+        Ok(response) if response.headers().contains_key(headers::NOT_LEADER) => Err(ApiError::NotLeading),
+        Ok(response) => Ok(response),
+        Err(error) if error.sent && matches!(handler, Handler::Write(_)) => Err(ApiError::LeaderLost(error.to_string())),
+        Err(error) => {
+            tracing::debug!(%error, "could not forward a request; retrying");
+            Err(ApiError::NotLeading)
         }
-        Err(error) => Tried::Done(Err(ApiError::LeaderLost(error.to_string()))),
     }
 }

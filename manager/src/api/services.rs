@@ -1,51 +1,89 @@
 //! Handles the service endpoints.
 
-use super::{ApiError, filters::Filters, request::Call, resolve, status::json, swarm};
-use axum::body::Body;
-use http::{Response, StatusCode};
-use swarm_planner::{insert_defaults, service_status};
+use super::{
+    Context,
+    admission::{
+        admit,
+        service::{CreateService, UpdateService, mode_name},
+    },
+    commit::{WritePlan, commit, require_cluster},
+    filters::Filters,
+    networks,
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, empty, json},
+};
+use http::StatusCode;
+use serde::Serialize;
+use swarm_planner::{insert_defaults, remove_service, service_status};
 use swarm_state::State;
-use swarm_types::{Service, ServiceMode};
+use swarm_types::{RegistryAuth, Service, ServiceId};
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
-pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiError> {
-    swarm::required(state)?;
-    let filters = Filters::parse(call.query.get("filters"), FILTERS)?;
+pub(super) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     // API 1.41 introduced the task counts.
-    let status = !call.version.is_before(41) && call.query.flag_of_read("status")?;
-    let fits = |service: &swarm_state::Service| {
+    let status = !request.version.is_before(41) && request.query.strict_flag("status")?;
+    let is_match = |service: &swarm_state::Service| {
         let spec = &service.current.spec;
-        filters.begins("id", service.id.as_str())
-            && filters.begins("name", &spec.name)
-            && filters.labelled("label", &spec.labels)
-            && filters.is("mode", mode_word(&spec.mode))
-            && filters.is("runtime", "container")
+        filters.matches_prefix("id", service.id.as_str())
+            && filters.matches_prefix("name", &spec.name)
+            && filters.matches_labels("label", &spec.labels)
+            && filters.matches_exactly("mode", mode_name(&spec.mode))
+            && filters.matches_exactly("runtime", "container")
     };
-    let shown =
+    let to_api =
         |service: &swarm_state::Service| Service { service_status: status.then(|| service_status(state, service)), ..service.to_api() };
-    let services: Vec<Service> = state.services().filter(|s| fits(s)).map(|s| shown(s)).collect();
+    let services: Vec<Service> = state.services().filter(|s| is_match(s)).map(|s| to_api(s)).collect();
     json(StatusCode::OK, &services)
 }
 
-pub(super) fn inspect(state: &State, call: &Call, input: &str) -> Result<Response<Body>, ApiError> {
-    swarm::required(state)?;
-    let defaults = call.query.flag_of_read("insertDefaults")?;
-    let mut service = resolve::service(state, input)?.to_api();
+pub(super) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let defaults = request.query.strict_flag("insertDefaults")?;
+    let mut service = resolve::service(state, &request.target)?.to_api();
     if defaults {
         service.spec = insert_defaults(&service.spec);
     }
     json(StatusCode::OK, &service)
 }
 
-pub(super) fn mode_word(mode: &ServiceMode) -> &'static str {
-    if mode.global.is_some() {
-        "global"
-    } else if mode.replicated_job.is_some() {
-        "replicated-job"
-    } else if mode.global_job.is_some() {
-        "global-job"
-    } else {
-        "replicated"
-    }
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct CreateResponse {
+    #[serde(rename = "ID")]
+    id: ServiceId,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+pub(super) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
+    let id = admit::<CreateService>(context, request).await?;
+    json(StatusCode::CREATED, &CreateResponse { id, warnings: warnings(context, request, id) })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct UpdateResponse {
+    /// `null` if there are none, as in Docker.
+    warnings: Option<Vec<String>>,
+}
+
+pub(super) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    let id = admit::<UpdateService>(context, request).await?;
+    json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id)).filter(|list| !list.is_empty()) })
+}
+
+pub(super) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
+    commit(&context.store, |state| Ok(WritePlan::new(remove_service(resolve::service(state, &request.target)?), ()))).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+fn warnings(context: &Context, request: &ApiRequest, id: ServiceId) -> Vec<String> {
+    let mut warnings = Vec::new();
+    warnings.extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
+    warnings.extend(networks::address_shortage_warnings(&context.store.state(), id));
+    warnings
 }

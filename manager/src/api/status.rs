@@ -1,8 +1,6 @@
 //! Defines the API's errors, and maps them to status codes and messages.
 
-use super::{
-    filters::FilterError, go_json::DecodeError, later::Later, logs::LogsError, query::QueryError, request::BodyError, resolve::ResolveError,
-};
+use super::{filters::FilterError, go_json::DecodeError, query::QueryError, resolve::ResolveError, unsupported::UnsupportedFeature};
 use crate::{ca::rotation::RotationError, store::BatchTooLarge};
 use axum::{
     body::Body,
@@ -15,12 +13,13 @@ use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
 use swarm_protocol::{NO_LEADER, headers};
 use swarm_types::{
     NodeId, ServiceId,
+    limits::REQUEST_BYTES_MAX,
     validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
 };
 
 /// A gRPC status code. Docker includes its name in messages and derives the HTTP status from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Code {
+enum GrpcCode {
     InvalidArgument,
     AlreadyExists,
     FailedPrecondition,
@@ -32,7 +31,7 @@ enum Code {
     Unknown,
 }
 
-impl Code {
+impl GrpcCode {
     fn status(self) -> StatusCode {
         match self {
             Self::InvalidArgument | Self::FailedPrecondition => StatusCode::BAD_REQUEST,
@@ -44,11 +43,40 @@ impl Code {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum BodyError {
+    #[error("the request body is larger than {} MiB", REQUEST_BYTES_MAX >> 20)]
+    TooLarge,
+    #[error("unsupported Content-Type header ({0}): must be 'application/json'")]
+    ContentType(String),
+    #[error("got EOF while reading request body")]
+    Missing,
+    #[error("could not read the request body: {0}")]
+    Broken(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LogsError {
+    #[error("Bad parameters: you must choose at least one stream")]
+    NoOutput,
+    /// For example, a network attachment task.
+    #[error("logs only supported on container tasks")]
+    NoContainer,
+    #[error("tail value must be a positive integer or \"all\"")]
+    Tail,
+    #[error("negative tail values not supported")]
+    NegativeTail,
+    #[error("could not parse since timestamp: strconv.ParseInt: parsing {0:?}: invalid syntax")]
+    Since(String),
+}
+
+pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
+
 /// The messages are Docker's where it has one.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     #[error("page not found")]
-    NoSuchPage,
+    PageNotFound,
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
@@ -56,10 +84,7 @@ pub enum ApiError {
     #[error(transparent)]
     Query(#[from] QueryError),
     #[error("`since` time ({since}) cannot be after `until` time ({until})")]
-    EventTimes {
-        since: String,
-        until: String,
-    },
+    EventTimes { since: String, until: String },
     #[error(transparent)]
     Logs(#[from] LogsError),
     #[error(transparent)]
@@ -67,7 +92,7 @@ pub enum ApiError {
     #[error(transparent)]
     Resolve(#[from] ResolveError),
     #[error(transparent)]
-    Later(#[from] Later),
+    Unsupported(#[from] UnsupportedFeature),
     #[error(transparent)]
     Malformed(#[from] MalformedSpec),
     #[error(transparent)]
@@ -82,23 +107,17 @@ pub enum ApiError {
     #[error(transparent)]
     Swarm(#[from] InvalidSwarmSpec),
     #[error("invalid {kind}: {word:?}")]
-    NodeWord {
-        kind: &'static str,
-        word: String,
-    },
+    InvalidNodeField { kind: &'static str, word: String },
     #[error("name conflicts with an existing object: service {0} already exists")]
     ServiceExists(String),
     #[error(transparent)]
     Network(#[from] InvalidNetwork),
     #[error(transparent)]
-    CreateNetworkError(#[from] CreateNetworkError),
+    CreateNetwork(#[from] CreateNetworkError),
     #[error(transparent)]
     NetworkInUse(#[from] NetworkInUse),
     #[error("{found} matches found based on ID prefix: network {input} is ambiguous")]
-    AmbiguousNetwork {
-        input: String,
-        found: usize,
-    },
+    AmbiguousNetwork { input: String, found: usize },
     #[error("Service cannot be explicitly attached to the ingress network {0:?}")]
     ExplicitIngress(String),
     #[error("service needs ingress network, but no ingress network is present")]
@@ -108,21 +127,11 @@ pub enum ApiError {
     #[error(transparent)]
     Reference(#[from] InvalidReference),
     #[error("{kind}{} not found: {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))]
-    PayloadsMissing {
-        kind: &'static str,
-        names: Vec<String>,
-    },
+    PayloadsMissing { kind: &'static str, names: Vec<String> },
     #[error("{kind} {name} already exists")]
-    PayloadExists {
-        kind: &'static str,
-        name: String,
-    },
+    PayloadExists { kind: &'static str, name: String },
     #[error("{kind} '{name}' is in use by the following {}: {}", if services.len() == 1 { "service" } else { "services" }, services.join(", "))]
-    PayloadInUse {
-        kind: &'static str,
-        name: String,
-        services: Vec<String>,
-    },
+    PayloadInUse { kind: &'static str, name: String, services: Vec<String> },
     #[error("only updates to Labels are allowed")]
     OnlyLabels,
     #[error("invalid {0} version")]
@@ -184,28 +193,28 @@ pub enum ApiError {
     /// The manager is stopping, or its storage failed.
     #[error("{0}")]
     Closed(String),
-    #[error("could not encode the answer: {0}")]
+    #[error("could not encode the response: {0}")]
     Encode(String),
 }
 
 /// An error is sent either with a gRPC prefix and the matching status, or unchanged.
-enum Told {
-    Rpc(Code),
+enum WireFormat {
+    Rpc(GrpcCode),
     Plain(StatusCode),
 }
 
 impl ApiError {
-    fn told(&self) -> Told {
-        use Code::{
+    fn wire_format(&self) -> WireFormat {
+        use GrpcCode::{
             AlreadyExists, DeadlineExceeded, FailedPrecondition, Internal, InvalidArgument, PermissionDenied, ResourceExhausted,
             Unimplemented, Unknown,
         };
         match self {
-            Self::NoSuchPage => Told::Plain(StatusCode::NOT_FOUND),
-            Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => Told::Plain(StatusCode::PAYLOAD_TOO_LARGE),
-            Self::Resolve(ResolveError::NotFound { .. }) => Told::Plain(StatusCode::NOT_FOUND),
-            Self::Later(_) => Told::Plain(StatusCode::NOT_IMPLEMENTED),
-            Self::NotReady => Told::Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::PageNotFound => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
+            Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
+            Self::NotReady => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
             Self::Body(_)
             | Self::Decode(_)
             | Self::Query(_)
@@ -215,67 +224,67 @@ impl ApiError {
             | Self::Resolve(ResolveError::Ambiguous { .. })
             | Self::AmbiguousNetwork { .. }
             | Self::Malformed(_)
-            | Self::NodeWord { .. }
+            | Self::InvalidNodeField { .. }
             | Self::PayloadVersion(_)
             | Self::NoPreviousAuth
             | Self::RegistryAuthFrom
             | Self::RollbackOption(_)
             | Self::Swarm(InvalidSwarmSpec::Name)
-            | Self::Rotation(RotationError::Protocol(_)) => Told::Plain(StatusCode::BAD_REQUEST),
+            | Self::Rotation(RotationError::Protocol(_)) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Reference(_) | Self::PayloadsMissing { .. } | Self::Payload(_) | Self::PayloadInUse { .. } | Self::OnlyLabels => {
-                Told::Rpc(InvalidArgument)
+                WireFormat::Rpc(InvalidArgument)
             }
-            Self::Invalid(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => Told::Rpc(InvalidArgument),
+            Self::Invalid(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => WireFormat::Rpc(InvalidArgument),
             Self::Swarm(InvalidSwarmSpec::CertExpiry | InvalidSwarmSpec::Heartbeat | InvalidSwarmSpec::JoinTimeout) => {
-                Told::Rpc(InvalidArgument)
+                WireFormat::Rpc(InvalidArgument)
             }
-            Self::ServiceExists(_) | Self::PayloadExists { .. } => Told::Rpc(AlreadyExists),
+            Self::ServiceExists(_) | Self::PayloadExists { .. } => WireFormat::Rpc(AlreadyExists),
             Self::Network(error) => match error {
-                InvalidNetwork::Predefined(_) => Told::Plain(StatusCode::FORBIDDEN),
-                InvalidNetwork::PredefinedLabel => Told::Rpc(PermissionDenied),
-                InvalidNetwork::IngressDriver => Told::Rpc(Unimplemented),
-                _ => Told::Rpc(InvalidArgument),
+                InvalidNetwork::Predefined(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
+                InvalidNetwork::PredefinedLabel => WireFormat::Rpc(PermissionDenied),
+                InvalidNetwork::IngressDriver => WireFormat::Rpc(Unimplemented),
+                _ => WireFormat::Rpc(InvalidArgument),
             },
-            Self::CreateNetworkError(error) => match error {
-                CreateNetworkError::NameTaken(_) => Told::Plain(StatusCode::CONFLICT),
-                CreateNetworkError::IngressPresent(_) => Told::Rpc(AlreadyExists),
-                CreateNetworkError::Overlap | CreateNetworkError::VniTaken { .. } => Told::Rpc(InvalidArgument),
-                CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => Told::Rpc(FailedPrecondition),
+            Self::CreateNetwork(error) => match error {
+                CreateNetworkError::NameTaken(_) => WireFormat::Plain(StatusCode::CONFLICT),
+                CreateNetworkError::IngressPresent(_) => WireFormat::Rpc(AlreadyExists),
+                CreateNetworkError::Overlap | CreateNetworkError::VniTaken { .. } => WireFormat::Rpc(InvalidArgument),
+                CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => WireFormat::Rpc(FailedPrecondition),
             },
-            Self::ExplicitIngress(_) => Told::Rpc(InvalidArgument),
-            Self::NetworkInUse(_) | Self::NoIngress => Told::Rpc(FailedPrecondition),
-            Self::Rename | Self::ModeChange => Told::Rpc(Unimplemented),
+            Self::ExplicitIngress(_) => WireFormat::Rpc(InvalidArgument),
+            Self::NetworkInUse(_) | Self::NoIngress => WireFormat::Rpc(FailedPrecondition),
+            Self::Rename | Self::ModeChange => WireFormat::Rpc(Unimplemented),
             Self::NoPreviousSpec(_)
             | Self::RemoveManager(_)
             | Self::RemoveReady(_)
             | Self::DemoteLast
             | Self::DemoteQuorum
-            | Self::PromoteClock(..) => Told::Rpc(FailedPrecondition),
+            | Self::PromoteClock(..) => WireFormat::Rpc(FailedPrecondition),
             // The shared "no leader" message already has the prefix.
-            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => Told::Plain(StatusCode::INTERNAL_SERVER_ERROR),
-            Self::OutOfSequence | Self::LeaderLost(_) => Told::Rpc(Unknown),
-            Self::Deadline => Told::Rpc(DeadlineExceeded),
-            Self::DiskFull(_) => Told::Rpc(ResourceExhausted),
-            Self::Rotation(RotationError::Present(_)) => Told::Rpc(Internal),
-            Self::Rotation(_) => Told::Rpc(InvalidArgument),
-            Self::RootCa | Self::Closed(_) | Self::Encode(_) => Told::Rpc(Internal),
+            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => WireFormat::Plain(StatusCode::INTERNAL_SERVER_ERROR),
+            Self::OutOfSequence | Self::LeaderLost(_) => WireFormat::Rpc(Unknown),
+            Self::Deadline => WireFormat::Rpc(DeadlineExceeded),
+            Self::DiskFull(_) => WireFormat::Rpc(ResourceExhausted),
+            Self::Rotation(RotationError::CurrentRoot(_)) => WireFormat::Rpc(Internal),
+            Self::Rotation(_) => WireFormat::Rpc(InvalidArgument),
+            Self::RootCa | Self::Closed(_) | Self::Encode(_) => WireFormat::Rpc(Internal),
         }
     }
 
     #[must_use]
     pub fn status(&self) -> StatusCode {
-        match self.told() {
-            Told::Rpc(code) => code.status(),
-            Told::Plain(status) => status,
+        match self.wire_format() {
+            WireFormat::Rpc(code) => code.status(),
+            WireFormat::Plain(status) => status,
         }
     }
 
     /// Returns the message, with the gRPC prefix where Docker has it.
     #[must_use]
     pub fn message(&self) -> String {
-        match self.told() {
-            Told::Rpc(code) => format!("rpc error: code = {code:?} desc = {self}"),
-            Told::Plain(_) => self.to_string(),
+        match self.wire_format() {
+            WireFormat::Rpc(code) => format!("rpc error: code = {code:?} desc = {self}"),
+            WireFormat::Plain(_) => self.to_string(),
         }
     }
 }

@@ -1,8 +1,14 @@
 //! Handles the task endpoints.
 
-use super::{ApiError, filters::Filters, request::Call, resolve, status::json, swarm};
-use axum::body::Body;
-use http::{Response, StatusCode};
+use super::{
+    ApiError, Context,
+    commit::require_cluster,
+    filters::Filters,
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_planner::is_up_to_date;
 use swarm_state::{State, Task};
@@ -11,45 +17,45 @@ use swarm_types::{NodeId, ServiceId, TaskState};
 /// `_up-to-date` selects the tasks of a service's current spec, for progress bars.
 const FILTERS: &[&str] = &["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
-pub(super) fn list(state: &State, call: &Call) -> Result<Response<Body>, ApiError> {
-    swarm::required(state)?;
-    let filters = Filters::parse(call.query.get("filters"), FILTERS)?;
-    let found = Found::by(state, &filters)?;
-    let mut tasks: Vec<&Arc<Task>> = found.candidates(state).filter(|task| found.fits(state, &filters, task)).collect();
+pub(super) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
+    let filter = TaskFilter::resolve(state, &filters)?;
+    let mut tasks: Vec<&Arc<Task>> = filter.candidates(state).filter(|task| filter.is_match(state, &filters, task)).collect();
     tasks.sort_unstable_by_key(|task| task.id);
-    let tasks: Vec<swarm_types::Task> = tasks.into_iter().filter_map(|task| shown(state, task)).collect();
+    let tasks: Vec<swarm_types::Task> = tasks.into_iter().filter_map(|task| to_api(state, task)).collect();
     json(StatusCode::OK, &tasks)
 }
 
-pub(super) fn inspect(state: &State, input: &str) -> Result<Response<Body>, ApiError> {
-    swarm::required(state)?;
-    let task = resolve::task(state, input)?;
+pub(super) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let task = resolve::task(state, &request.target)?;
     // A task's template is stored as long as the task is.
-    json(StatusCode::OK, &shown(state, task).ok_or(ApiError::NoSuchPage)?)
+    json(StatusCode::OK, &to_api(state, task).ok_or(ApiError::PageNotFound)?)
 }
 
 /// Docker shows the runtime in services only.
-fn shown(state: &State, task: &Task) -> Option<swarm_types::Task> {
-    let mut shown = state.api_task(task)?;
-    shown.spec.runtime.clear();
-    Some(shown)
+fn to_api(state: &State, task: &Task) -> Option<swarm_types::Task> {
+    let mut api_task = state.api_task(task)?;
+    api_task.spec.runtime.clear();
+    Some(api_task)
 }
 
-struct Found {
+struct TaskFilter {
     services: Option<BTreeSet<ServiceId>>,
     nodes: Option<BTreeSet<NodeId>>,
     desired: Vec<TaskState>,
     up_to_date: bool,
 }
 
-impl Found {
-    fn by(state: &State, filters: &Filters) -> Result<Self, ApiError> {
+impl TaskFilter {
+    fn resolve(state: &State, filters: &Filters) -> ApiResult<Self> {
         let services = filters.get("service").map(|inputs| inputs.iter().map(|i| resolve::service(state, i).map(|s| s.id)).collect());
         let nodes = filters.get("node").map(|inputs| inputs.iter().map(|i| resolve::node(state, i).map(|n| n.id())).collect());
         Ok(Self {
             services: services.transpose()?,
             nodes: nodes.transpose()?,
-            desired: filters.words("desired-state")?,
+            desired: filters.parse_values("desired-state")?,
             up_to_date: filters.get("_up-to-date").is_some(),
         })
     }
@@ -63,14 +69,14 @@ impl Found {
         }
     }
 
-    fn fits(&self, state: &State, filters: &Filters, task: &Task) -> bool {
+    fn is_match(&self, state: &State, filters: &Filters, task: &Task) -> bool {
         let Some(spec) = state.spec(task.spec) else { return false };
         self.nodes.as_ref().is_none_or(|nodes| task.node_id.is_some_and(|id| nodes.contains(&id)))
             && (self.desired.is_empty() || self.desired.contains(&task.desired_state))
-            && filters.begins("id", task.id.as_str())
-            && (filters.get("name").is_none() || filters.begins("name", &task.full_name(spec)))
-            && filters.labelled("label", &spec.service_labels)
-            && filters.is("runtime", "container")
+            && filters.matches_prefix("id", task.id.as_str())
+            && (filters.get("name").is_none() || filters.matches_prefix("name", &task.full_name(spec)))
+            && filters.matches_labels("label", &spec.service_labels)
+            && filters.matches_exactly("runtime", "container")
             && (!self.up_to_date || is_up_to_date(state, task))
     }
 }

@@ -1,7 +1,8 @@
 //! Admits a joining node: checks its token, signs its certificate and stores its node object.
 
-use super::{Authority, certify};
+use super::{Authority, issue_certificate, signing::no_cluster};
 use crate::{server::CallError, store::ProposeError};
+use http::StatusCode;
 use std::{net::IpAddr, sync::Arc, time::SystemTime};
 use swarm_pki::JoinToken;
 use swarm_protocol::{IssueRequest, IssueResponse};
@@ -28,25 +29,25 @@ pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -
     let Authority { store, peers, .. } = authority;
     let state = store.state();
     let cluster = state.cluster().ok_or(AdmitError::NoCluster)?;
-    let role = role_of(&request.token, cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?)?;
+    let role = role_for_token(&request.token, cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?)?;
     authority.check_clock().await.map_err(AdmitError::Sign)?;
     let (node_id, signed_at) = (NodeId::from_random(rand::random()), SystemTime::now());
     let now = Timestamp::from_system(signed_at);
-    let certificate = certify(peers, &state, &request.csr, node_id, role, signed_at).await.map_err(AdmitError::Sign)?;
+    let certificate = issue_certificate(peers, &state, &request.csr, node_id, role, signed_at).await.map_err(AdmitError::Sign)?;
     let mut node = new_node(node_id, role, request.availability, now);
     node.api.status.addr = from.to_string();
-    node.certificate_until = super::lasting::end_of(&certificate, &state, now);
+    node.certificate_until = super::certificate_expiry::expiry_of(&certificate, &state, now);
     let change = Change::create(Object::Node(Arc::new(node)));
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![change] }).await?;
     let managers = state.managers().filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr })).collect();
     Ok(IssueResponse { node_id, cluster_id: cluster.id(), role, certificate, root_ca: cluster.api.tls_info.trust_root.clone(), managers })
 }
 
-fn role_of(text: &str, tokens: &swarm_types::JoinTokens) -> Result<Role, AdmitError> {
+fn role_for_token(text: &str, tokens: &swarm_types::JoinTokens) -> Result<Role, AdmitError> {
     let given: JoinToken = text.parse().map_err(|_| AdmitError::Token)?;
-    let is = |stored: &str| stored.parse::<JoinToken>().is_ok_and(|stored| stored.matches(&given));
+    let matches = |stored: &str| stored.parse::<JoinToken>().is_ok_and(|stored| stored.matches(&given));
     // Compare both tokens, so that timing does not reveal which one matches.
-    match (is(&tokens.manager), is(&tokens.worker)) {
+    match (matches(&tokens.manager), matches(&tokens.worker)) {
         (true, _) => Ok(Role::Manager),
         (_, true) => Ok(Role::Worker),
         _ => Err(AdmitError::Token),
@@ -81,5 +82,22 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         data_path_index: 0,
         data_path_addr: None,
         tunnel: None,
+    }
+}
+
+impl From<AdmitError> for CallError {
+    fn from(error: AdmitError) -> Self {
+        match error {
+            AdmitError::Token => Self::new(StatusCode::BAD_REQUEST, error.to_string()),
+            AdmitError::Sign(error) => error,
+            AdmitError::NoCluster => no_cluster(),
+            AdmitError::Record(ProposeError::NotLeader(leader)) => Self {
+                status: StatusCode::MISDIRECTED_REQUEST,
+                message: swarm_protocol::NO_LEADER.into(),
+                leader: leader.map(|l| l.addr),
+                code: None,
+            },
+            AdmitError::Record(error) => Self::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)),
+        }
     }
 }

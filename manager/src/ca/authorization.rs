@@ -53,7 +53,7 @@ pub(crate) fn state_index(state: &State) -> StateIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ca::rotation::tests as made, store::testing::LocalLog};
+    use crate::{ca::rotation::tests as fixtures, store::testing::LocalLog};
     use std::{
         sync::Arc,
         time::{Duration, SystemTime},
@@ -79,7 +79,7 @@ mod tests {
 
     /// Returns a cluster with two workers.
     async fn store() -> (Store, Arc<LocalLog>) {
-        let (store, log, _leadership) = LocalLog::store(made::state(&made::cluster(&made::root()), &["", ""]));
+        let (store, log, _leadership) = LocalLog::store(fixtures::state(&fixtures::cluster(&fixtures::root()), &["", ""]));
         for n in 0..2 {
             record(&store, n, |node| node.role = Role::Worker).await;
         }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     async fn record(store: &Store, n: u8, change: impl Fn(&mut Node)) {
-        let mut node = (**store.state().node(id(n)).expect("is there")).clone();
+        let mut node = (**store.state().node(id(n)).expect("exists")).clone();
         change(&mut node);
         let changes = vec![Change::update(Object::Node(Arc::new(node)))];
         store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
@@ -102,19 +102,22 @@ mod tests {
         assert_eq!(role(Some(now)), RoleInState::Worker);
         let promoted_since = StateIndex { index: now.index + 1, ..now };
         assert_eq!(role(Some(promoted_since)), RoleInState::Manager, "this manager does not know of the promotion yet");
-        assert_eq!(role_in_state(&store, &identity(7, Some(now))), RoleInState::Manager, "nor of the node");
+        assert_eq!(role_in_state(&store, &identity(7, Some(now))), RoleInState::Manager, "this manager does not know the node yet");
         for n in [0, 7] {
-            assert!(!is_recorded_manager(&store, id(n)).await.expect("it leads"), "the newest state does not know it either");
+            assert!(
+                !is_recorded_manager(&store, id(n)).await.expect("this manager is the leader"),
+                "the newest state does not know it either"
+            );
         }
         record(&store, 0, |node| node.role = Role::Manager).await;
         assert_eq!(role(None), RoleInState::Manager);
     }
 
     #[tokio::test]
-    async fn a_cluster_that_was_made_anew_does_not_believe_certificates_of_before() {
+    async fn a_new_epoch_overrides_older_certificates() {
         let (store, _log) = store().await;
         let lost = StateIndex { index: store.state().applied() + 1000, epoch: 0 };
-        let cluster = Cluster { epoch: 5, ..(**store.state().cluster().expect("is there")).clone() };
+        let cluster = Cluster { epoch: 5, ..(**store.state().cluster().expect("exists")).clone() };
         let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
         store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
         assert_eq!(role_in_state(&store, &identity(0, Some(lost))), RoleInState::Worker);

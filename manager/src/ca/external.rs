@@ -20,37 +20,37 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// Docker's value.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Docker's value.
-const ANSWER_BYTES_MAX: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The cfssl signing profile for CA certificates. Docker uses the same name.
 const CROSS_SIGN_PROFILE: &str = "CA";
 
 #[derive(Debug, thiserror::Error)]
-#[error("external CA {url} gave no certificate")]
-pub struct ExternalError {
+#[error("external CA {url} did not issue a certificate")]
+pub struct ExternalCaError {
     pub url: String,
     #[source]
-    pub reason: Reason,
+    pub reason: ExternalCaFailure,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Reason {
-    #[error("its URL is no HTTPS address")]
+pub enum ExternalCaFailure {
+    #[error("the URL is not an HTTPS URL")]
     Url,
-    #[error("its root certificate cannot be used")]
+    #[error("the root certificate is invalid")]
     Root(#[from] RootsError),
-    #[error("it did not answer within {} s", ANSWER_TIMEOUT.as_secs())]
+    #[error("no response within {} s", REQUEST_TIMEOUT.as_secs())]
     Timeout,
-    #[error("it cannot be reached")]
+    #[error("could not connect")]
     Connect(#[source] std::io::Error),
-    #[error("the connection broke")]
+    #[error("the HTTP request failed")]
     Http(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("it refused: {0}")]
+    #[error("the request was rejected: {0}")]
     Refused(String),
-    #[error("its certificate cannot be used")]
-    Unfit(#[from] IssuedError),
-    #[error("it did not sign the new root certificate")]
+    #[error("the issued certificate is invalid")]
+    InvalidCertificate(#[from] IssuedError),
+    #[error("could not cross-sign the new root certificate")]
     CrossSigned(#[source] SignError),
 }
 
@@ -80,29 +80,29 @@ struct Name<'a> {
 }
 
 #[derive(Deserialize)]
-struct SignAnswer {
+struct SignResponse {
     success: bool,
     #[serde(default)]
-    result: Option<Signed>,
+    result: Option<SignResult>,
     #[serde(default)]
-    errors: Vec<SignFault>,
+    errors: Vec<CfsslError>,
 }
 
 #[derive(Deserialize)]
-struct Signed {
+struct SignResult {
     certificate: String,
 }
 
 #[derive(Deserialize)]
-struct SignFault {
+struct CfsslError {
     #[serde(default)]
     message: String,
 }
 
-/// Returns the CAs that sign for the root `wanted` (PEM). A CA without a root certificate signs for the current root.
-pub fn of_root<'a>(all: &'a [ExternalCa], wanted: &str, present: &str) -> Vec<&'a ExternalCa> {
-    let root_of = |ca: &'a ExternalCa| if ca.ca_cert.trim().is_empty() { present.trim() } else { ca.ca_cert.trim() };
-    all.iter().filter(|ca| root_of(ca) == wanted.trim()).collect()
+/// Returns the CAs that sign for the root `root` (PEM). A CA without a root certificate signs for the current root.
+pub fn of_root<'a>(all: &'a [ExternalCa], root: &str, current: &str) -> Vec<&'a ExternalCa> {
+    let root_of = |ca: &'a ExternalCa| if ca.ca_cert.trim().is_empty() { current.trim() } else { ca.ca_cert.trim() };
+    all.iter().filter(|ca| root_of(ca) == root.trim()).collect()
 }
 
 /// The default client presents no certificate, as needed during `swarm init`.
@@ -117,10 +117,10 @@ impl External {
     }
 
     /// Returns whether a TLS handshake under `root` (PEM) succeeds with one of the CAs.
-    pub async fn is_any_there(&self, authorities: &[&ExternalCa], root: &str) -> bool {
+    pub async fn is_any_reachable(&self, authorities: &[&ExternalCa], root: &str) -> bool {
         for authority in authorities {
-            let reached = tokio::time::timeout(ANSWER_TIMEOUT, self.connect(&authority.url, root)).await;
-            match reached.unwrap_or(Err(Reason::Timeout)) {
+            let reached = tokio::time::timeout(REQUEST_TIMEOUT, self.connect(&authority.url, root)).await;
+            match reached.unwrap_or(Err(ExternalCaFailure::Timeout)) {
                 Ok(_) => return true,
                 Err(reason) => tracing::warn!(url = authority.url, reason = crate::chain(&reason), "an external CA cannot be used"),
             }
@@ -135,7 +135,7 @@ impl External {
         root: &str,
         csr: &str,
         subject: NodeSubject<'_>,
-    ) -> Result<String, ExternalError> {
+    ) -> Result<String, ExternalCaError> {
         let request = SignRequest {
             certificate_request: csr,
             hosts: node_names(subject),
@@ -145,83 +145,84 @@ impl External {
             },
             profile: "",
         };
-        let check = |chain: &str, roots: &RootBundle| check_issued(chain, csr, subject, roots, SystemTime::now()).map_err(Reason::from);
-        self.first(authorities, root, &request, check).await
+        let check =
+            |chain: &str, roots: &RootBundle| check_issued(chain, csr, subject, roots, SystemTime::now()).map_err(ExternalCaFailure::from);
+        self.try_each(authorities, root, &request, check).await
     }
 
-    /// Has the root `new` cross-signed by a CA of the root `present` (PEM).
-    pub async fn cross_sign(&self, authorities: &[&ExternalCa], present: &str, new: &RootCa) -> Result<String, ExternalError> {
+    /// Has the root `new` cross-signed by a CA of the root `current` (PEM).
+    pub async fn cross_sign(&self, authorities: &[&ExternalCa], current: &str, new: &RootCa) -> Result<String, ExternalCaError> {
         let name = new.common_name();
         let url = || authorities.first().map(|ca| ca.url.clone()).unwrap_or_default();
-        let csr = new.csr_pem().map_err(|error| ExternalError { url: url(), reason: Reason::CrossSigned(error) })?;
+        let csr = new.csr_pem().map_err(|error| ExternalCaError { url: url(), reason: ExternalCaFailure::CrossSigned(error) })?;
         let request = SignRequest {
             certificate_request: &csr,
             hosts: Vec::new(),
             subject: Subject { common_name: &name, names: Vec::new() },
             profile: CROSS_SIGN_PROFILE,
         };
-        let check = |signed: &str, roots: &RootBundle| new.check_cross_signed(signed, roots).map_err(Reason::CrossSigned);
-        self.first(authorities, present, &request, check).await
+        let check = |signed: &str, roots: &RootBundle| new.check_cross_signed(signed, roots).map_err(ExternalCaFailure::CrossSigned);
+        self.try_each(authorities, current, &request, check).await
     }
 
-    async fn first(
+    async fn try_each(
         &self,
         authorities: &[&ExternalCa],
         root: &str,
         request: &SignRequest<'_>,
-        check: impl Fn(&str, &RootBundle) -> Result<(), Reason>,
-    ) -> Result<String, ExternalError> {
-        let mut last = ExternalError { url: String::new(), reason: Reason::Url };
+        check: impl Fn(&str, &RootBundle) -> Result<(), ExternalCaFailure>,
+    ) -> Result<String, ExternalCaError> {
+        let mut last = ExternalCaError { url: String::new(), reason: ExternalCaFailure::Url };
         for authority in authorities {
-            let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.ask(&authority.url, root, request)).await;
-            let checked = asked.unwrap_or(Err(Reason::Timeout)).and_then(|certificate| {
+            let result = tokio::time::timeout(REQUEST_TIMEOUT, self.request_certificate(&authority.url, root, request)).await;
+            let checked = result.unwrap_or(Err(ExternalCaFailure::Timeout)).and_then(|certificate| {
                 check(&certificate, &RootBundle::from_pem(root)?)?;
                 Ok(certificate)
             });
             match checked {
                 Ok(certificate) => return Ok(certificate),
-                Err(reason) => last = ExternalError { url: authority.url.clone(), reason },
+                Err(reason) => last = ExternalCaError { url: authority.url.clone(), reason },
             }
-            tracing::warn!(url = last.url, reason = crate::chain(&last.reason), "an external CA gave no certificate");
+            tracing::warn!(url = last.url, reason = crate::chain(&last.reason), "an external CA did not issue a certificate");
         }
         Err(last)
     }
 
-    async fn ask(&self, url: &str, root: &str, request: &SignRequest<'_>) -> Result<String, Reason> {
-        let uri: Uri = url.parse().map_err(|_| Reason::Url)?;
+    async fn request_certificate(&self, url: &str, root: &str, request: &SignRequest<'_>) -> Result<String, ExternalCaFailure> {
+        let uri: Uri = url.parse().map_err(|_| ExternalCaFailure::Url)?;
         let stream = self.connect(url, root).await?;
-        let http = |source: hyper::Error| Reason::Http(Box::new(source));
+        let http = |source: hyper::Error| ExternalCaFailure::Http(Box::new(source));
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(http)?;
         // The connection ends after the response. Its errors surface through the request.
         tokio::spawn(connection);
-        let body = serde_json::to_vec(request).map_err(|error| Reason::Http(Box::new(error)))?;
+        let body = serde_json::to_vec(request).map_err(|error| ExternalCaFailure::Http(Box::new(error)))?;
         let request = Request::post(uri.path_and_query().map_or("/", |path| path.as_str()))
             .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
-            .map_err(|_| Reason::Url)?;
-        let answer = sender.send_request(request).await.map_err(http)?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(Reason::Http)?.to_bytes();
-        match serde_json::from_slice::<SignAnswer>(&body) {
-            Ok(SignAnswer { success: true, result: Some(signed), .. }) if status.is_success() => Ok(signed.certificate),
-            Ok(answer) => {
-                let messages: Vec<_> = answer.errors.into_iter().map(|fault| fault.message).collect();
-                Err(Reason::Refused(format!("{status} {}", messages.join("; "))))
+            .map_err(|_| ExternalCaFailure::Url)?;
+        let response = sender.send_request(request).await.map_err(http)?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(ExternalCaFailure::Http)?.to_bytes();
+        match serde_json::from_slice::<SignResponse>(&body) {
+            Ok(SignResponse { success: true, result: Some(signed), .. }) if status.is_success() => Ok(signed.certificate),
+            Ok(response) => {
+                let messages: Vec<_> = response.errors.into_iter().map(|fault| fault.message).collect();
+                Err(ExternalCaFailure::Refused(format!("{status} {}", messages.join("; "))))
             }
-            Err(_) => Err(Reason::Refused(format!("{status}, and what it says is not cfssl's answer"))),
+            Err(_) => Err(ExternalCaFailure::Refused(format!("{status} with a body that is not a cfssl response"))),
         }
     }
 
-    async fn connect(&self, url: &str, root: &str) -> Result<TlsStream<TcpStream>, Reason> {
-        let uri: Uri = url.parse().map_err(|_| Reason::Url)?;
-        let host = uri.host().filter(|_| uri.scheme_str() == Some("https")).ok_or(Reason::Url)?;
+    async fn connect(&self, url: &str, root: &str) -> Result<TlsStream<TcpStream>, ExternalCaFailure> {
+        let uri: Uri = url.parse().map_err(|_| ExternalCaFailure::Url)?;
+        let host = uri.host().filter(|_| uri.scheme_str() == Some("https")).ok_or(ExternalCaFailure::Url)?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name = ServerName::try_from(host.clone()).map_err(|_| Reason::Url)?;
-        let present = self.0.as_ref().and_then(|peers| peers.tls());
-        let config = swarm_pki::client_config_outside(present.as_deref(), &RootBundle::from_pem(root)?);
-        let tcp = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await.map_err(Reason::Connect)?;
-        TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(Reason::Connect)
+        let name = ServerName::try_from(host.clone()).map_err(|_| ExternalCaFailure::Url)?;
+        let current = self.0.as_ref().and_then(|peers| peers.tls());
+        let config = swarm_pki::client_config_outside(current.as_deref(), &RootBundle::from_pem(root)?);
+        let tcp = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await.map_err(ExternalCaFailure::Connect)?;
+        TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(ExternalCaFailure::Connect)
     }
 }
 
@@ -230,15 +231,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_without_a_root_is_for_the_present_one() {
+    fn a_ca_without_a_root_signs_for_the_current_root() {
         let ca = |url: &str, root: &str| ExternalCa { url: url.into(), ca_cert: root.into(), ..ExternalCa::default() };
         let all = [ca("a", ""), ca("b", "old\n"), ca("c", "new")];
-        let urls = |wanted| of_root(&all, wanted, "old").into_iter().map(|ca| ca.url.as_str()).collect::<Vec<_>>();
+        let urls = |root| of_root(&all, root, "old").into_iter().map(|ca| ca.url.as_str()).collect::<Vec<_>>();
         assert_eq!((urls("old"), urls("new")), (vec!["a", "b"], vec!["c"]));
     }
 
     #[test]
-    fn requests_are_cfssls() {
+    fn requests_use_the_cfssl_format() {
         let subject = NodeSubject { node_id: "n1", role: swarm_pki::Role::Manager, cluster_id: "c1", issued_from: None };
         let request = SignRequest {
             certificate_request: "csr",

@@ -9,7 +9,7 @@
 //! removed, because it would be locked out otherwise. A node that goes offline after renewing still trusts only the old root when it
 //! returns. Chains therefore include the cross-signed certificate until that node's certificate has expired.
 
-use super::external::{External, ExternalError, of_root};
+use super::external::{External, ExternalCaError, of_root};
 use crate::store::Store;
 use std::{
     sync::Arc,
@@ -20,7 +20,7 @@ use swarm_state::{Batch, Change, Cluster, FormerRoot, Object, RootRotation, Stat
 use swarm_types::{Actor, CaConfig, JoinTokens, Timestamp, TlsInfo};
 
 /// The delay after a failed attempt to finish a rotation.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A node that misses more rotations than this must join again.
 const FORMER_ROOTS_MAX: usize = 3;
@@ -29,129 +29,128 @@ const FORMER_ROOTS_MAX: usize = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum RotationError {
     #[error("if a signing CA key is provided, the signing CA cert must also be provided")]
-    KeyAlone,
+    KeyWithoutCertificate,
     #[error("there must be at least one valid, reachable external CA corresponding to the {0} CA certificate")]
     NoAuthority(&'static str),
     #[error("invalid protocol: {0:?}")]
     Protocol(String),
     /// Cross-signing needs at least one of the two keys.
     #[error("rotating from one external CA to a different external CA is not supported")]
-    BothOutside,
+    BothExternal,
     #[error("{}", crate::chain(.0))]
-    Outside(#[from] ExternalError),
+    ExternalCa(#[from] ExternalCaError),
     #[error("invalid CA certificate or key: {}", crate::chain(.0))]
-    Unusable(#[source] CaError),
+    InvalidRoot(#[source] CaError),
     #[error("{}", crate::chain(.0))]
-    Unfit(#[from] CrossSignError),
+    InvalidCertificate(#[from] CrossSignError),
     /// The current root cannot be read, or a new root cannot be generated.
     #[error("error loading cluster rootCA for update: {}", crate::chain(.0))]
-    Present(#[source] CaError),
-}
-
-#[derive(Debug)]
-pub enum Wanted {
-    Unchanged,
-    Root(Box<NewRoot>),
+    CurrentRoot(#[source] CaError),
 }
 
 #[derive(Debug)]
 pub struct NewRoot {
     roots: RootBundle,
     /// `None` if an external CA holds the key.
-    own: Option<RootCa>,
+    signer: Option<RootCa>,
 }
 
 impl From<RootCa> for NewRoot {
     fn from(ca: RootCa) -> Self {
-        Self { roots: ca.roots().clone(), own: Some(ca) }
+        Self { roots: ca.roots().clone(), signer: Some(ca) }
     }
 }
 
 impl NewRoot {
     /// Returns the key as PEM, or an empty string if an external CA holds it.
     fn key(&self) -> String {
-        self.own.as_ref().map(|own| own.key_pem().to_string()).unwrap_or_default()
+        self.signer.as_ref().map(|signer| signer.key_pem().to_string()).unwrap_or_default()
     }
 
-    fn is(&self, pem: &str) -> bool {
+    fn matches(&self, pem: &str) -> bool {
         self.roots.pem().trim() == pem.trim()
     }
 }
 
 /// Returns the root that `spec` requests, or `None` if the root stays unchanged.
-pub fn wanted(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> Result<Wanted, RotationError> {
+pub fn requested_root(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> Result<Option<NewRoot>, RotationError> {
     if let Some(other) = spec.external_cas.iter().find(|ca| !ca.protocol.eq_ignore_ascii_case("cfssl")) {
         return Err(RotationError::Protocol(other.protocol.clone()));
     }
-    let own = |ca: RootCa| Wanted::Root(Box::new(ca.into()));
+    let signer = |ca: RootCa| Some(NewRoot::from(ca));
     let certificate = &spec.signing_ca_cert;
     match (certificate.trim(), spec.signing_ca_key.trim()) {
-        ("", "") if spec.force_rotate == current.force_rotate => Ok(Wanted::Unchanged),
-        ("", "") => RootCa::create(now).map(own).map_err(RotationError::Present),
-        ("", _) => Err(RotationError::KeyAlone),
+        ("", "") if spec.force_rotate == current.force_rotate => Ok(None),
+        ("", "") => RootCa::create(now).map(signer).map_err(RotationError::CurrentRoot),
+        ("", _) => Err(RotationError::KeyWithoutCertificate),
         (_, "") => {
-            let roots = RootBundle::from_pem(certificate).map_err(|error| RotationError::Unusable(error.into()))?;
-            Ok(Wanted::Root(Box::new(NewRoot { roots, own: None })))
+            let roots = RootBundle::from_pem(certificate).map_err(|error| RotationError::InvalidRoot(error.into()))?;
+            Ok(Some(NewRoot { roots, signer: None }))
         }
-        (_, key) => RootCa::from_pem(certificate, key).map(own).map_err(RotationError::Unusable),
+        (_, key) => RootCa::from_pem(certificate, key).map(signer).map_err(RotationError::InvalidRoot),
     }
 }
 
-/// Checks that the external CAs in `asked` are reachable. If an external CA holds the current key, also has it cross-sign the new root, and
+/// Checks that the external CAs in `spec` are reachable. If an external CA holds the current key, also has it cross-sign the new root, and
 /// returns that certificate.
-pub async fn prepare(external: &External, cluster: &Cluster, asked: &CaConfig, wanted: &Wanted) -> Result<Option<String>, RotationError> {
-    let present = &cluster.api.tls_info.trust_root;
-    let of = |root: &str| of_root(&asked.external_cas, root, present);
+pub async fn prepare(
+    external: &External,
+    cluster: &Cluster,
+    spec: &CaConfig,
+    new_root: Option<&NewRoot>,
+) -> Result<Option<String>, RotationError> {
+    let current = &cluster.api.tls_info.trust_root;
+    let cas_for = |root: &str| of_root(&spec.external_cas, root, current);
     // A configured but unreachable CA would block every join and renewal.
     let ensure = async |root: &str, is_needed: bool, which: &'static str| {
-        let authorities = of(root);
-        let is_well = if authorities.is_empty() { !is_needed } else { external.is_any_there(&authorities, root).await };
-        if is_well { Ok(()) } else { Err(RotationError::NoAuthority(which)) }
+        let authorities = cas_for(root);
+        let is_usable = if authorities.is_empty() { !is_needed } else { external.is_any_reachable(&authorities, root).await };
+        if is_usable { Ok(()) } else { Err(RotationError::NoAuthority(which)) }
     };
-    ensure(present, cluster.ca_key.is_empty(), "current").await?;
-    let coming = cluster.root_rotation.as_ref();
-    let root = match (wanted, coming) {
-        (Wanted::Unchanged, None) => return Ok(None),
-        (Wanted::Unchanged, Some(coming)) => return ensure(&coming.root, coming.key.is_empty(), "next").await.map(|()| None),
-        (Wanted::Root(root), _) => root,
+    ensure(current, cluster.ca_key.is_empty(), "current").await?;
+    let pending = cluster.root_rotation.as_ref();
+    let root = match (new_root, pending) {
+        (None, None) => return Ok(None),
+        (None, Some(pending)) => return ensure(&pending.root, pending.key.is_empty(), "next").await.map(|()| None),
+        (Some(root), _) => root,
     };
-    ensure(root.roots.pem(), root.own.is_none(), "desired").await?;
-    let is_known = root.is(present) || coming.is_some_and(|coming| root.is(&coming.root));
-    match &root.own {
-        Some(own) if cluster.ca_key.is_empty() && !is_known => Ok(Some(external.cross_sign(&of(present), present, own).await?)),
+    ensure(root.roots.pem(), root.signer.is_none(), "desired").await?;
+    let is_known = root.matches(current) || pending.is_some_and(|pending| root.matches(&pending.root));
+    match &root.signer {
+        Some(signer) if cluster.ca_key.is_empty() && !is_known => Ok(Some(external.cross_sign(&cas_for(current), current, signer).await?)),
         _ => Ok(None),
     }
 }
 
 /// Starts a rotation to `root`. Passing the current root cancels a running rotation. Passing the target of a running rotation only updates
-/// its key. `vouched` is the result of [`prepare`].
-pub fn begin(cluster: &mut Cluster, root: &NewRoot, vouched: Option<String>, now: SystemTime) -> Result<(), RotationError> {
-    let present = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map_err(|error| RotationError::Present(error.into()))?;
-    if root.is(present.pem()) {
+/// its key. `external_cross_cert` is the result of [`prepare`].
+pub fn begin(cluster: &mut Cluster, root: &NewRoot, external_cross_cert: Option<String>, now: SystemTime) -> Result<(), RotationError> {
+    let current = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map_err(|error| RotationError::CurrentRoot(error.into()))?;
+    if root.matches(current.pem()) {
         cluster.root_rotation = None;
         cluster.ca_key = root.key();
-        tell_issuer(cluster, &present);
+        publish_issuer(cluster, &current);
         return Ok(());
     }
-    let cross_signed = match cluster.root_rotation.as_ref().filter(|rotation| root.is(&rotation.root)) {
+    let cross_signed = match cluster.root_rotation.as_ref().filter(|rotation| root.matches(&rotation.root)) {
         Some(rotation) => rotation.cross_signed.clone(),
         None => {
-            check_successor(&root.roots, &present, now)?;
+            check_successor(&root.roots, &current, now)?;
             if cluster.ca_key.is_empty() {
-                vouched.ok_or(RotationError::BothOutside)?
+                external_cross_cert.ok_or(RotationError::BothExternal)?
             } else {
-                let signer = RootCa::from_pem(present.pem(), &cluster.ca_key).map_err(RotationError::Present)?;
+                let signer = RootCa::from_pem(current.pem(), &cluster.ca_key).map_err(RotationError::CurrentRoot)?;
                 signer.cross_sign(&root.roots, now).map_err(CrossSignError::Sign)?
             }
         }
     };
     cluster.root_rotation = Some(RootRotation { root: root.roots.pem().to_owned(), key: root.key(), cross_signed });
-    tell_issuer(cluster, &root.roots);
+    publish_issuer(cluster, &root.roots);
     Ok(())
 }
 
 /// Publishes the issuer that agents must renew to. The trusted root is unchanged.
-fn tell_issuer(cluster: &mut Cluster, roots: &RootBundle) {
+fn publish_issuer(cluster: &mut Cluster, roots: &RootBundle) {
     let issuer = roots.tls_info();
     let info = &mut cluster.api.tls_info;
     info.cert_issuer_subject = issuer.cert_issuer_subject;
@@ -160,7 +159,7 @@ fn tell_issuer(cluster: &mut Cluster, roots: &RootBundle) {
 }
 
 /// Returns the cluster with the new root, or `None` until every node has a certificate from the new key.
-fn finished(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError> {
+fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError> {
     let Some((cluster, rotation)) = state.cluster().and_then(|c| Some((c, c.root_rotation.as_ref()?))) else { return Ok(None) };
     let issuer = &cluster.api.tls_info.cert_issuer_public_key;
     if !state.nodes().all(|node| node.api.description.tls_info.cert_issuer_public_key == *issuer) {
@@ -202,7 +201,7 @@ pub async fn run(store: Store) {
         let state = states.borrow_and_update().clone();
         if is_due && let Err(error) = finish(&store, &state).await {
             tracing::warn!(error, "the cluster's root certificate could not be replaced yet");
-            tokio::time::sleep(RETRY_EVERY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
         // All branches are cancel-safe. Node changes matter only during a rotation.
@@ -219,7 +218,7 @@ pub async fn run(store: Store) {
 
 async fn finish(store: &Store, state: &State) -> Result<(), String> {
     let now = Timestamp::from_system(SystemTime::now());
-    let Some(cluster) = finished(state, now).map_err(|error| crate::chain(&error))? else { return Ok(()) };
+    let Some(cluster) = plan_completion(state, now).map_err(|error| crate::chain(&error))? else { return Ok(()) };
     let digest = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map(|roots| roots.digest().hex()).unwrap_or_default();
     let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
     let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes };
@@ -280,16 +279,16 @@ pub(super) mod tests {
         assert_eq!(cluster.api.tls_info.trust_root, old.cert_pem());
         let issuer = |ca: &RootCa| ca.roots().tls_info().cert_issuer_public_key;
         let (before, after) = (issuer(&old), issuer(&new));
-        assert_eq!(finished(&state(&cluster, &[&after, &before]), NOW).expect("reads"), None);
-        let done = finished(&state(&cluster, &[&after, &after]), NOW).expect("reads").expect("is finished");
+        assert_eq!(plan_completion(&state(&cluster, &[&after, &before]), NOW).expect("reads"), None);
+        let done = plan_completion(&state(&cluster, &[&after, &after]), NOW).expect("reads").expect("is finished");
         assert_eq!((done.api.tls_info.trust_root.as_str(), done.ca_key.as_str()), (new.cert_pem(), new.key_pem().as_str()));
         assert!(!done.api.root_rotation_in_progress && done.root_rotation.is_none());
-        assert_eq!(done.api.spec.ca_config.external_cas[0].ca_cert, old.cert_pem(), "it is still that of the old root");
+        assert_eq!(done.api.spec.ca_config.external_cas[0].ca_cert, old.cert_pem(), "the CA still belongs to the old root");
         assert!(done.api.join_tokens.expect("has some").worker.contains(&new.roots().digest().to_string()));
     }
 
     #[test]
-    fn certificates_on_the_way_hold_under_both_roots() {
+    fn certificates_are_valid_under_both_roots_during_a_rotation() {
         let (old, new, now) = (root(), root(), SystemTime::now());
         let mut cluster = cluster(&old);
         begin(&mut cluster, &next(&new), None, now).expect("begins");
@@ -297,18 +296,18 @@ pub(super) mod tests {
         let id = NodeId::from_random([3; 16]);
         let chain = sign(&state(&cluster, &[]), &key.csr_pem().expect("a request"), id, swarm_types::Role::Worker, now).expect("signs");
         let credentials = swarm_pki::Credentials::new(&chain, key).expect("a pair");
-        old.roots().check_chain(credentials.chain(), now).expect("holds under the old root");
-        new.roots().check_chain(credentials.chain(), now).expect("holds under the new root");
+        old.roots().check_chain(credentials.chain(), now).expect("valid under the old root");
+        new.roots().check_chain(credentials.chain(), now).expect("valid under the new root");
     }
 
     #[test]
-    fn a_node_that_was_away_when_the_change_ended_still_trusts_the_managers() {
+    fn a_node_that_missed_the_end_of_a_rotation_still_trusts_the_managers() {
         let (first, second, third, now) = (root(), root(), root(), SystemTime::now());
         let mut cluster = cluster(&first);
         for next_root in [&second, &third] {
             begin(&mut cluster, &next(next_root), None, now).expect("begins");
             let issuer = next_root.roots().tls_info().cert_issuer_public_key;
-            cluster = finished(&state(&cluster, &[&issuer]), Timestamp::from_system(now)).expect("reads").expect("is finished");
+            cluster = plan_completion(&state(&cluster, &[&issuer]), Timestamp::from_system(now)).expect("reads").expect("is finished");
         }
         let chain = |now| {
             let key = swarm_pki::NodeKey::generate().expect("a key");
@@ -318,18 +317,18 @@ pub(super) mod tests {
             swarm_pki::Credentials::new(&chain, key).expect("a pair").chain().to_vec()
         };
         for root in [&first, &second, &third] {
-            root.roots().check_chain(&chain(now), now).expect("holds under it");
+            root.roots().check_chain(&chain(now), now).expect("valid under this root");
         }
-        assert_eq!(chain(now + Duration::from_secs(200 * 86_400)).len(), 1, "by then no such node has a certificate");
+        assert_eq!(chain(now + Duration::from_secs(200 * 86_400)).len(), 1, "the certificates of such nodes have expired");
     }
 
     #[test]
-    fn the_present_root_given_again_ends_a_change() {
+    fn requesting_the_current_root_cancels_a_rotation() {
         let (old, new, now) = (root(), root(), SystemTime::now());
         let mut changed = cluster(&old);
         begin(&mut changed, &next(&new), None, now).expect("begins");
         let first = changed.root_rotation.clone();
-        begin(&mut changed, &next(&new), None, now).expect("goes on");
+        begin(&mut changed, &next(&new), None, now).expect("continues");
         assert!(changed.root_rotation == first);
         begin(&mut changed, &next(&old), None, now).expect("ends");
         assert!(changed == cluster(&old));
@@ -338,20 +337,20 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_root_whose_key_is_elsewhere_needs_its_word_for_the_next_one() {
-        let (outside, new, now) = (root(), root(), SystemTime::now());
-        let mut changed = cluster(&outside);
-        let bare = |ca: &RootCa| NewRoot { roots: ca.roots().clone(), own: None };
-        begin(&mut changed, &bare(&outside), None, now).expect("gives the key away");
+    fn an_external_root_must_cross_sign_its_successor() {
+        let (external, new, now) = (root(), root(), SystemTime::now());
+        let mut changed = cluster(&external);
+        let bare = |ca: &RootCa| NewRoot { roots: ca.roots().clone(), signer: None };
+        begin(&mut changed, &bare(&external), None, now).expect("moves the key to an external CA");
         assert_eq!(changed.ca_key, "");
-        assert!(matches!(begin(&mut changed, &bare(&new), None, now), Err(RotationError::BothOutside)));
-        let vouched = outside.cross_sign(new.roots(), now).expect("signs");
-        begin(&mut changed, &next(&new), Some(vouched.clone()), now).expect("begins");
-        assert_eq!(changed.root_rotation.expect("is under way").cross_signed, vouched);
+        assert!(matches!(begin(&mut changed, &bare(&new), None, now), Err(RotationError::BothExternal)));
+        let external_cross_cert = external.cross_sign(new.roots(), now).expect("signs");
+        begin(&mut changed, &next(&new), Some(external_cross_cert.clone()), now).expect("begins");
+        assert_eq!(changed.root_rotation.expect("a rotation is running").cross_signed, external_cross_cert);
     }
 
     #[test]
-    fn what_is_asked_for_is_read_from_the_spec() {
+    fn the_requested_root_is_read_from_the_spec() {
         let now = SystemTime::now();
         let current = CaConfig { force_rotate: 2, ..CaConfig::default() };
         let spec = |cert: &str, key: &str, force_rotate| CaConfig {
@@ -360,15 +359,15 @@ pub(super) mod tests {
             force_rotate,
             ..CaConfig::default()
         };
-        assert!(matches!(wanted(&current, &spec("", "", 2), now), Ok(Wanted::Unchanged)));
-        assert!(matches!(wanted(&current, &spec("", "", 3), now), Ok(Wanted::Root(_))));
-        let own = root();
-        assert!(matches!(wanted(&current, &spec(own.cert_pem(), own.key_pem(), 2), now), Ok(Wanted::Root(_))));
-        assert!(matches!(wanted(&current, &spec("", own.key_pem(), 2), now), Err(RotationError::KeyAlone)));
-        let outside = wanted(&current, &spec(own.cert_pem(), "", 2), now);
-        assert!(matches!(outside, Ok(Wanted::Root(root)) if root.own.is_none()));
+        assert!(matches!(requested_root(&current, &spec("", "", 2), now), Ok(None)));
+        assert!(matches!(requested_root(&current, &spec("", "", 3), now), Ok(Some(_))));
+        let signer = root();
+        assert!(matches!(requested_root(&current, &spec(signer.cert_pem(), signer.key_pem(), 2), now), Ok(Some(_))));
+        assert!(matches!(requested_root(&current, &spec("", signer.key_pem(), 2), now), Err(RotationError::KeyWithoutCertificate)));
+        let external = requested_root(&current, &spec(signer.cert_pem(), "", 2), now);
+        assert!(matches!(external, Ok(Some(root)) if root.signer.is_none()));
         let other = root();
-        assert!(matches!(wanted(&current, &spec(own.cert_pem(), other.key_pem(), 2), now), Err(RotationError::Unusable(_))));
-        assert!(matches!(wanted(&current, &spec("x", "y", 2), now), Err(RotationError::Unusable(_))));
+        assert!(matches!(requested_root(&current, &spec(signer.cert_pem(), other.key_pem(), 2), now), Err(RotationError::InvalidRoot(_))));
+        assert!(matches!(requested_root(&current, &spec("x", "y", 2), now), Err(RotationError::InvalidRoot(_))));
     }
 }

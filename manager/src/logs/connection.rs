@@ -1,8 +1,8 @@
 //! Serves one node's log connection: sends read commands and credit, and forwards entries to the client.
 
 use super::{
-    form::Form,
-    task_log::{LogOfTask, LogsOfNode, rests},
+    format::LogFormat,
+    task_log::{NodeLogs, TaskLogCursor, remainders},
 };
 use axum::body::BodyDataStream;
 use bytes::{Bytes, BytesMut};
@@ -16,69 +16,69 @@ use swarm_types::{NodeId, TaskId};
 use tokio::sync::{Notify, mpsc};
 
 /// Feeds the response body to the node.
-type Orders = mpsc::Sender<Result<Bytes, Infallible>>;
+type CommandSender = mpsc::Sender<Result<Bytes, Infallible>>;
 
-pub(super) struct Arrival {
+pub(super) struct IncomingConnection {
     pub(super) node: NodeId,
     /// The connection closes when the node's certificate expires.
     pub(super) valid_for: Duration,
-    pub(super) news: BodyDataStream,
-    pub(super) orders: Orders,
+    pub(super) frames: BodyDataStream,
+    pub(super) commands: CommandSender,
 }
 
 pub(super) struct Connection {
-    pub(super) form: Form,
-    pub(super) logs: Arc<LogsOfNode>,
+    pub(super) format: LogFormat,
+    pub(super) logs: Arc<NodeLogs>,
     pub(super) out: mpsc::Sender<Bytes>,
     /// Notified when a log fails or the node's last log ends.
     pub(super) changed: Arc<Notify>,
     /// The bytes that the node may send before the client reads any.
-    pub(super) allowance: u32,
+    pub(super) credit: u32,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum End {
-    #[error("the client is gone")]
-    NoClient,
-    #[error("the node closed it")]
+enum CloseReason {
+    #[error("the client disconnected")]
+    ClientDisconnected,
+    #[error("the node closed the connection")]
     Closed,
-    #[error("its certificate has expired")]
+    #[error("the node's certificate has expired")]
     Expired,
     #[error("{0}")]
     Broken(String),
-    #[error("the node sent what it was not asked for")]
-    Unasked,
+    #[error("the node sent a log that was not requested")]
+    UnrequestedLog,
 }
 
 impl Connection {
     /// Serves the connection until it closes. Returns whether the node sent anything.
-    pub(super) async fn run(self, arrival: Arrival) -> bool {
-        let (node, valid_for) = (arrival.node, arrival.valid_for);
-        let mut came = false;
-        let end = tokio::time::timeout(valid_for, self.serve(arrival, &mut came)).await.unwrap_or(End::Expired);
-        tracing::debug!(%node, reason = %end, "a connection for logs is over");
-        came
+    pub(super) async fn run(self, incoming: IncomingConnection) -> bool {
+        let (node, valid_for) = (incoming.node, incoming.valid_for);
+        let mut received_data = false;
+        let end = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data)).await.unwrap_or(CloseReason::Expired);
+        tracing::debug!(%node, reason = %end, "a log connection closed");
+        received_data
     }
 
-    async fn serve(&self, mut arrival: Arrival, came: &mut bool) -> End {
+    async fn serve(&self, mut incoming: IncomingConnection, received_data: &mut bool) -> CloseReason {
         let mut decoder = FrameDecoder::with_max(LOG_MESSAGE_BYTES_MAX);
-        let mut asked: HashMap<TaskId, Arc<LogOfTask>> = HashMap::new();
+        let mut requested: HashMap<TaskId, Arc<TaskLogCursor>> = HashMap::new();
         let mut all = self.logs.watch();
         all.mark_changed();
-        if let Err(end) = order(&arrival.orders, &LogCommand::Credit(self.allowance)).await {
+        if let Err(end) = send_command(&incoming.commands, &LogCommand::Credit(self.credit)).await {
             return end;
         }
         loop {
             // Both branches are cancel-safe: a partial frame stays in the decoder.
             let done = tokio::select! {
                 Ok(()) = all.changed() => {
-                    let new = all.borrow_and_update()[asked.len()..].to_vec();
-                    let rests = rests(&new);
-                    asked.extend(new.into_iter().map(|log| (log.task, log)));
-                    if rests.is_empty() { Ok(()) } else { order(&arrival.orders, &LogCommand::Read(rests)).await }
+                    let new = all.borrow_and_update()[requested.len()..].to_vec();
+                    let remainders = remainders(&new);
+                    requested.extend(new.into_iter().map(|log| (log.task, log)));
+                    if remainders.is_empty() { Ok(()) } else { send_command(&incoming.commands, &LogCommand::Read(remainders)).await }
                 }
-                news = next(&mut decoder, &mut arrival.news) => match news {
-                    Ok(news) => self.take(news, &asked, &arrival.orders, came).await,
+                frame = next_frame(&mut decoder, &mut incoming.frames) => match frame {
+                    Ok(frame) => self.handle_frame(frame, &requested, &incoming.commands, received_data).await,
                     Err(end) => Err(end),
                 },
             };
@@ -88,45 +88,51 @@ impl Connection {
         }
     }
 
-    async fn take(&self, news: LogMessage, asked: &HashMap<TaskId, Arc<LogOfTask>>, orders: &Orders, came: &mut bool) -> Result<(), End> {
-        match news {
+    async fn handle_frame(
+        &self,
+        frame: LogMessage,
+        requested: &HashMap<TaskId, Arc<TaskLogCursor>>,
+        commands: &CommandSender,
+        received_data: &mut bool,
+    ) -> Result<(), CloseReason> {
+        match frame {
             LogMessage::Entries { task, entries } => {
-                let log = asked.get(&task).ok_or(End::Unasked)?;
+                let log = requested.get(&task).ok_or(CloseReason::UnrequestedLog)?;
                 let mut out = BytesMut::with_capacity(entries.len());
-                let last = self.form.write(&entries, &log.origin, &mut out).map_err(|error| End::Broken(error.to_string()))?;
+                let last = self.format.write(&entries, &log.origin, &mut out).map_err(|error| CloseReason::Broken(error.to_string()))?;
                 // Backpressure: the node gets new credit only after the client's queue accepts the chunk.
-                self.out.send(out.freeze()).await.map_err(|_| End::NoClient)?;
-                log.came_to(last);
-                *came = true;
+                self.out.send(out.freeze()).await.map_err(|_| CloseReason::ClientDisconnected)?;
+                log.advance_to(last);
+                *received_data = true;
                 // Ignore the error: frames from a disconnected node may still be buffered.
-                let _ = order(orders, &LogCommand::Credit(cost(entries.len()))).await;
+                let _ = send_command(commands, &LogCommand::Credit(cost(entries.len()))).await;
                 Ok(())
             }
             LogMessage::Ended { task, error } => {
-                if self.logs.end(asked.get(&task).ok_or(End::Unasked)?, error) {
+                if self.logs.end(requested.get(&task).ok_or(CloseReason::UnrequestedLog)?, error) {
                     self.changed.notify_one();
                 }
-                *came = true;
+                *received_data = true;
                 Ok(())
             }
         }
     }
 }
 
-async fn order(orders: &Orders, order: &LogCommand) -> Result<(), End> {
-    let frame = encode(order).map_err(|error| End::Broken(crate::chain(&error)))?;
-    orders.send(Ok(frame)).await.map_err(|_| End::Closed)
+async fn send_command(commands: &CommandSender, command: &LogCommand) -> Result<(), CloseReason> {
+    let frame = encode(command).map_err(|error| CloseReason::Broken(crate::chain(&error)))?;
+    commands.send(Ok(frame)).await.map_err(|_| CloseReason::Closed)
 }
 
-async fn next(decoder: &mut FrameDecoder, news: &mut BodyDataStream) -> Result<LogMessage, End> {
+async fn next_frame(decoder: &mut FrameDecoder, frames: &mut BodyDataStream) -> Result<LogMessage, CloseReason> {
     loop {
-        if let Some(news) = decoder.next_value().map_err(|error| End::Broken(crate::chain(&error)))? {
-            return Ok(news);
+        if let Some(frame) = decoder.next_value().map_err(|error| CloseReason::Broken(crate::chain(&error)))? {
+            return Ok(frame);
         }
-        match news.next().await {
-            Some(Ok(piece)) => decoder.extend(&piece),
-            Some(Err(error)) => return Err(End::Broken(error.to_string())),
-            None => return Err(End::Closed),
+        match frames.next().await {
+            Some(Ok(chunk)) => decoder.extend(&chunk),
+            Some(Err(error)) => return Err(CloseReason::Broken(error.to_string())),
+            None => return Err(CloseReason::Closed),
         }
     }
 }

@@ -12,111 +12,83 @@
 //! As in Docker, entries of different tasks are not ordered.
 
 mod connection;
-mod form;
-mod reading;
+mod format;
+mod query;
+mod subscription;
 mod task_log;
+
+pub use query::{LogQuery, LogSource};
+pub use subscription::CallNodes;
 
 use crate::store::Store;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
-use connection::Arrival;
-use futures_util::future::BoxFuture;
-use reading::Reading;
+use connection::IncomingConnection;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_types::{NodeId, ReadingId, ServiceId, TaskId, Timestamp};
+use subscription::Subscription;
+use swarm_types::{NodeId, ReadingId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// While this many chunks wait for the client, nodes get no new credit.
-const PIECES_WAITING_MAX: usize = 4;
+const QUEUED_CHUNKS_MAX: usize = 4;
 /// Further node connections wait until the subscription accepts one.
-const ARRIVALS_WAITING_MAX: usize = 16;
+const QUEUED_CONNECTIONS_MAX: usize = 16;
 /// A connection pauses while this many commands wait for its node.
-const ORDERS_WAITING_MAX: usize = 16;
-
-/// Notifies nodes through their sessions, on any manager.
-pub trait CallNodes: Send + Sync {
-    /// Requests that the nodes connect to this manager. Returns promptly, even if some are unreachable.
-    fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()>;
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Whose {
-    /// All tasks of a service, including finished ones whose containers still exist.
-    Service(ServiceId),
-    Task(TaskId),
-}
-
-#[derive(Debug, Clone)]
-pub struct Wish {
-    pub whose: Whose,
-    /// Keep streaming, including new tasks, until the service is removed or the task finishes.
-    pub follow: bool,
-    pub stdout: bool,
-    pub stderr: bool,
-    pub timestamps: bool,
-    /// Prefix each entry with its origin and its log driver's attributes.
-    pub details: bool,
-    /// Add Docker's frame header to each entry. Services with a TTY have none.
-    pub framed: bool,
-    /// Zero selects all entries.
-    pub since: Timestamp,
-    /// The number of entries from the end of each existing log; `None` for all.
-    pub tail: Option<u64>,
-}
+const QUEUED_COMMANDS_MAX: usize = 16;
 
 /// The log subscriptions of this manager. Cheap to clone.
 #[derive(Clone)]
 pub struct Logs {
     store: Store,
     nodes: Arc<dyn CallNodes>,
-    readings: Readings,
+    subscriptions: SubscriptionRegistry,
 }
 
-type Readings = Arc<Mutex<HashMap<ReadingId, mpsc::Sender<Arrival>>>>;
+type SubscriptionRegistry = Arc<Mutex<HashMap<ReadingId, mpsc::Sender<IncomingConnection>>>>;
 
 impl Logs {
     #[must_use]
     pub fn new(store: Store, nodes: Arc<dyn CallNodes>) -> Self {
-        Self { store, nodes, readings: Readings::default() }
+        Self { store, nodes, subscriptions: SubscriptionRegistry::default() }
     }
 
     /// Starts a subscription and returns the response body. Dropping the stream ends the subscription.
     #[must_use]
-    pub fn read(&self, wish: Wish) -> ReceiverStream<Bytes> {
+    pub fn read(&self, query: LogQuery) -> ReceiverStream<Bytes> {
         let id = ReadingId::from_random(rand::random());
-        let (out, pieces) = mpsc::channel(PIECES_WAITING_MAX);
-        let (come, arrivals) = mpsc::channel(ARRIVALS_WAITING_MAX);
-        self.readings.lock().expect("nothing panics while holding it").insert(id, come);
-        let listed = Listed(Arc::clone(&self.readings), id);
-        let reading = Reading::new(id, wish, self.store.clone(), Arc::clone(&self.nodes), out);
+        let (out, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CONNECTIONS_MAX);
+        self.subscriptions.lock().expect("the lock is not poisoned").insert(id, incoming_tx);
+        let registration = Registration(Arc::clone(&self.subscriptions), id);
+        let subscription = Subscription::new(id, query, self.store.clone(), Arc::clone(&self.nodes), out);
         tokio::spawn(async move {
-            reading.run(arrivals).await;
-            drop(listed);
+            subscription.run(incoming_rx).await;
+            drop(registration);
         });
-        ReceiverStream::new(pieces)
+        ReceiverStream::new(chunks_rx)
     }
 
     /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the node's certificate. Returns `None` if
     /// the subscription has ended.
-    pub async fn arrive(&self, node: NodeId, reading: ReadingId, valid_for: Duration, news: Body) -> Option<Response> {
-        let come = self.readings.lock().expect("nothing panics while holding it").get(&reading).cloned()?;
-        let (orders, told) = mpsc::channel(ORDERS_WAITING_MAX);
-        come.send(Arrival { node, valid_for, news: news.into_data_stream(), orders }).await.ok()?;
-        Some(Response::new(Body::from_stream(ReceiverStream::new(told))))
+    pub async fn arrive(&self, node: NodeId, reading: ReadingId, valid_for: Duration, frames: Body) -> Option<Response> {
+        let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&reading).cloned()?;
+        let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
+        incoming_tx.send(IncomingConnection { node, valid_for, frames: frames.into_data_stream(), commands }).await.ok()?;
+        Some(Response::new(Body::from_stream(ReceiverStream::new(commands_rx))))
     }
 }
 
 /// Unregisters a subscription on drop.
-struct Listed(Readings, ReadingId);
+struct Registration(SubscriptionRegistry, ReadingId);
 
-impl Drop for Listed {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.0.lock().expect("nothing panics while holding it").remove(&self.1);
+        self.0.lock().expect("the lock is not poisoned").remove(&self.1);
     }
 }
 

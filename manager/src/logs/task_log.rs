@@ -1,6 +1,6 @@
 //! Tracks the progress of each task log of a node, so that a new connection can resume it.
 
-use super::form::Origin;
+use super::format::Origin;
 use std::{
     sync::{
         Arc, Mutex,
@@ -13,7 +13,7 @@ use swarm_types::{TaskId, Timestamp};
 use tokio::sync::watch;
 
 #[derive(Debug)]
-pub(super) struct LogOfTask {
+pub(super) struct TaskLogCursor {
     pub(super) task: TaskId,
     pub(super) origin: Origin,
     /// The options of the first read.
@@ -25,78 +25,78 @@ pub(super) struct LogOfTask {
 struct Progress {
     /// The time of the last entry forwarded to the client.
     last: Timestamp,
-    is_over: bool,
+    has_ended: bool,
 }
 
-impl LogOfTask {
+impl TaskLogCursor {
     pub(super) fn new(task: TaskId, origin: Origin, options: LogOptions) -> Self {
         Self { task, origin, options, progress: Mutex::default() }
     }
 
     /// Returns the read command for the remainder, or `None` if the log has ended.
-    fn rest(&self) -> Option<TaskLog> {
-        let progress = self.progress.lock().expect("nothing panics while holding it");
+    fn remainder(&self) -> Option<TaskLog> {
+        let progress = self.progress.lock().expect("the lock is not poisoned");
         let mut options = self.options.clone();
         if !progress.last.is_zero() {
             (options.since, options.tail) = (progress.last.after(Duration::from_nanos(1)), None);
         }
-        (!progress.is_over).then_some(TaskLog { task: self.task, options })
+        (!progress.has_ended).then_some(TaskLog { task: self.task, options })
     }
 
-    pub(super) fn came_to(&self, last: Timestamp) {
-        self.progress.lock().expect("nothing panics while holding it").last = last;
+    pub(super) fn advance_to(&self, last: Timestamp) {
+        self.progress.lock().expect("the lock is not poisoned").last = last;
     }
 }
 
 /// The logs of one node's tasks. They outlive the node's connections.
 #[derive(Debug, Default)]
-pub(super) struct LogsOfNode {
-    all: watch::Sender<Vec<Arc<LogOfTask>>>,
+pub(super) struct NodeLogs {
+    all: watch::Sender<Vec<Arc<TaskLogCursor>>>,
     /// The number of logs that have not ended.
     open: AtomicUsize,
     /// Read errors that were not yet reported to the client.
-    failed: Mutex<Vec<(Arc<LogOfTask>, String)>>,
+    failed: Mutex<Vec<(Arc<TaskLogCursor>, String)>>,
 }
 
-impl LogsOfNode {
-    pub(super) fn add(&self, log: LogOfTask) {
+impl NodeLogs {
+    pub(super) fn add(&self, log: TaskLogCursor) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.all.send_modify(|all| all.push(Arc::new(log)));
     }
 
-    pub(super) fn watch(&self) -> watch::Receiver<Vec<Arc<LogOfTask>>> {
+    pub(super) fn watch(&self) -> watch::Receiver<Vec<Arc<TaskLogCursor>>> {
         self.all.subscribe()
     }
 
-    pub(super) fn first(&self) -> Option<Arc<LogOfTask>> {
+    pub(super) fn first(&self) -> Option<Arc<TaskLogCursor>> {
         self.all.borrow().first().cloned()
     }
 
     /// Marks a log as ended. Returns whether the subscription must wake up: the log failed or was the last one.
-    pub(super) fn end(&self, log: &Arc<LogOfTask>, error: String) -> bool {
-        let was_over = std::mem::replace(&mut log.progress.lock().expect("nothing panics while holding it").is_over, true);
+    pub(super) fn end(&self, log: &Arc<TaskLogCursor>, error: String) -> bool {
+        let was_over = std::mem::replace(&mut log.progress.lock().expect("the lock is not poisoned").has_ended, true);
         if was_over {
             return false;
         }
         let is_last = self.open.fetch_sub(1, Ordering::Relaxed) == 1;
         let failed = !error.is_empty();
         if failed {
-            self.failed.lock().expect("nothing panics while holding it").push((Arc::clone(log), error));
+            self.failed.lock().expect("the lock is not poisoned").push((Arc::clone(log), error));
         }
         is_last || failed
     }
 
-    pub(super) fn are_over(&self) -> bool {
+    pub(super) fn have_ended(&self) -> bool {
         self.open.load(Ordering::Relaxed) == 0
     }
 
-    pub(super) fn take_failed(&self) -> Vec<(Arc<LogOfTask>, String)> {
-        std::mem::take(&mut self.failed.lock().expect("nothing panics while holding it"))
+    pub(super) fn take_failed(&self) -> Vec<(Arc<TaskLogCursor>, String)> {
+        std::mem::take(&mut self.failed.lock().expect("the lock is not poisoned"))
     }
 }
 
-pub(super) fn rests(logs: &[Arc<LogOfTask>]) -> Vec<TaskLog> {
-    logs.iter().filter_map(|log| log.rest()).collect()
+pub(super) fn remainders(logs: &[Arc<TaskLogCursor>]) -> Vec<TaskLog> {
+    logs.iter().filter_map(|log| log.remainder()).collect()
 }
 
 #[cfg(test)]
@@ -105,18 +105,18 @@ mod tests {
     use swarm_types::NodeId;
 
     #[test]
-    fn a_log_is_taken_up_after_the_last_entry_that_came() {
+    fn a_log_resumes_after_the_last_received_entry() {
         let task = TaskId::from_random([3; 16]);
         let options = LogOptions { tail: Some(5), since: Timestamp::from_nanos(10), ..LogOptions::default() };
-        let logs = LogsOfNode::default();
-        logs.add(LogOfTask::new(task, Origin::new(NodeId::from_random([1; 16]), None, task), options.clone()));
+        let logs = NodeLogs::default();
+        logs.add(TaskLogCursor::new(task, Origin::new(NodeId::from_random([1; 16]), None, task), options.clone()));
         let log = logs.first().unwrap();
-        assert_eq!(log.rest().unwrap().options, options);
-        log.came_to(Timestamp::from_nanos(20));
-        assert_eq!(log.rest().unwrap().options, LogOptions { tail: None, since: Timestamp::from_nanos(21), ..options });
-        assert!(!logs.are_over());
+        assert_eq!(log.remainder().unwrap().options, options);
+        log.advance_to(Timestamp::from_nanos(20));
+        assert_eq!(log.remainder().unwrap().options, LogOptions { tail: None, since: Timestamp::from_nanos(21), ..options });
+        assert!(!logs.have_ended());
         assert!(logs.end(&log, "no".into()) && !logs.end(&log, "no".into()));
-        assert!(logs.are_over() && rests(&logs.watch().borrow()).is_empty());
+        assert!(logs.have_ended() && remainders(&logs.watch().borrow()).is_empty());
         assert_eq!((logs.take_failed().len(), logs.take_failed().len()), (1, 0));
     }
 }

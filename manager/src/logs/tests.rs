@@ -3,18 +3,19 @@
 use super::*;
 use crate::store::testing::LocalLog;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use swarm_protocol::{
     FrameDecoder, LogCommand, LogMessage, LogOptions, TaskLog, encode,
     logs::{CHUNK_BYTES, Entry, put_entry},
 };
 use swarm_state::{Batch, Change, Object, State, Task};
-use swarm_types::{Actor, ContainerStatus, SpecId, TaskState, TaskStatus};
+use swarm_types::{Actor, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::time::{Instant, timeout};
 
-struct Called(mpsc::Sender<(Vec<NodeId>, ReadingId)>);
+struct RecordingNotifier(mpsc::Sender<(Vec<NodeId>, ReadingId)>);
 
-impl CallNodes for Called {
+impl CallNodes for RecordingNotifier {
     fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
         Box::pin(async move { drop(self.0.send((nodes.to_vec(), reading)).await) })
     }
@@ -39,9 +40,9 @@ fn service() -> ServiceId {
     ServiceId::from_random([9; 16])
 }
 
-fn wish() -> Wish {
-    Wish {
-        whose: Whose::Service(service()),
+fn query() -> LogQuery {
+    LogQuery {
+        source: LogSource::Service(service()),
         follow: false,
         stdout: true,
         stderr: true,
@@ -58,7 +59,7 @@ impl World {
     async fn new() -> Self {
         let (store, _, _) = LocalLog::store(State::default());
         let (called, calls) = mpsc::channel(100);
-        let world = Self { logs: Logs::new(store.clone(), Arc::new(Called(called))), store, calls, seen: Vec::new() };
+        let world = Self { logs: Logs::new(store.clone(), Arc::new(RecordingNotifier(called))), store, calls, seen: Vec::new() };
         for n in [1, 2] {
             world.put_node(n, "ready").await;
         }
@@ -90,14 +91,14 @@ impl World {
         self.put(Object::Task(Arc::new(stored))).await;
     }
 
-    async fn called(&mut self) -> (Vec<NodeId>, ReadingId) {
-        timeout(Duration::from_secs(10), self.calls.recv()).await.expect("a call in time").expect("the room lives")
+    async fn next_notification(&mut self) -> (Vec<NodeId>, ReadingId) {
+        timeout(Duration::from_secs(10), self.calls.recv()).await.expect("a call in time").expect("the channel is open")
     }
 
     /// Waits for the first notification of a new subscription, and skips repeated ones.
-    async fn called_first(&mut self) -> (Vec<NodeId>, ReadingId) {
+    async fn first_notification(&mut self) -> (Vec<NodeId>, ReadingId) {
         loop {
-            let (nodes, reading) = self.called().await;
+            let (nodes, reading) = self.next_notification().await;
             if !self.seen.contains(&reading) {
                 self.seen.push(reading);
                 return (nodes, reading);
@@ -105,112 +106,112 @@ impl World {
         }
     }
 
-    async fn come(&self, n: u8, reading: ReadingId) -> Agent {
-        let (news, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
+    async fn connect(&self, n: u8, reading: ReadingId) -> Agent {
+        let (frames, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
-        let response = self.logs.arrive(node(n), reading, Duration::from_secs(1000), body).await.expect("it is waited for");
-        Agent { news, orders: response.into_body().into_data_stream(), decoder: FrameDecoder::default(), allowed: 0 }
+        let response = self.logs.arrive(node(n), reading, Duration::from_secs(1000), body).await.expect("the subscription exists");
+        Agent { frames, commands: response.into_body().into_data_stream(), decoder: FrameDecoder::default(), credit: 0 }
     }
 }
 
 struct Agent {
-    news: mpsc::Sender<Result<Bytes, Infallible>>,
-    orders: axum::body::BodyDataStream,
+    frames: mpsc::Sender<Result<Bytes, Infallible>>,
+    commands: axum::body::BodyDataStream,
     decoder: FrameDecoder,
-    allowed: u64,
+    credit: u64,
 }
 
 impl Agent {
     /// Returns the next read command, or `None` when the manager closes the connection.
-    async fn told(&mut self) -> Option<Vec<TaskLog>> {
+    async fn next_read(&mut self) -> Option<Vec<TaskLog>> {
         loop {
-            match self.decoder.next_value().expect("an order") {
+            match self.decoder.next_value().expect("a command") {
                 Some(LogCommand::Read(logs)) => return Some(logs),
-                Some(LogCommand::Credit(bytes)) => self.allowed += u64::from(bytes),
-                None => self.decoder.extend(&self.orders.next().await?.expect("bytes")),
+                Some(LogCommand::Credit(bytes)) => self.credit += u64::from(bytes),
+                None => self.decoder.extend(&self.commands.next().await?.expect("bytes")),
             }
         }
     }
 
-    async fn say(&mut self, news: &LogMessage) {
-        self.news.send(Ok(encode(news).expect("a frame"))).await.expect("the manager listens");
+    async fn send(&mut self, frames: &LogMessage) {
+        self.frames.send(Ok(encode(frames).expect("a frame"))).await.expect("the manager listens");
     }
 
     /// A line of a task, written at this second.
     async fn line(&mut self, n: u8, second: u8, text: &str) {
         let mut entries = bytes::BytesMut::new();
         put_entry(1, &[format!("2026-01-01T00:00:{second:02}.000000000Z ").as_bytes(), text.as_bytes()], &mut entries);
-        self.say(&LogMessage::Entries { task: task(n), entries: entries.to_vec() }).await;
+        self.send(&LogMessage::Entries { task: task(n), entries: entries.to_vec() }).await;
     }
 
     async fn end(&mut self, n: u8, error: &str) {
-        self.say(&LogMessage::Ended { task: task(n), error: error.into() }).await;
+        self.send(&LogMessage::Ended { task: task(n), error: error.into() }).await;
     }
 }
 
 /// Collects the remaining lines of the response.
-async fn rest(mut answer: ReceiverStream<Bytes>) -> Vec<String> {
+async fn remainder(mut response: ReceiverStream<Bytes>) -> Vec<String> {
     let mut texts = Vec::new();
-    while let Some(piece) = timeout(Duration::from_secs(60), answer.next()).await.expect("no hanging") {
-        texts.extend(texts_of(&piece));
+    while let Some(chunk) = timeout(Duration::from_secs(60), response.next()).await.expect("no hanging") {
+        texts.extend(texts_of(&chunk));
     }
     texts
 }
 
-fn texts_of(mut piece: &[u8]) -> Vec<String> {
+fn texts_of(mut chunk: &[u8]) -> Vec<String> {
     let text = |entry: Entry<'_>| String::from_utf8_lossy(entry.text).into_owned();
-    std::iter::from_fn(|| Entry::take(&mut piece).expect("framed").map(text)).collect()
+    std::iter::from_fn(|| Entry::take(&mut chunk).expect("framed").map(text)).collect()
 }
 
 #[tokio::test]
-async fn an_answer_is_made_of_what_all_nodes_send() {
+async fn the_response_merges_the_logs_of_all_nodes() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
     world.put_task(2, 2).await;
-    let answer = world.logs.read(wish());
-    let (nodes, reading) = world.called_first().await;
+    let response = world.logs.read(query());
+    let (nodes, reading) = world.first_notification().await;
     assert_eq!(nodes, [node(1), node(2)]);
-    let (mut one, mut two) = (world.come(1, reading).await, world.come(2, reading).await);
-    let asked = one.told().await.expect("a log");
+    let (mut one, mut two) = (world.connect(1, reading).await, world.connect(2, reading).await);
+    let requested = one.next_read().await.expect("a log");
     let options = LogOptions { stdout: true, stderr: true, tail: Some(3), ..LogOptions::default() };
-    assert_eq!(asked, [TaskLog { task: task(1), options }]);
-    two.told().await.expect("a log");
+    assert_eq!(requested, [TaskLog { task: task(1), options }]);
+    two.next_read().await.expect("a log");
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
     two.line(2, 1, "b\n").await;
     two.end(2, "").await;
-    let mut texts = rest(answer).await;
+    let mut texts = remainder(response).await;
     texts.sort();
     assert_eq!(texts, ["a\n", "b\n"]);
-    assert_eq!((one.told().await, two.told().await), (None, None));
+    assert_eq!((one.next_read().await, two.next_read().await), (None, None));
     assert!(world.logs.arrive(node(1), reading, Duration::from_secs(1), Body::empty()).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_gone_costs_a_warning_and_not_the_answer() {
+async fn an_unavailable_node_causes_only_a_warning() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
     world.put_task(2, 2).await;
     let begun = Instant::now();
-    let answer = world.logs.read(wish());
-    let (_, reading) = world.called_first().await;
-    let mut one = world.come(1, reading).await;
-    one.told().await.expect("a log");
+    let response = world.logs.read(query());
+    let (_, reading) = world.first_notification().await;
+    let mut one = world.connect(1, reading).await;
+    one.next_read().await.expect("a log");
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
     let reason = "warning: incomplete log stream. some logs could not be retrieved for the following reasons";
     let missing = format!("Error grabbing logs: rpc error: code = Unknown desc = {reason}: node {} is not available\n", node(2));
-    assert_eq!(rest(answer).await, ["a\n", &missing]);
-    assert_eq!(begun.elapsed().as_secs(), 5, "it may have been on its way");
+    assert_eq!(remainder(response).await, ["a\n", &missing]);
+    assert_eq!(begun.elapsed().as_secs(), 5, "the manager waits for the connect timeout");
     world.put_node(2, "down").await;
     let begun = Instant::now();
-    let answer = world.logs.read(Wish { framed: false, ..wish() });
-    let (nodes, reading) = world.called_first().await;
+    let response = world.logs.read(LogQuery { framed: false, ..query() });
+    let (nodes, reading) = world.first_notification().await;
     assert_eq!(nodes, [node(1)]);
-    let mut one = world.come(1, reading).await;
-    one.told().await.expect("a log");
+    let mut one = world.connect(1, reading).await;
+    one.next_read().await.expect("a log");
     one.end(1, "configured logging driver does not support reading").await;
-    let text: Vec<Bytes> = answer.collect().await;
+    let text: Vec<Bytes> = response.collect().await;
     let text = String::from_utf8(text.concat()).expect("text");
     let unreadable = format!("task {}: configured logging driver does not support reading", task(1));
     assert!(text.contains(&format!("node {} is not available", node(2))) && text.contains(&unreadable), "{text}");
@@ -221,50 +222,50 @@ async fn a_node_that_is_gone_costs_a_warning_and_not_the_answer() {
 async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_lines() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
-    let mut answer = world.logs.read(Wish { follow: true, ..wish() });
-    let (_, reading) = world.called_first().await;
-    let mut one = world.come(1, reading).await;
-    assert_eq!(one.told().await.expect("a log")[0].options.tail, Some(3));
+    let mut response = world.logs.read(LogQuery { follow: true, ..query() });
+    let (_, reading) = world.first_notification().await;
+    let mut one = world.connect(1, reading).await;
+    assert_eq!(one.next_read().await.expect("a log")[0].options.tail, Some(3));
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
     // A later task on another node is read from its start.
     world.put_task(2, 2).await;
-    assert_eq!(world.called().await, (vec![node(2)], reading));
-    let mut two = world.come(2, reading).await;
-    assert_eq!(two.told().await.expect("a log")[0].options.tail, None);
+    assert_eq!(world.next_notification().await, (vec![node(2)], reading));
+    let mut two = world.connect(2, reading).await;
+    assert_eq!(two.next_read().await.expect("a log")[0].options.tail, None);
     two.line(2, 2, "b\n").await;
     let mut texts = Vec::new();
     while texts.len() < 2 {
-        texts.extend(texts_of(&answer.next().await.expect("goes on")));
+        texts.extend(texts_of(&response.next().await.expect("the stream stays open")));
     }
     assert_eq!(texts, ["a\n", "b\n"]);
     // The node reconnects and resumes after the last received line.
     drop(two);
-    world.called().await;
-    let mut two = world.come(2, reading).await;
+    world.next_notification().await;
+    let mut two = world.connect(2, reading).await;
     let since = Timestamp::parse("2026-01-01T00:00:02.000000001Z").expect("a time");
-    assert_eq!(two.told().await.expect("a log")[0].options.since, since);
+    assert_eq!(two.next_read().await.expect("a log")[0].options.since, since);
     drop(two);
     world.put_node(2, "down").await;
-    let warning = texts_of(&answer.next().await.expect("goes on"));
+    let warning = texts_of(&response.next().await.expect("the stream stays open"));
     assert!(warning[0].starts_with("warning: incomplete log stream.") && warning[0].contains(node(2).as_str()), "{warning:?}");
     // Removing the service ends the response.
     let stored = world.store.state().get(swarm_state::Key::Service(service())).expect("the service");
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::delete(&stored)] };
     world.store.propose(batch).await.expect("deleted");
-    assert_eq!(rest(answer).await, [""; 0]);
+    assert_eq!(remainder(response).await, [""; 0]);
 }
 
 #[tokio::test]
 async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
-    let (stuck, free) = (world.logs.read(wish()), world.logs.read(wish()));
+    let (stuck, free) = (world.logs.read(query()), world.logs.read(query()));
     let mut agents = Vec::new();
     for _ in 0..2 {
-        let (_, reading) = world.called_first().await;
-        let mut agent = world.come(1, reading).await;
-        agent.told().await.expect("a log");
+        let (_, reading) = world.first_notification().await;
+        let mut agent = world.connect(1, reading).await;
+        agent.next_read().await.expect("a log");
         agents.push((reading, agent));
     }
     // The order of the two subscriptions is unknown, so both agents send the same lines as far as their credit allows.
@@ -275,18 +276,18 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
         tokio::spawn(async move {
             let mut sent = 0;
             while sent < LINES {
-                while agent.allowed < CHUNK_BYTES as u64 {
-                    match agent.decoder.next_value().expect("an order") {
-                        Some(LogCommand::Credit(bytes)) => agent.allowed += u64::from(bytes),
+                while agent.credit < CHUNK_BYTES as u64 {
+                    match agent.decoder.next_value().expect("a command") {
+                        Some(LogCommand::Credit(bytes)) => agent.credit += u64::from(bytes),
                         Some(LogCommand::Read(_)) => {}
-                        None => match agent.orders.next().await {
-                            Some(Ok(piece)) => agent.decoder.extend(&piece),
+                        None => match agent.commands.next().await {
+                            Some(Ok(chunk)) => agent.decoder.extend(&chunk),
                             _ => return sent,
                         },
                     }
                 }
                 agent.line(1, 1, &text).await;
-                agent.allowed -= CHUNK_BYTES as u64;
+                agent.credit -= CHUNK_BYTES as u64;
                 sent += 1;
             }
             agent.end(1, "").await;
@@ -294,7 +295,7 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
         })
     });
     let writers: Vec<_> = writers.collect();
-    assert_eq!(rest(free).await.len(), LINES);
+    assert_eq!(remainder(free).await.len(), LINES);
     // The blocked subscription only filled its buffers, and ends with its client.
     drop(stuck);
     let mut sent: Vec<usize> = futures_util::future::try_join_all(writers).await.expect("no panic");
@@ -303,22 +304,22 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
 }
 
 #[tokio::test]
-async fn a_node_sends_only_what_it_was_asked_for() {
+async fn a_node_may_send_only_requested_logs() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
     world.put_task(2, 2).await;
-    let answer = world.logs.read(wish());
-    let (_, reading) = world.called_first().await;
+    let response = world.logs.read(query());
+    let (_, reading) = world.first_notification().await;
     // Node 3 has no task of the service.
-    let mut stranger = world.come(3, reading).await;
-    assert_eq!(stranger.told().await, None);
-    let mut liar = world.come(1, reading).await;
-    liar.told().await.expect("a log");
+    let mut stranger = world.connect(3, reading).await;
+    assert_eq!(stranger.next_read().await, None);
+    let mut liar = world.connect(1, reading).await;
+    liar.next_read().await.expect("a log");
     liar.line(2, 1, "of another node\n").await;
-    assert_eq!(liar.told().await, None);
-    let (mut one, mut two) = (world.come(1, reading).await, world.come(2, reading).await);
-    assert!(one.told().await.is_some() && two.told().await.is_some());
+    assert_eq!(liar.next_read().await, None);
+    let (mut one, mut two) = (world.connect(1, reading).await, world.connect(2, reading).await);
+    assert!(one.next_read().await.is_some() && two.next_read().await.is_some());
     one.end(1, "").await;
     two.end(2, "").await;
-    assert_eq!(rest(answer).await, [""; 0]);
+    assert_eq!(remainder(response).await, [""; 0]);
 }

@@ -56,7 +56,7 @@ fn credentials(ca: &RootCa, node: NodeId, role: swarm_pki::Role, cluster: Cluste
 }
 
 async fn world() -> World {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let now = SystemTime::now();
     let root = RootCa::create(now).expect("a root");
     let cluster_id = ClusterId::from_random([7; 16]);
@@ -159,11 +159,11 @@ impl Caller {
     }
 
     /// Whether the handshake itself must fail.
-    fn is_no_peer(self) -> bool {
+    fn fails_handshake(self) -> bool {
         matches!(self, Self::Foreign | Self::Expired)
     }
 
-    fn may(self, allow: Allow) -> bool {
+    fn is_allowed(self, allow: Allow) -> bool {
         match allow {
             Allow::Anyone => true,
             Allow::Node => matches!(self, Self::Worker | Self::Manager | Self::DemotedManager),
@@ -174,9 +174,9 @@ impl Caller {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_route_answers_exactly_those_it_is_for() {
+async fn every_route_admits_exactly_its_permitted_callers() {
     let world = world().await;
-    assert!(world.routes.len() > 10, "the table is walked whole: {:?}", world.routes);
+    assert!(world.routes.len() > 10, "the route table is complete: {:?}", world.routes);
     for caller in CALLERS {
         let peers = caller.peers(&world);
         for (path, allow) in &world.routes {
@@ -184,61 +184,65 @@ async fn every_route_answers_exactly_those_it_is_for() {
             // No route accepts this body, so the status shows only whether the caller is authorized.
             let target = if *path == paths::FORWARD_PREFIX { format!("{path}/no-such-thing") } else { (*path).to_owned() };
             let request = Request::builder().method(method).uri(target).body(Body::from("\u{1}?")).expect("a request");
-            let answer = tokio::time::timeout(Duration::from_secs(20), peers.send(&world.addr.to_string(), request)).await;
-            match answer.unwrap_or_else(|_| panic!("{caller:?} at {path}: no answer")) {
+            let response = tokio::time::timeout(Duration::from_secs(20), peers.send(&world.addr.to_string(), request)).await;
+            match response.unwrap_or_else(|_| panic!("{caller:?} at {path}: no response")) {
                 Err(RpcError::Connect { .. } | RpcError::Tls { .. } | RpcError::Broken { .. }) => {
-                    assert!(caller.is_no_peer(), "{caller:?} was not connected for {path}");
+                    assert!(caller.fails_handshake(), "{caller:?} was not connected for {path}");
                 }
                 Err(other) => panic!("{caller:?} at {path}: {other}"),
-                Ok(answer) => {
-                    assert!(!caller.is_no_peer(), "{caller:?} must not get through TLS");
-                    let refused = answer.status() == StatusCode::FORBIDDEN;
-                    assert_eq!(refused, !caller.may(*allow), "{caller:?} at {path} ({allow:?}): {}", answer.status());
+                Ok(response) => {
+                    assert!(!caller.fails_handshake(), "{caller:?} must not get through TLS");
+                    let refused = response.status() == StatusCode::FORBIDDEN;
+                    assert_eq!(refused, !caller.is_allowed(*allow), "{caller:?} at {path} ({allow:?}): {}", response.status());
                 }
             }
         }
     }
 }
 
-type Answer = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
+type RaftResult = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
 
 /// A vote with the highest term would make further elections impossible.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_raft_message_of_a_node_stops_the_cluster() {
     let world = world().await;
-    let ask = async |caller: Caller, raft_id, term, index| {
+    let request_vote = async |caller: Caller, raft_id, term, index| {
         let last = LogId::new(CommittedLeaderId::new(term, raft_id), index);
         let request = VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(last) };
         // A leader with a quorum rejects vote requests. Here it is its own quorum.
-        match caller.peers(&world).call::<_, Answer>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_VOTE), &request).await {
+        match caller.peers(&world).call::<_, RaftResult>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_VOTE), &request).await {
             Err(RpcError::Status { status, message, .. }) => (status, message),
-            other => panic!("{caller:?} with term {term} was heard: {other:?}"),
+            other => panic!("{caller:?} with term {term} was accepted: {other:?}"),
         }
     };
     let forbidden = |message: String| (StatusCode::FORBIDDEN, message);
     let demoted = format!("Permission denied: node {} is no longer a manager of this swarm", id(8));
-    assert_eq!(ask(Caller::DemotedManager, 8, u64::MAX, 1).await, forbidden(demoted));
-    assert_eq!(ask(Caller::Manager, 1, 9, 1).await, forbidden(format!("node {} is not the Raft member 1", id(3))));
-    assert_eq!(ask(Caller::Manager, 3, 9, 1).await, forbidden(format!("node {} is not the Raft member 3", id(3))), "it was taken out");
-    let (status, message) = ask(Caller::Manager, 33, u64::MAX, 1).await;
+    assert_eq!(request_vote(Caller::DemotedManager, 8, u64::MAX, 1).await, forbidden(demoted));
+    assert_eq!(request_vote(Caller::Manager, 1, 9, 1).await, forbidden(format!("node {} is not the Raft member 1", id(3))));
+    assert_eq!(
+        request_vote(Caller::Manager, 3, 9, 1).await,
+        forbidden(format!("node {} is not the Raft member 3", id(3))),
+        "the member was removed"
+    );
+    let (status, message) = request_vote(Caller::Manager, 33, u64::MAX, 1).await;
     assert!(status == StatusCode::BAD_REQUEST && message.starts_with(&format!("term {} cannot be reached", u64::MAX)), "{message}");
-    let (status, message) = ask(Caller::Manager, 33, 9, u64::MAX).await;
+    let (status, message) = request_vote(Caller::Manager, 33, 9, u64::MAX).await;
     assert!(status == StatusCode::BAD_REQUEST && message.starts_with(&format!("log index {} cannot be reached", u64::MAX)), "{message}");
     world.store.linearizable().await.expect("the manager still leads");
 }
 
 /// A removed leader may not know of its removal, and would otherwise stay leader forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_leader_hears_of_its_successor() {
+async fn a_former_leader_learns_of_the_higher_vote() {
     let world = world().await;
     let (vote, entries) = (Vote::new_committed(0, 8), vec![]);
     let heartbeat = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries, leader_commit: None };
-    type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
-    let answer = Caller::DemotedManager
+    type RaftResult = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
+    let response = Caller::DemotedManager
         .peers(&world)
-        .call::<_, Answer>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_APPEND), &heartbeat)
+        .call::<_, RaftResult>(&world.addr.to_string(), &format!("{}?to=1", paths::RAFT_APPEND), &heartbeat)
         .await;
-    assert!(matches!(answer, Ok(Ok(AppendEntriesResponse::HigherVote(_)))), "{answer:?}");
+    assert!(matches!(response, Ok(Ok(AppendEntriesResponse::HigherVote(_)))), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,7 +251,7 @@ async fn a_demoted_manager_reads_no_secrets_through_other_managers() {
     for path in &[format!("{}/swarm/unlockkey", paths::FORWARD_PREFIX), format!("{}/secrets", paths::FORWARD_PREFIX)] {
         let get = async |caller: Caller| {
             let request = Request::get(path).body(Body::empty()).expect("a request");
-            caller.peers(&world).send(&world.addr.to_string(), request).await.expect("answers").status()
+            caller.peers(&world).send(&world.addr.to_string(), request).await.expect("responds").status()
         };
         assert_eq!(get(Caller::Manager).await, StatusCode::OK, "{path}");
         assert_eq!(get(Caller::DemotedManager).await, StatusCode::FORBIDDEN, "{path}");
@@ -263,7 +267,7 @@ async fn a_message_for_a_former_member_is_refused() {
     // A recorded Raft id outside the membership counts as removed, so the caller uses a new id.
     let last = LogId::new(CommittedLeaderId::new(8, 33), 1_000_000);
     let request = VoteRequest { vote: Vote::new(9, 33), last_log_id: Some(last) };
-    let to_former = peers.call::<_, Answer>(&addr, &format!("{}?to=77", paths::RAFT_VOTE), &request).await;
+    let to_former = peers.call::<_, RaftResult>(&addr, &format!("{}?to=77", paths::RAFT_VOTE), &request).await;
     match to_former.expect_err("the member is another one") {
         RpcError::Status { status: StatusCode::GONE, message, .. } => {
             assert_eq!(message, "member 77 is not here");
@@ -272,15 +276,15 @@ async fn a_message_for_a_former_member_is_refused() {
     }
     for path in &[format!("{}?to=77", paths::RAFT_APPEND), format!("{}?to=77", paths::RAFT_SNAPSHOT)] {
         let request = Request::post(path).body(Body::from(rmp_serde::to_vec_named(&()).expect("encodes"))).expect("a request");
-        let answer = peers.send(&addr, request).await.expect("answers");
-        let wanted = if path.starts_with(paths::RAFT_APPEND) { StatusCode::BAD_REQUEST } else { StatusCode::GONE };
-        assert_eq!(answer.status(), wanted, "{path}: what cannot be read is refused first");
+        let response = peers.send(&addr, request).await.expect("responds");
+        let expected = if path.starts_with(paths::RAFT_APPEND) { StatusCode::BAD_REQUEST } else { StatusCode::GONE };
+        assert_eq!(response.status(), expected, "{path}: a malformed body is rejected first");
     }
-    let unnamed = peers.call::<_, Answer>(&addr, paths::RAFT_VOTE, &request).await;
+    let unnamed = peers.call::<_, RaftResult>(&addr, paths::RAFT_VOTE, &request).await;
     assert!(matches!(unnamed, Err(RpcError::Status { status: StatusCode::BAD_REQUEST, .. })), "a message must name its member");
-    let to_self = peers.call::<_, Answer>(&addr, &format!("{}?to=1", paths::RAFT_VOTE), &request).await;
-    let answer = to_self.expect("answers").expect("consensus runs");
-    assert!(answer.vote.leader_id.term <= 9, "it was asked: {answer:?}");
+    let to_self = peers.call::<_, RaftResult>(&addr, &format!("{}?to=1", paths::RAFT_VOTE), &request).await;
+    let response = to_self.expect("responds").expect("consensus runs");
+    assert!(response.vote.leader_id.term <= 9, "Raft received the request: {response:?}");
 }
 
 /// An entry that stores a config of so many bytes.
@@ -289,25 +293,25 @@ fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
     let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at, updated_at: at, spec };
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
     // Deserializing bypasses the size limit.
-    let proposal: Proposal = rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("has a form")).expect("is read");
+    let proposal: Proposal = rmp_serde::from_slice(&rmp_serde::to_vec_named(&[batch]).expect("serializes")).expect("is read");
     Entry { log_id: LogId::new(CommittedLeaderId::new(0, 3), 0), payload: EntryPayload::Normal(proposal) }
 }
 
 /// A log entry that is too large to replicate would leave the cluster without a leader forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn managers_take_the_largest_entry_of_a_log_and_no_such_message_of_a_worker() {
+async fn the_size_limit_admits_the_largest_entry_but_no_large_worker_message() {
     let world = world().await;
     let addr = world.addr.to_string();
-    let encode = |entry: &Entry<TypeConfig>| rmp_serde::to_vec_named(entry).expect("has a form").len();
+    let encode = |entry: &Entry<TypeConfig>| rmp_serde::to_vec_named(entry).expect("serializes").len();
     let nearly = ENTRY_BYTES_MAX - 1024;
     let entry = entry_with(nearly + ENTRY_BYTES_MAX - encode(&entry_with(nearly)));
     assert_eq!(encode(&entry), ENTRY_BYTES_MAX);
     let request: AppendEntriesRequest<TypeConfig> =
         AppendEntriesRequest { vote: Vote::new_committed(0, 3), prev_log_id: None, entries: vec![entry], leader_commit: None };
-    type Answer = Result<AppendEntriesResponse<u64>, RaftError<u64, Infallible>>;
-    let answer = Caller::Manager.peers(&world).call::<_, Answer>(&addr, &format!("{}?to=1", paths::RAFT_APPEND), &request).await;
-    let answer = answer.expect("is read").expect("consensus runs");
-    assert!(matches!(answer, AppendEntriesResponse::HigherVote(_)), "{answer:?}");
+    type RaftResult = Result<AppendEntriesResponse<u64>, RaftError<u64, Infallible>>;
+    let response = Caller::Manager.peers(&world).call::<_, RaftResult>(&addr, &format!("{}?to=1", paths::RAFT_APPEND), &request).await;
+    let response = response.expect("is read").expect("consensus runs");
+    assert!(matches!(response, AppendEntriesResponse::HigherVote(_)), "{response:?}");
     let name = "x".repeat(NODE_MESSAGE_BYTES_MAX);
     let attach = AttachRequest { container: "c".into(), name, network: "n".into(), addresses: vec![], aliases: vec![] };
     let refused = Caller::Worker.peers(&world).call::<_, AttachResponse>(&addr, paths::NETWORKS_ATTACH, &attach).await;

@@ -9,7 +9,7 @@ async fn take(body: Body, count: usize) -> Vec<Value> {
     let mut text = Vec::new();
     while text.iter().filter(|b| **b == b'\n').count() < count {
         let chunk = tokio::time::timeout(Duration::from_secs(20), stream.next()).await.expect("an event in time");
-        text.extend_from_slice(&chunk.expect("the stream goes on").unwrap());
+        text.extend_from_slice(&chunk.expect("the stream stays open").unwrap());
     }
     text.split(|b| *b == b'\n').filter(|line| !line.is_empty()).map(|line| serde_json::from_slice(line).unwrap()).collect()
 }
@@ -19,7 +19,7 @@ fn get(path: &str) -> Request<Body> {
 }
 
 #[tokio::test]
-async fn changes_are_told_as_they_happen_and_again_on_request() {
+async fn events_are_streamed_live_and_replayed_on_request() {
     let world = World::new();
     let live = world.send(get("/events?filters=%7B%22type%22%3A%5B%22service%22%5D%7D")).await.into_body();
     let id = world.service("web").await;
@@ -32,9 +32,9 @@ async fn changes_are_told_as_they_happen_and_again_on_request() {
     world.delete(&format!("/services/{id}")).await;
 
     let events = take(live, 3).await;
-    let told: Vec<String> = events.iter().map(|e| format!("{} {}", e["Action"], e["Actor"]["Attributes"])).collect();
+    let text: Vec<String> = events.iter().map(|e| format!("{} {}", e["Action"], e["Actor"]["Attributes"])).collect();
     assert_eq!(
-        told,
+        text,
         [r#""create" {"name":"web"}"#, r#""update" {"name":"web","replicas.new":"7","replicas.old":"2"}"#, r#""remove" {"name":"web"}"#]
     );
     assert!(events.iter().all(|e| e["Type"] == "service" && e["scope"] == "swarm" && e["Actor"]["ID"] == id.to_string()));
@@ -47,7 +47,7 @@ async fn changes_are_told_as_they_happen_and_again_on_request() {
 }
 
 #[tokio::test]
-async fn a_stream_with_an_end_ends_and_bad_times_are_refused() {
+async fn until_ends_the_stream_and_invalid_times_are_rejected() {
     let world = World::new();
     world.service("web").await;
     let past = world.send(get("/events?until=1")).await;

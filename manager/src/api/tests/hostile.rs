@@ -12,7 +12,7 @@ use std::{
 const PATHS: [&str; 4] = ["/services/create", "/services/web/update?version=2", "/nodes/m1/update?version=1", "/swarm/update?version=1"];
 
 #[tokio::test]
-async fn what_is_no_json_is_refused_with_one_error() {
+async fn invalid_json_is_rejected() {
     let world = World::new();
     for path in PATHS {
         for broken in ["{", "nope", "{}x", "{\"a\":}", "\u{0}", "   ", &"[".repeat(100_000)] {
@@ -43,16 +43,16 @@ async fn content_types_are_json_or_nothing() {
 }
 
 #[tokio::test]
-async fn a_huge_body_is_refused_and_never_held() {
+async fn a_huge_body_is_rejected_without_buffering() {
     let world = World::new();
     for announced in [true, false] {
         let read_chunks = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&read_chunks);
         // 1 GiB exceeds the discard limit.
-        let piece = Bytes::from(vec![b' '; 1 << 20]);
+        let chunk = Bytes::from(vec![b' '; 1 << 20]);
         let chunks = stream::iter((0..1024).map(move |_| {
             counter.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, Infallible>(piece.clone())
+            Ok::<_, Infallible>(chunk.clone())
         }));
         let request = Request::post("/services/create").header("content-type", "application/json");
         let request = if announced { request.header("content-length", 1 << 30) } else { request };
@@ -168,19 +168,19 @@ fn nearly_good() -> impl Strategy<Value = Value> {
     })
 }
 
-fn always_an_answer(body: &str) {
+fn assert_responds(body: &str) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let world = World::new();
         world.service("web").await;
         for path in PATHS {
             let before = world.store.state().applied();
-            let (status, answer) = world.raw(Method::POST, path, body.to_owned()).await;
+            let (status, response) = world.raw(Method::POST, path, body.to_owned()).await;
             let after = world.store.state().applied();
             if status.is_success() {
                 assert_eq!(after, before + 1);
             } else {
-                assert!(!message(&answer).is_empty());
+                assert!(!message(&response).is_empty());
                 assert_eq!(after, before, "a refused request stored something");
             }
         }
@@ -195,22 +195,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn any_json_gets_an_answer(body in any_json()) {
-        always_an_answer(&body.to_string());
+    fn any_json_gets_a_response(body in any_json()) {
+        assert_responds(&body.to_string());
     }
 
     #[test]
-    fn nearly_good_specs_get_an_answer(body in nearly_good()) {
-        always_an_answer(&body.to_string());
+    fn nearly_valid_specs_get_a_response(body in nearly_good()) {
+        assert_responds(&body.to_string());
     }
 
     #[test]
-    fn any_text_gets_an_answer(body in ".*") {
-        always_an_answer(&body);
+    fn any_text_gets_a_response(body in ".*") {
+        assert_responds(&body);
     }
 
     #[test]
-    fn any_path_and_query_gets_an_answer(path in "/(services|nodes|tasks|swarm|v1.41)?/?[ -~]{0,20}", filters in ".{0,40}") {
+    fn any_path_and_query_gets_a_response(path in "/(services|nodes|tasks|swarm|v1.41)?/?[ -~]{0,20}", filters in ".{0,40}") {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let escaped: String = filters.bytes().map(|b| format!("%{b:02X}")).collect();
         let Ok(uri) = format!("{}?filters={escaped}", path.replace(['?', '#', ' '], "")).parse::<http::Uri>() else { return Ok(()) };

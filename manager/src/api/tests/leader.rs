@@ -9,18 +9,18 @@ use tokio::time::Instant;
 
 /// Records requests. Responds from a list, and with "forwarded" when the list is empty.
 #[derive(Default)]
-struct Other {
-    seen: Mutex<Vec<String>>,
-    answers: Mutex<Vec<Result<StatusCode, bool>>>,
+struct FakeLeader {
+    requests: Mutex<Vec<String>>,
+    responses: Mutex<Vec<Result<StatusCode, bool>>>,
 }
 
-impl Forward for Other {
+impl Forward for FakeLeader {
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a> {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let bytes = body.collect().await.unwrap().to_bytes();
-            self.seen.lock().unwrap().push(format!("{} {} {}", parts.method, parts.uri, String::from_utf8_lossy(&bytes)));
-            match self.answers.lock().unwrap().pop() {
+            self.requests.lock().unwrap().push(format!("{} {} {}", parts.method, parts.uri, String::from_utf8_lossy(&bytes)));
+            match self.responses.lock().unwrap().pop() {
                 Some(Err(sent)) => Err(ForwardError { to: to.clone(), reason: "broken".into(), sent }),
                 Some(Ok(status)) => {
                     let response = Response::builder().status(status).header(headers::NOT_LEADER, "1");
@@ -32,11 +32,11 @@ impl Forward for Other {
     }
 }
 
-fn follower(answers: Vec<Result<StatusCode, bool>>) -> (World, Arc<Other>) {
-    let other = Arc::new(Other { answers: Mutex::new(answers), ..Other::default() });
-    let world = World::with(World::new().store.state(), Arc::clone(&other) as Arc<dyn Forward>);
+fn follower(responses: Vec<Result<StatusCode, bool>>) -> (World, Arc<FakeLeader>) {
+    let leader = Arc::new(FakeLeader { responses: Mutex::new(responses), ..FakeLeader::default() });
+    let world = World::with(World::new().store.state(), Arc::clone(&leader) as Arc<dyn Forward>);
     world.leadership.send_replace(leads(9));
-    (world, other)
+    (world, leader)
 }
 
 fn leads(number: u8) -> Leadership {
@@ -45,18 +45,18 @@ fn leads(number: u8) -> Leadership {
 
 #[tokio::test]
 async fn writes_and_nodes_go_to_the_leader_and_other_reads_stay() {
-    let (world, other) = follower(vec![]);
+    let (world, leader) = follower(vec![]);
     let (status, body) = world.raw(Method::POST, "/v1.41/services/create?x=1", "{}").await;
     assert_eq!((status, body), (StatusCode::ACCEPTED, json!("forwarded")));
     world.get("/nodes?filters=").await;
     assert_eq!(world.get("/services").await, (StatusCode::OK, json!([])));
     assert_eq!(world.get("/swarm").await.0, StatusCode::OK);
-    assert_eq!(*other.seen.lock().unwrap(), ["POST /v1.41/services/create?x=1 {}", "GET /nodes?filters= "]);
+    assert_eq!(*leader.requests.lock().unwrap(), ["POST /v1.41/services/create?x=1 {}", "GET /nodes?filters= "]);
 }
 
 #[tokio::test]
 async fn nothing_is_forwarded_twice() {
-    let (world, other) = follower(vec![]);
+    let (world, leader) = follower(vec![]);
     let mut request = Request::delete("/services/web").body(Body::empty()).unwrap();
     request.extensions_mut().insert(Forwarded);
     let response = world.send(request).await;
@@ -64,15 +64,15 @@ async fn nothing_is_forwarded_twice() {
     let (status, body) = read(response).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(message(&body), NO_LEADER);
-    assert!(other.seen.lock().unwrap().is_empty());
+    assert!(leader.requests.lock().unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_did_not_arrive_is_sent_again() {
+async fn an_undelivered_request_is_retried() {
     // The list is used from its end: unreachable, then not the leader, then success.
-    let (world, other) = follower(vec![Ok(StatusCode::INTERNAL_SERVER_ERROR), Err(false)]);
+    let (world, leader) = follower(vec![Ok(StatusCode::INTERNAL_SERVER_ERROR), Err(false)]);
     assert_eq!(world.delete("/services/web").await.0, StatusCode::ACCEPTED);
-    assert_eq!(other.seen.lock().unwrap().len(), 3);
+    assert_eq!(leader.requests.lock().unwrap().len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,9 +81,9 @@ async fn a_write_that_may_have_arrived_is_not_sent_again_but_a_read_is() {
     let (status, body) = world.delete("/services/web").await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
     assert!(message(&body).contains("it is not known whether the request was carried out"), "{body}");
-    let (world, other) = follower(vec![Err(true)]);
+    let (world, leader) = follower(vec![Err(true)]);
     assert_eq!(world.get("/nodes").await.0, StatusCode::ACCEPTED);
-    assert_eq!(other.seen.lock().unwrap().len(), 2);
+    assert_eq!(leader.requests.lock().unwrap().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,14 +109,14 @@ async fn without_a_leader_a_write_waits_for_one_and_then_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_never_answers_costs_the_deadline() {
-    struct Silent;
-    impl Forward for Silent {
+async fn a_request_to_a_hanging_leader_times_out() {
+    struct HangingLeader;
+    impl Forward for HangingLeader {
         fn forward<'a>(&'a self, _to: &'a RemoteManager, _request: Request<Body>) -> ForwardFuture<'a> {
             Box::pin(std::future::pending())
         }
     }
-    let world = World::with(World::new().store.state(), Arc::new(Silent));
+    let world = World::with(World::new().store.state(), Arc::new(HangingLeader));
     world.leadership.send_replace(leads(9));
     let start = Instant::now();
     let (status, body) = world.delete("/services/web").await;

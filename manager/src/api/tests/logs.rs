@@ -1,7 +1,9 @@
+//! Tests the log endpoints.
+
 use super::*;
 
 /// Returns the status, content type and body.
-async fn ask(world: &World, path: &str) -> (StatusCode, String, String) {
+async fn get_logs(world: &World, path: &str) -> (StatusCode, String, String) {
     let response = world.send(Request::get(path).body(Body::empty()).unwrap()).await;
     let content = response.headers()["content-type"].to_str().unwrap().to_owned();
     let status = response.status();
@@ -10,7 +12,7 @@ async fn ask(world: &World, path: &str) -> (StatusCode, String, String) {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_as_docker_does() {
+async fn invalid_log_requests_get_dockers_errors() {
     let world = World::new();
     let service = world.service("web").await;
     let task = world.task(1, service, 1, Some(1)).await;
@@ -34,7 +36,7 @@ async fn what_cannot_be_read_is_refused_as_docker_does() {
 }
 
 #[tokio::test]
-async fn clients_are_told_how_the_answer_is_framed() {
+async fn the_content_type_shows_the_framing() {
     let world = World::new();
     world.service("web").await;
     world.post("/services/create", &with(spec("screen"), "/TaskTemplate/ContainerSpec/TTY", json!(true))).await;
@@ -44,7 +46,7 @@ async fn clients_are_told_how_the_answer_is_framed() {
         ("/v1.44/services/screen/logs?stdout=1", "application/vnd.docker.raw-stream"),
     ] {
         // Without tasks there is nothing to wait for.
-        assert_eq!(ask(&world, path).await, (StatusCode::OK, content.to_owned(), String::new()), "{path}");
+        assert_eq!(get_logs(&world, path).await, (StatusCode::OK, content.to_owned(), String::new()), "{path}");
     }
 }
 
@@ -53,7 +55,7 @@ async fn a_task_without_a_node_has_no_log() {
     let world = World::new();
     let service = world.service("web").await;
     let task = world.task(1, service, 1, None).await;
-    let (_, _, body) = ask(&world, &format!("/tasks/{task}/logs?stdout=1")).await;
+    let (_, _, body) = get_logs(&world, &format!("/tasks/{task}/logs?stdout=1")).await;
     let text = format!("for the following reasons: task {task} has not been scheduled\n");
     assert!(body.starts_with("\u{3}\0\0\0") && body.ends_with(&text), "{body}");
 }

@@ -2,12 +2,12 @@
 
 mod events;
 mod hostile;
+mod invalid_services;
 mod leader;
 mod logs;
 mod networks;
 mod nodes;
 mod payloads;
-mod service_faults;
 mod services;
 mod swarm;
 mod tasks;
@@ -224,7 +224,7 @@ async fn unknown_paths_and_methods_are_not_found() {
 }
 
 #[tokio::test]
-async fn the_router_lives_in_others() {
+async fn the_router_can_be_merged_and_nested() {
     let world = World::new();
     let own = Router::new().route(paths::INTERNAL_STATUS, axum::routing::get(|| async { "status" }));
     let merged = own.clone().merge(world.router.clone());
@@ -237,7 +237,7 @@ async fn the_router_lives_in_others() {
 }
 
 #[tokio::test]
-async fn without_the_cluster_nothing_is_answered() {
+async fn requests_fail_until_the_cluster_exists() {
     let world = World::with(State::default(), Arc::new(NoOtherManager));
     for path in ["/swarm", "/nodes", "/services", "/tasks", "/secrets", "/configs", "/configs/x", "/services/x", "/swarm/unlockkey"] {
         let (status, body) = world.get(path).await;

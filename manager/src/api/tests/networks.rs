@@ -1,3 +1,5 @@
+//! Tests the network endpoints.
+
 use super::*;
 use crate::store::{Log, LogFuture, ProposeError, ReadError};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,15 +22,15 @@ fn on(name: &str, networks: &[&str]) -> Value {
 impl World {
     /// Creates a network and returns its id.
     async fn network(&self, body: &Value) -> String {
-        let (status, answer) = self.post("/networks/create", body).await;
-        assert_eq!(status, StatusCode::CREATED, "{answer}");
-        assert_eq!(answer["Warning"], "");
-        answer["Id"].as_str().unwrap_or_else(|| panic!("no Id in {answer}")).to_owned()
+        let (status, response) = self.post("/networks/create", body).await;
+        assert_eq!(status, StatusCode::CREATED, "{response}");
+        assert_eq!(response["Warning"], "");
+        response["Id"].as_str().unwrap_or_else(|| panic!("no Id in {response}")).to_owned()
     }
 
     async fn refused(&self, path: &str, body: &Value) -> (u16, String) {
-        let (status, answer) = self.post(path, body).await;
-        (status.as_u16(), message(&answer).to_owned())
+        let (status, response) = self.post(path, body).await;
+        (status.as_u16(), message(&response).to_owned())
     }
 }
 
@@ -57,7 +59,7 @@ async fn a_network_gets_the_next_subnet_and_identifier_and_reads_back_as_dockers
 }
 
 #[tokio::test]
-async fn what_is_named_is_kept_and_counts_for_the_others() {
+async fn an_explicit_subnet_and_vni_are_kept_and_reserved() {
     let world = World::new();
     let options = json!({"com.docker.network.driver.mtu": "1400", "com.docker.network.driver.overlay.vxlanid_list": "4096"});
     let body = with(with(subnet("wide", "10.0.0.0/16"), "/Options", options), "/Attachable", json!(true));
@@ -73,7 +75,7 @@ async fn what_is_named_is_kept_and_counts_for_the_others() {
 }
 
 #[tokio::test]
-async fn what_the_cluster_cannot_have_is_refused_in_dockers_words() {
+async fn invalid_networks_get_dockers_errors() {
     let world = World::new();
     world.network(&subnet("blue", "10.7.0.0/16")).await;
     let option = |key: &str, value: &str| with(overlay("x"), &format!("/Options/{key}"), json!(value));
@@ -144,7 +146,7 @@ async fn lists_are_filtered() {
 }
 
 #[tokio::test]
-async fn a_network_in_use_stays_and_a_removed_one_frees_its_name_and_what_was_asked_for() {
+async fn only_an_unused_network_is_removed_and_frees_its_name_and_subnet() {
     let world = World::new();
     let id = world.network(&subnet("blue", "10.7.0.0/16")).await;
     let (status, service) = world.post("/services/create", &on("web", &["blue"])).await;
@@ -162,11 +164,11 @@ async fn a_network_in_use_stays_and_a_removed_one_frees_its_name_and_what_was_as
     assert_ne!(again, id);
     let (_, blue) = world.get("/networks/blue").await;
     let vni = "/Options/com.docker.network.driver.overlay.vxlanid_list";
-    assert_eq!(blue.pointer(vni), Some(&json!("4097")), "an identifier that nodes may still carry is not given again");
+    assert_eq!(blue.pointer(vni), Some(&json!("4097")), "a VNI that nodes may still use is not reused");
 }
 
 #[tokio::test]
-async fn pruning_takes_what_nothing_uses_but_not_the_mesh() {
+async fn prune_removes_unused_networks_except_ingress() {
     let world = World::new();
     for body in [overlay("used"), overlay("idle"), overlay("kept"), with(overlay("mesh"), "/Ingress", json!(true))] {
         world.network(&with(body.clone(), "/Labels", json!({"keep": body["Name"]}))).await;
@@ -182,13 +184,13 @@ async fn pruning_takes_what_nothing_uses_but_not_the_mesh() {
 }
 
 /// A log whose disk is full after a number of entries.
-struct Filling(Arc<dyn Log>, AtomicUsize);
+struct FillingLog(Arc<dyn Log>, AtomicUsize);
 
-impl Log for Filling {
+impl Log for FillingLog {
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
         match self.1.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
             Ok(_) => self.0.propose(batch),
-            Err(_) => Box::pin(async { Err(ProposeError::DiskFull("no room".into())) }),
+            Err(_) => Box::pin(async { Err(ProposeError::DiskFull("no disk space".into())) }),
         }
     }
     fn read_index(&self) -> LogFuture<'_, Result<u64, ReadError>> {
@@ -200,12 +202,12 @@ impl Log for Filling {
 }
 
 #[tokio::test]
-async fn what_was_pruned_is_told_though_the_rest_is_refused() {
+async fn a_partial_prune_reports_the_removed_networks() {
     let mut world = World::new();
     for name in ["one", "two"] {
         world.network(&overlay(name)).await;
     }
-    let store = world.store.with_log(|log| Arc::new(Filling(log, AtomicUsize::new(1))));
+    let store = world.store.with_log(|log| Arc::new(FillingLog(log, AtomicUsize::new(1))));
     let logs = Logs::new(store.clone(), Arc::new(NoNodes));
     world.router = router(Context::new(store, Arc::new(NoOtherManager), node_id(1), EventLog::default(), logs));
     let (status, pruned) = world.post("/networks/prune", &json!({})).await;
@@ -230,12 +232,12 @@ async fn services_name_networks_by_name_or_id_and_are_stored_with_ids() {
     let own = with(spec("own"), "/TaskTemplate/Networks", json!([{"Target": "host"}]));
     assert_eq!(world.post("/services/create", &own).await.0, StatusCode::CREATED);
     let beside = with(spec("y"), "/TaskTemplate/Networks", json!([{"Target": "host"}, {"Target": "blue"}]));
-    let told = "rpc error: code = InvalidArgument desc = network host cannot be used together with other networks";
-    assert_eq!(world.refused("/services/create", &beside).await, (400, told.into()));
+    let text = "rpc error: code = InvalidArgument desc = network host cannot be used together with other networks";
+    assert_eq!(world.refused("/services/create", &beside).await, (400, text.into()));
 }
 
 #[tokio::test]
-async fn publishing_over_the_mesh_needs_one_and_keeps_it() {
+async fn ingress_ports_need_the_ingress_network_and_block_its_removal() {
     let world = World::new();
     let published = with(spec("web"), "/EndpointSpec", json!({"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}));
     let text = "service needs ingress network, but no ingress network is present";
@@ -261,7 +263,7 @@ async fn publishing_over_the_mesh_needs_one_and_keeps_it() {
 }
 
 #[tokio::test]
-async fn going_back_is_refused_when_a_port_or_a_network_is_gone_meanwhile() {
+async fn a_rollback_fails_if_a_port_or_network_is_unavailable() {
     let world = World::new();
     world.network(&with(overlay("mesh"), "/Ingress", json!(true))).await;
     world.network(&overlay("blue")).await;
@@ -297,7 +299,7 @@ async fn a_network_that_runs_short_is_a_warning() {
 }
 
 #[tokio::test]
-async fn many_networks_at_once_share_nothing() {
+async fn concurrent_networks_get_distinct_subnets_and_vnis() {
     let world = World::new();
     let bodies: Vec<Value> = (0..40).map(|n| overlay(&format!("net{n}"))).collect();
     let made = futures_util::future::join_all(bodies.iter().map(|body| world.network(body))).await;

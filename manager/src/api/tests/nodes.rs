@@ -1,11 +1,13 @@
+//! Tests the node endpoints.
+
 use super::*;
 
-fn wanted(role: &str, availability: &str) -> Value {
+fn node_spec(role: &str, availability: &str) -> Value {
     json!({"Role": role, "Availability": availability, "Labels": {"zone": "a"}})
 }
 
 #[tokio::test]
-async fn nodes_are_found_and_managers_say_how_they_stand() {
+async fn nodes_are_resolved_and_show_their_manager_status() {
     let world = World::new();
     world.worker(2, "w1").await;
     let (_, list) = world.get("/nodes").await;
@@ -63,7 +65,7 @@ async fn the_list_is_filtered() {
 }
 
 #[tokio::test]
-async fn labels_and_availability_change_though_the_status_does_too() {
+async fn a_status_change_does_not_fail_a_spec_update() {
     let world = World::new();
     world.worker(2, "w1").await;
     let stored = || (**world.store.state().node(node_id(2)).unwrap()).clone();
@@ -72,33 +74,33 @@ async fn labels_and_availability_change_though_the_status_does_too() {
     beat.api.status.message = "heard of".into();
     world.put(Object::Node(Arc::new(beat))).await;
     let path = |version: u64| format!("/nodes/w1/update?version={version}");
-    assert_eq!(world.post(&path(read.api.version.index), &wanted("worker", "drain")).await, (StatusCode::OK, Value::Null));
+    assert_eq!(world.post(&path(read.api.version.index), &node_spec("worker", "drain")).await, (StatusCode::OK, Value::Null));
     let after = stored();
     assert_eq!((after.api.spec.availability.as_str(), after.api.spec.labels["zone"].as_str()), ("drain", "a"));
     assert_eq!(after.api.status.message, "heard of");
     for version in [0, read.api.version.index, after.api.version.index + 1] {
-        let (status, body) = world.post(&path(version), &wanted("worker", "active")).await;
+        let (status, body) = world.post(&path(version), &node_spec("worker", "active")).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
         assert_eq!(message(&body), "rpc error: code = Unknown desc = update out of sequence");
     }
 }
 
 #[tokio::test]
-async fn words_of_an_update_must_be_given_and_known() {
+async fn an_update_needs_a_valid_role_and_availability() {
     let world = World::new();
     world.worker(2, "w1").await;
     let cases = [
         (json!({}), "invalid Role: \"\""),
-        (wanted("boss", "active"), "invalid Role: \"boss\""),
-        (wanted("worker", ""), "invalid Availability: \"\""),
-        (wanted("worker", "busy"), "invalid Availability: \"busy\""),
+        (node_spec("boss", "active"), "invalid Role: \"boss\""),
+        (node_spec("worker", ""), "invalid Availability: \"\""),
+        (node_spec("worker", "busy"), "invalid Availability: \"busy\""),
         (json!({"Role": 1}), "invalid JSON: cannot unmarshal number 1 into field Role of type a string"),
     ];
     for (body, text) in cases {
-        let (status, answer) = world.post("/nodes/w1/update?version=3", &body).await;
-        assert_eq!((status, message(&answer)), (StatusCode::BAD_REQUEST, text));
+        let (status, response) = world.post("/nodes/w1/update?version=3", &body).await;
+        assert_eq!((status, message(&response)), (StatusCode::BAD_REQUEST, text));
     }
-    let (status, body) = world.post("/nodes/w1/update", &wanted("worker", "active")).await;
+    let (status, body) = world.post("/nodes/w1/update", &node_spec("worker", "active")).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert_eq!(message(&body), "invalid node version '': strconv.ParseUint: parsing \"\": invalid syntax");
 }
@@ -109,7 +111,7 @@ async fn roles_change_unless_that_leaves_too_few_managers() {
     world.worker(2, "w1").await;
     let change = async |name: &str, number: u8, role: &str| {
         let version = world.store.state().node(node_id(number)).unwrap().api.version.index;
-        let (status, body) = world.post(&format!("/nodes/{name}/update?version={version}"), &wanted(role, "active")).await;
+        let (status, body) = world.post(&format!("/nodes/{name}/update?version={version}"), &node_spec(role, "active")).await;
         (status, body["message"].as_str().unwrap_or_default().to_owned())
     };
     let roles = |number: u8| {

@@ -1,3 +1,5 @@
+//! Tests the secret and config endpoints.
+
 use super::*;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use swarm_types::SecretId;
@@ -15,7 +17,7 @@ async fn create(world: &World, kind: &str, name: &str, bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn what_was_created_reads_back_but_for_the_bytes_of_secrets() {
+async fn payloads_read_back_without_secret_data() {
     let world = World::new();
     for kind in ["secret", "config"] {
         let id = create(&world, kind, "first", b"bytes").await;
@@ -45,7 +47,7 @@ async fn a_name_is_taken_once_ignoring_case() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_stored_is_refused() {
+async fn invalid_payloads_are_rejected() {
     let world = World::new();
     let name = "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]";
     let cases = [
@@ -124,7 +126,7 @@ async fn the_list_of_payloads_is_filtered() {
 }
 
 #[tokio::test]
-async fn what_nothing_uses_goes() {
+async fn unused_payloads_can_be_removed() {
     let world = World::new();
     for kind in ["secret", "config"] {
         create(&world, kind, "key", b"x").await;
@@ -147,7 +149,7 @@ fn using(name: &str, kind: &str, references: &[Value]) -> Value {
 }
 
 #[tokio::test]
-async fn what_services_use_exists_and_stays() {
+async fn referenced_payloads_must_exist_and_cannot_be_removed() {
     let world = World::new();
     for kind in ["secret", "config"] {
         let id = create(&world, kind, "key", b"x").await;

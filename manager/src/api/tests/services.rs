@@ -1,9 +1,11 @@
+//! Tests the service endpoints.
+
 use super::*;
 use swarm_protocol::headers;
 use swarm_types::{UpdateState, UpdateStatus};
 
 #[tokio::test]
-async fn a_created_service_reads_back_with_dockers_words() {
+async fn a_created_service_reads_back_with_dockers_defaults() {
     let world = World::new();
     let (status, created) = world.post("/services/create", &spec("web")).await;
     assert_eq!(status, StatusCode::CREATED);
@@ -29,7 +31,7 @@ async fn a_created_service_reads_back_with_dockers_words() {
 }
 
 #[tokio::test]
-async fn no_name_gets_one_and_no_mode_is_one_replica() {
+async fn name_and_mode_have_defaults() {
     let world = World::new();
     let (_, created) = world.post("/services/create", &json!({"TaskTemplate": {"ContainerSpec": {"Image": "x"}}})).await;
     let (_, service) = world.get(&format!("/services/{}", created["ID"].as_str().unwrap())).await;
@@ -52,7 +54,7 @@ async fn names_are_unique_ignoring_case_and_found_as_written() {
 }
 
 #[tokio::test]
-async fn the_beginning_of_an_id_must_fit_one() {
+async fn an_id_prefix_must_be_unique() {
     let world = World::new();
     for number in 0..60 {
         world.service(&format!("s{number}")).await;
@@ -99,7 +101,7 @@ async fn the_list_is_filtered() {
 }
 
 #[tokio::test]
-async fn counts_are_shown_to_those_who_ask_and_know_them() {
+async fn task_counts_need_the_status_flag_and_api_1_41() {
     let world = World::new();
     let web = world.service("web").await;
     world.task(1, web, 1, Some(1)).await;
@@ -125,14 +127,14 @@ async fn an_update_names_the_version_it_read() {
     let (status, body) = world.update("web", version, &scaled).await;
     assert_eq!((status, body), (StatusCode::OK, json!({"Warnings": null})));
     let (status, _) = world.update("web", version, &scaled).await;
-    assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR, "the version was used up, though nothing would change");
+    assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR, "the version is outdated, although the spec is the same");
     let stored = world.stored(id);
     assert_eq!(stored.current.spec.mode.replicated.as_ref().unwrap().replicas, Some(5));
     assert_eq!(stored.previous.unwrap().spec.mode.replicated.as_ref().unwrap().replicas, Some(2));
 }
 
 #[tokio::test]
-async fn notes_of_the_updater_do_not_disturb_an_update() {
+async fn update_progress_does_not_fail_a_spec_update() {
     let world = World::new();
     let id = world.service("web").await;
     let read = world.stored(id);
@@ -169,9 +171,9 @@ async fn services_keep_name_and_mode() {
         (with(spec("web"), "/Mode", json!({"Global": {}})), "service mode change is not allowed"),
     ];
     for (body, text) in cases {
-        let (status, answer) = world.update("web", version, &body).await;
+        let (status, response) = world.update("web", version, &body).await;
         assert_eq!(status, StatusCode::NOT_IMPLEMENTED);
-        assert_eq!(message(&answer), format!("rpc error: code = Unimplemented desc = {text}"));
+        assert_eq!(message(&response), format!("rpc error: code = Unimplemented desc = {text}"));
     }
     let (status, body) = world.post("/services/web/update?version=x", &spec("web")).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
@@ -218,7 +220,7 @@ async fn a_removed_service_is_gone() {
 }
 
 #[tokio::test]
-async fn host_ports_may_be_shared_and_many_may_come_at_once() {
+async fn concurrent_services_may_share_host_ports() {
     let world = Arc::new(World::new());
     let port = |n: u32| json!([{"TargetPort": 80, "PublishedPort": n, "PublishMode": "host"}]);
     let tries = (0..40u32).map(|n| {
@@ -269,7 +271,7 @@ async fn credentials_are_kept_and_never_shown() {
     let auth = "eyJ1c2VybmFtZSI6Im1lIiwicGFzc3dvcmQiOiJwIn0";
     let (status, body) = send("/services/create", &spec("c"), auth).await;
     assert_eq!((status, &body["Warnings"]), (StatusCode::CREATED, &json!(null)));
-    let stored = || world.store.state().service_named("c").cloned().expect("it is there");
+    let stored = || world.store.state().service_named("c").cloned().expect("the service exists");
     let header = |stored: &swarm_state::StoredSpec| stored.registry_auth.as_ref().map(|auth| auth.header().to_owned());
     assert_eq!(header(&stored().current).as_deref(), Some(auth));
     for path in ["/services/c", "/services", "/services/c?insertDefaults=true"] {
@@ -279,8 +281,8 @@ async fn credentials_are_kept_and_never_shown() {
     // An update keeps the credentials unless it has new ones or requests the previous ones.
     let update = async |query: &str, auth: &str| {
         let path = format!("/services/c/update?version={}{query}", stored().version.index);
-        let answer = send(&path, &spec("c"), auth).await;
-        assert_eq!(answer.0, StatusCode::OK, "{}", answer.1);
+        let response = send(&path, &spec("c"), auth).await;
+        assert_eq!(response.0, StatusCode::OK, "{}", response.1);
     };
     update("", "").await;
     assert_eq!(header(&stored().current).as_deref(), Some(auth));
@@ -295,7 +297,7 @@ async fn credentials_are_kept_and_never_shown() {
 }
 
 #[tokio::test]
-async fn old_clients_send_less() {
+async fn newer_fields_from_old_clients_are_dropped() {
     let world = World::new();
     let body = with(spec("old"), "/TaskTemplate/ContainerSpec/CapabilityAdd", json!(["CAP_NET_ADMIN"]));
     let request = Request::post("/services/create").header(headers::API_VERSION, "1.40").body(Body::from(body.to_string()));

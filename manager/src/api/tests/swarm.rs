@@ -1,8 +1,10 @@
+//! Tests the swarm endpoints.
+
 use super::*;
 use crate::api::cluster_info;
 
 #[tokio::test]
-async fn the_cluster_is_shown_without_what_only_managers_may_know() {
+async fn the_cluster_is_shown_without_the_ca_key() {
     let world = World::new();
     let (status, swarm) = world.get("/swarm").await;
     assert_eq!(status, StatusCode::OK);
@@ -60,7 +62,7 @@ async fn each_token_rotates_on_its_own() {
 }
 
 #[tokio::test]
-async fn faults_and_what_comes_later() {
+async fn invalid_updates_are_rejected() {
     let world = World::new();
     let rpc = "rpc error: code = InvalidArgument desc = ";
     let cases = [
@@ -89,8 +91,8 @@ async fn faults_and_what_comes_later() {
         ),
     ];
     for (query, body, status, text) in cases {
-        let (got, answer) = world.post(&format!("/swarm/update?{query}"), &body).await;
-        assert_eq!((got.as_u16(), message(&answer)), (status, text.as_str()), "{body}");
+        let (got, response) = world.post(&format!("/swarm/update?{query}"), &body).await;
+        assert_eq!((got.as_u16(), message(&response)), (status, text.as_str()), "{body}");
     }
     assert_eq!(world.store.state().applied(), 1);
 }

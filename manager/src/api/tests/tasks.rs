@@ -1,3 +1,5 @@
+//! Tests the task endpoints.
+
 use super::*;
 
 /// Two services with tasks on two nodes: `web.1` on m1, `web.2` on w1, and one of the global `agent` on w1.
@@ -13,7 +15,7 @@ async fn world() -> (World, [TaskId; 3]) {
 }
 
 #[tokio::test]
-async fn tasks_are_found_by_id_name_and_beginning() {
+async fn tasks_are_found_by_id_name_and_prefix() {
     let (world, [one, _, global]) = world().await;
     let name = format!("web.1.{one}");
     let global_name = format!("agent.{}.{global}", node_id(2));
@@ -88,7 +90,7 @@ async fn tasks_of_an_older_template_are_not_up_to_date() {
     update(&with(base.clone(), "/Mode/Replicated/Replicas", json!(7))).await;
     assert_eq!(current().await, 2, "scaling changes no task");
     update(&with(base.clone(), "/TaskTemplate/Placement/Constraints", json!(["node.hostname==w1"]))).await;
-    assert_eq!(current().await, 1, "one of them is where it may not be any more");
+    assert_eq!(current().await, 1, "one task violates the new constraint");
     update(&with(base, "/TaskTemplate/ContainerSpec/Image", json!("nginx:2"))).await;
     assert_eq!(current().await, 0);
 }

@@ -1,12 +1,12 @@
 //! Formats log entries for the client, as Docker does.
 
-use super::Wish;
+use super::LogQuery;
 use bytes::{Bytes, BytesMut};
 use swarm_protocol::logs::{Entry, InvalidEntry, put_entry};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
 /// Only the manager sets these attributes, so a node cannot forge them.
-const CONTEXT: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+const ORIGIN_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
 const TIME_BYTES_MAX: usize = 40;
 
 /// Stream ids in Docker's frame header.
@@ -20,30 +20,30 @@ pub(super) struct Origin(String);
 impl Origin {
     pub(super) fn new(node: NodeId, service: Option<ServiceId>, task: TaskId) -> Self {
         let service = service.map(|id| id.to_string()).unwrap_or_default();
-        let [of_node, of_service, of_task] = CONTEXT;
+        let [of_node, of_service, of_task] = ORIGIN_ATTRIBUTES;
         Self(format!("{of_node}={node},{of_service}={service},{of_task}={task}"))
     }
 
     /// Merges in the log driver's attributes, sorted by name.
-    fn with(&self, noted: &str) -> String {
+    fn merge(&self, attributes: &str) -> String {
         let name = |pair: &&str| pair.split('=').next().unwrap_or_default().to_owned();
-        let noted = noted.split(',').filter(|pair| !CONTEXT.contains(&name(pair).as_str()));
-        let mut all: Vec<&str> = self.0.split(',').chain(noted).collect();
+        let attributes = attributes.split(',').filter(|pair| !ORIGIN_ATTRIBUTES.contains(&name(pair).as_str()));
+        let mut all: Vec<&str> = self.0.split(',').chain(attributes).collect();
         all.sort_by_key(name);
         all.join(",")
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Form {
+pub(super) struct LogFormat {
     timestamps: bool,
     details: bool,
     framed: bool,
 }
 
-impl Form {
-    pub(super) fn of(wish: &Wish) -> Self {
-        Self { timestamps: wish.timestamps, details: wish.details, framed: wish.framed }
+impl LogFormat {
+    pub(super) fn new(query: &LogQuery) -> Self {
+        Self { timestamps: query.timestamps, details: query.details, framed: query.framed }
     }
 
     /// Formats a node's entries and returns the time of the last one. Each input entry starts with its time. With `details`, the log
@@ -51,18 +51,18 @@ impl Form {
     pub(super) fn write(self, mut entries: &[u8], origin: &Origin, out: &mut BytesMut) -> Result<Timestamp, InvalidEntry> {
         let mut last: &[u8] = &[];
         while let Some(Entry { output, text }) = Entry::take(&mut entries)? {
-            let (time, text) = until_space(text).filter(|(time, _)| time.len() <= TIME_BYTES_MAX).ok_or(InvalidEntry)?;
+            let (time, text) = split_at_space(text).filter(|(time, _)| time.len() <= TIME_BYTES_MAX).ok_or(InvalidEntry)?;
             last = time;
             let time: [&[u8]; 2] = if self.timestamps { [time, b" "] } else { [b"", b""] };
             if !self.details {
                 self.put(output, &[time[0], time[1], text], out);
                 continue;
             }
-            let (noted, text) = until_space(text).ok_or(InvalidEntry)?;
-            if noted.is_empty() {
+            let (attributes, text) = split_at_space(text).ok_or(InvalidEntry)?;
+            if attributes.is_empty() {
                 self.put(output, &[time[0], time[1], origin.0.as_bytes(), b" ", text], out);
             } else {
-                let all = origin.with(std::str::from_utf8(noted).map_err(|_| InvalidEntry)?);
+                let all = origin.merge(std::str::from_utf8(attributes).map_err(|_| InvalidEntry)?);
                 self.put(output, &[time[0], time[1], all.as_bytes(), b" ", text], out);
             }
         }
@@ -73,7 +73,7 @@ impl Form {
     /// Formats a warning as a line of the task's standard error.
     pub(super) fn warning(self, text: &str, origin: &Origin, now: Timestamp) -> Bytes {
         let mut out = BytesMut::new();
-        let time = if self.timestamps { format!("{} ", fixed(now)) } else { String::new() };
+        let time = if self.timestamps { format!("{} ", format_timestamp(now)) } else { String::new() };
         let details = if self.details { format!("{} ", origin.0) } else { String::new() };
         self.put(STDERR, &[time.as_bytes(), details.as_bytes(), text.as_bytes(), b"\n"], &mut out);
         out.freeze()
@@ -96,13 +96,13 @@ impl Form {
     }
 }
 
-fn until_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_at_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = text.iter().position(|byte| *byte == b' ')?;
     Some((&text[..end], &text[end + 1..]))
 }
 
 /// Formats `time` with all nine fractional digits, as in container logs.
-fn fixed(time: Timestamp) -> String {
+fn format_timestamp(time: Timestamp) -> String {
     let text = time.to_string();
     let (seconds, fraction) = text.trim_end_matches('Z').split_once('.').unwrap_or((text.trim_end_matches('Z'), ""));
     format!("{seconds}.{fraction:0<9}Z")
@@ -121,12 +121,12 @@ mod tests {
     fn written(timestamps: bool, details: bool, framed: bool, text: &str) -> Result<String, InvalidEntry> {
         let (mut entry, mut out) = (BytesMut::new(), BytesMut::new());
         put_entry(1, &[text.as_bytes()], &mut entry);
-        Form { timestamps, details, framed }.write(&entry, &origin(), &mut out)?;
+        LogFormat { timestamps, details, framed }.write(&entry, &origin(), &mut out)?;
         Ok(String::from_utf8_lossy(&out).into_owned())
     }
 
     #[test]
-    fn entries_have_what_the_client_asked_for() {
+    fn entries_have_the_requested_format() {
         let context = &origin().0;
         assert_eq!(written(false, false, true, &format!("{TIME} a b\n")).unwrap(), "\u{1}\0\0\0\0\0\0\u{4}a b\n");
         assert_eq!(written(false, false, false, &format!("{TIME} a b\n")).unwrap(), "a b\n");
@@ -137,26 +137,26 @@ mod tests {
     }
 
     #[test]
-    fn nobody_but_a_manager_says_whose_an_entry_is() {
+    fn a_node_cannot_forge_origin_attributes() {
         let forged = format!("{TIME} com.docker.swarm.task.id=me,a=1,zone=b a\n");
         assert_eq!(written(false, true, false, &forged).unwrap(), format!("a=1,{},zone=b a\n", origin().0));
     }
 
     #[test]
-    fn entries_without_a_time_are_none() {
+    fn entries_without_a_time_are_rejected() {
         for text in ["", "a b\n", "nospace", &format!("{} x", "1".repeat(99))] {
             assert_eq!(written(true, false, true, text), Err(InvalidEntry), "{text:?}");
         }
         assert_eq!(written(true, true, true, &format!("{TIME} a")), Err(InvalidEntry), "no details");
         let mut out = BytesMut::new();
-        let form = Form { timestamps: true, details: false, framed: true };
-        assert_eq!(form.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out), Err(InvalidEntry), "cut off");
-        assert_eq!(form.write(&[], &origin(), &mut out), Err(InvalidEntry));
+        let format = LogFormat { timestamps: true, details: false, framed: true };
+        assert_eq!(format.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out), Err(InvalidEntry), "cut off");
+        assert_eq!(format.write(&[], &origin(), &mut out), Err(InvalidEntry));
     }
 
     #[test]
     fn times_have_all_their_digits() {
-        assert_eq!(fixed(Timestamp::from_nanos(1_700_000_000_120_000_000)), "2023-11-14T22:13:20.120000000Z");
-        assert_eq!(fixed(Timestamp::from_nanos(1_700_000_000_000_000_000)), "2023-11-14T22:13:20.000000000Z");
+        assert_eq!(format_timestamp(Timestamp::from_nanos(1_700_000_000_120_000_000)), "2023-11-14T22:13:20.120000000Z");
+        assert_eq!(format_timestamp(Timestamp::from_nanos(1_700_000_000_000_000_000)), "2023-11-14T22:13:20.000000000Z");
     }
 }

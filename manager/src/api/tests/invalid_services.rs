@@ -83,7 +83,7 @@ fn malformed() -> Vec<Case> {
 }
 
 /// These messages start with the name of the feature.
-fn later() -> Vec<Case> {
+fn unsupported() -> Vec<Case> {
     vec![
         (
             "/TaskTemplate/Networks",
@@ -96,7 +96,7 @@ fn later() -> Vec<Case> {
 }
 
 #[tokio::test]
-async fn every_fault_has_its_status_and_text_and_stores_nothing() {
+async fn every_invalid_spec_gets_its_error_and_stores_nothing() {
     let world = World::new();
     let id = world.service("web").await;
     let before = world.store.state().applied();
@@ -106,14 +106,14 @@ async fn every_fault_has_its_status_and_text_and_stores_nothing() {
         let is_name = pointer == "/Name";
         for create in [true, false] {
             let body = if create && !is_name { with(body.clone(), "/Name", json!("other")) } else { body.clone() };
-            let (got, answer) =
+            let (got, response) =
                 if create { world.post("/services/create", &body).await } else { world.update("web", version, &body).await };
             let expected = if status == StatusCode::NOT_IMPLEMENTED {
-                message(&answer).starts_with(text)
+                message(&response).starts_with(text)
             } else {
-                message(&answer) == format!("{prefix}{text}")
+                message(&response) == format!("{prefix}{text}")
             };
-            assert!(got == status && expected, "{pointer} {value}: {got} {answer}, expected {status} {prefix}{text}");
+            assert!(got == status && expected, "{pointer} {value}: {got} {response}, expected {status} {prefix}{text}");
         }
     };
     for case in invalid() {
@@ -122,14 +122,14 @@ async fn every_fault_has_its_status_and_text_and_stores_nothing() {
     for case in malformed() {
         check(case, StatusCode::BAD_REQUEST, "").await;
     }
-    for case in later() {
+    for case in unsupported() {
         check(case, StatusCode::NOT_IMPLEMENTED, "").await;
     }
     assert_eq!(world.store.state().applied(), before);
 }
 
 #[tokio::test]
-async fn what_is_unusual_but_fine_is_taken() {
+async fn unusual_valid_specs_are_accepted() {
     let world = World::new();
     let fine = [
         ("/EndpointSpec", json!({"Mode": "vip"})),
@@ -156,13 +156,13 @@ async fn what_is_unusual_but_fine_is_taken() {
     ];
     for (number, (pointer, value)) in fine.into_iter().enumerate() {
         let body = with(spec(&format!("s{number}")), pointer, value);
-        let (status, answer) = world.post("/services/create", &body).await;
-        assert_eq!(status, StatusCode::CREATED, "{body}: {answer}");
+        let (status, response) = world.post("/services/create", &body).await;
+        assert_eq!(status, StatusCode::CREATED, "{body}: {response}");
     }
 }
 
 #[tokio::test]
-async fn templates_are_tried_out() {
+async fn invalid_templates_are_rejected() {
     let world = World::new();
     let cases = [
         (

@@ -2,10 +2,8 @@
 
 use swarm_types::{ApiVersion, ServiceSpec};
 
-pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
-
 /// Clears the fields that were added after `version`.
-pub(super) fn without_newer(mut spec: ServiceSpec, version: ApiVersion) -> ServiceSpec {
+pub(super) fn drop_newer_fields(mut spec: ServiceSpec, version: ApiVersion) -> ServiceSpec {
     let template = &mut spec.task_template;
     // Older clients put networks in the service spec instead of the task template.
     let old_networks = std::mem::take(&mut spec.networks);
@@ -66,6 +64,7 @@ pub(super) fn without_newer(mut spec: ServiceSpec, version: ApiVersion) -> Servi
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::request::UNVERSIONED;
     use serde_json::{Value, json};
 
     fn full() -> ServiceSpec {
@@ -91,7 +90,7 @@ mod tests {
     }
 
     /// Returns the JSON pointers of the fields that are dropped for `version`.
-    fn lost(version: &str) -> Vec<&'static str> {
+    fn dropped_fields(version: &str) -> Vec<&'static str> {
         let container = "/TaskTemplate/ContainerSpec";
         let fields = [
             "/TaskTemplate/ContainerSpec/Sysctls/a",
@@ -106,27 +105,27 @@ mod tests {
             "/TaskTemplate/ContainerSpec/OomScoreAdj",
             "/TaskTemplate/Resources/SwapBytes",
         ];
-        let left: Value = serde_json::to_value(without_newer(full(), version.parse().unwrap())).unwrap();
+        let left: Value = serde_json::to_value(drop_newer_fields(full(), version.parse().unwrap())).unwrap();
         assert!(left.pointer(container).is_some());
         fields.into_iter().filter(|f| left.pointer(f).is_none()).collect()
     }
 
     #[test]
-    fn older_versions_lose_what_came_after_them() {
-        assert_eq!(lost("1.52"), Vec::<&str>::new());
-        assert_eq!(lost("1.51").len(), 1);
-        assert_eq!(lost("1.45").len(), 3);
-        assert_eq!(lost("1.43").len(), 6);
-        assert_eq!(lost("1.40").len(), 9);
-        assert_eq!(lost("1.24").len(), 11);
+    fn older_versions_drop_newer_fields() {
+        assert_eq!(dropped_fields("1.52"), Vec::<&str>::new());
+        assert_eq!(dropped_fields("1.51").len(), 1);
+        assert_eq!(dropped_fields("1.45").len(), 3);
+        assert_eq!(dropped_fields("1.43").len(), 6);
+        assert_eq!(dropped_fields("1.40").len(), 9);
+        assert_eq!(dropped_fields("1.24").len(), 11);
     }
 
     #[test]
     fn job_modes_of_old_clients_are_dropped_and_old_networks_move() {
         let spec: ServiceSpec = serde_json::from_value(json!({"Mode": {"GlobalJob": {}}, "Networks": [{"Target": "host"}]})).unwrap();
-        let old = without_newer(spec.clone(), "1.40".parse().unwrap());
+        let old = drop_newer_fields(spec.clone(), "1.40".parse().unwrap());
         assert_eq!(old.mode.global_job, None);
         assert_eq!((old.networks.len(), old.task_template.networks[0].target.as_str()), (0, "host"));
-        assert!(without_newer(spec, UNVERSIONED).mode.global_job.is_some());
+        assert!(drop_newer_fields(spec, UNVERSIONED).mode.global_job.is_some());
     }
 }

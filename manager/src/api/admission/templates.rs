@@ -7,35 +7,35 @@ use swarm_types::{ContainerSpec, Mount, ServiceSpec};
 const LIMITS: Limits = Limits { steps_max: 100_000, bytes_max: 1 << 20, depth_max: 100 };
 
 /// Returns the container spec of a sample task, or Docker's message for the first invalid template.
-pub(super) fn test(spec: &ServiceSpec) -> Result<ContainerSpec, String> {
+pub(super) fn expand_sample(spec: &ServiceSpec) -> Result<ContainerSpec, String> {
     let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
-    let data = data(spec);
+    let data = sample_context(spec);
     for entry in &mut container.env {
         let Some((name, value)) = entry.split_once('=') else { continue };
-        let value = text(&data, value).map_err(|e| format!("expanding env failed: expanding env {entry:?}: {e}"))?;
+        let value = expand(&data, value).map_err(|e| format!("expanding env failed: expanding env {entry:?}: {e}"))?;
         *entry = format!("{name}={value}");
     }
     for mount in &mut container.mounts {
         expand_mount(&data, mount).map_err(|e| format!("expanding mounts failed: {e}"))?;
     }
-    container.hostname = text(&data, &container.hostname).map_err(|e| format!("expanding hostname failed: {e}"))?;
+    container.hostname = expand(&data, &container.hostname).map_err(|e| format!("expanding hostname failed: {e}"))?;
     Ok(container)
 }
 
 fn expand_mount(data: &Value, mount: &mut Mount) -> Result<(), String> {
-    mount.source = text(data, &mount.source).map_err(|e| format!("expanding mount source {:?}: {e}", mount.source))?;
-    mount.target = text(data, &mount.target).map_err(|e| format!("expanding mount target {:?}: {e}", mount.target))?;
+    mount.source = expand(data, &mount.source).map_err(|e| format!("expanding mount source {:?}: {e}", mount.source))?;
+    mount.target = expand(data, &mount.target).map_err(|e| format!("expanding mount target {:?}: {e}", mount.target))?;
     let Some(options) = &mut mount.volume_options else { return Ok(()) };
     for (name, value) in &mut options.labels {
-        *value = text(data, value).map_err(|e| format!("expanding volume label {name:?}: {e}"))?;
+        *value = expand(data, value).map_err(|e| format!("expanding volume label {name:?}: {e}"))?;
     }
     for (name, value) in options.driver_config.iter_mut().flat_map(|driver| &mut driver.options) {
-        *value = text(data, value).map_err(|e| format!("expanding volume driver option {name:?}: {e}"))?;
+        *value = expand(data, value).map_err(|e| format!("expanding volume driver option {name:?}: {e}"))?;
     }
     Ok(())
 }
 
-fn text(data: &Value, text: &str) -> Result<String, String> {
+fn expand(data: &Value, text: &str) -> Result<String, String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
@@ -44,7 +44,7 @@ fn text(data: &Value, text: &str) -> Result<String, String> {
 }
 
 /// Returns the fields that agents provide to templates, with sample values.
-fn data(spec: &ServiceSpec) -> Value {
+fn sample_context(spec: &ServiceSpec) -> Value {
     let labels = Value::string_map(spec.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())));
     let service = Struct::new("struct { ID string; Name string; Labels map[string]string }")
         .field("ID", "serviceid")

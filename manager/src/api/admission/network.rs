@@ -1,0 +1,47 @@
+//! Admits new cluster networks.
+
+use super::{StatefulSteps, StatelessSteps};
+use crate::api::{Context, commit::WritePlan, request::ApiRequest, status::ApiResult, unsupported};
+use swarm_planner::new_network;
+use swarm_state::State;
+use swarm_types::{
+    NetworkCreate, NetworkId,
+    validate::{CheckedNetwork, check_network},
+};
+use tokio::sync::Mutex;
+
+pub(in crate::api) struct CreateNetwork {
+    spec: NetworkCreate,
+}
+
+impl StatelessSteps for CreateNetwork {
+    type Valid = CheckedNetwork;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        Ok(Self { spec: request.json()? })
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<CheckedNetwork> {
+        unsupported::reject(unsupported::NETWORK, &self.spec)?;
+        Ok(check_network(self.spec)?)
+    }
+}
+
+impl StatefulSteps for CheckedNetwork {
+    type Resolved = ();
+    type Output = NetworkId;
+
+    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+        Some(&context.networks_lock)
+    }
+
+    fn resolve(&self, _: &State, _: &str) -> ApiResult<()> {
+        Ok(())
+    }
+
+    /// The allocator checks the name, the subnets and the VNI while it allocates them.
+    fn plan(&self, state: &State, (): ()) -> ApiResult<WritePlan<NetworkId>> {
+        let (id, guards, changes) = new_network(state, self, Context::now(), &mut rand::random::<[u8; 16]>)?;
+        Ok(WritePlan { guards, ..WritePlan::new(changes, id) })
+    }
+}

@@ -1,0 +1,115 @@
+//! Admits secrets and configs, and checks the references of services to them.
+
+use super::{StatefulSteps, StatelessSteps};
+use crate::api::{
+    ApiError, Context, commit::WritePlan, payload_kind::PayloadKind, request::ApiRequest, resolve, status::ApiResult, unsupported,
+};
+use std::{marker::PhantomData, sync::Arc};
+use swarm_state::{Change, Guard, State};
+use swarm_types::{ConfigId, ContainerSpec, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload};
+
+pub(in crate::api) struct CreatePayload<K> {
+    spec: PayloadSpec,
+    kind: PhantomData<K>,
+}
+
+impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
+    type Valid = Arc<PayloadObject<K>>;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec: PayloadSpec = request.json()?;
+        // In a config, `Driver` is an unknown field and therefore ignored.
+        Ok(Self { spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec }, kind: PhantomData })
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<Self::Valid> {
+        if self.spec.driver.is_some() {
+            return Err(unsupported::SECRET_DRIVER.into());
+        }
+        check_payload(&self.spec, K::NOUN, K::BYTES_LIMIT)?;
+        let now = Context::now();
+        Ok(Arc::new(PayloadObject { id: K::random(), version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
+    }
+}
+
+impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
+    type Resolved = ();
+    type Output = K;
+
+    fn resolve(&self, state: &State, _: &str) -> ApiResult<()> {
+        match K::named(state, &self.spec.name) {
+            Some(_) => Err(ApiError::PayloadExists { kind: K::NOUN, name: self.spec.name.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    fn plan(&self, _: &State, (): ()) -> ApiResult<WritePlan<K>> {
+        Ok(WritePlan::new(vec![Change::create(K::into_object(Arc::clone(self)))], self.id))
+    }
+}
+
+/// An update may change only the labels.
+pub(in crate::api) struct UpdatePayload<K> {
+    spec: PayloadSpec,
+    version: Version,
+    kind: PhantomData<K>,
+}
+
+impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec = request.json()?;
+        let version = request.query.version(K::NOUN).map_err(|_| ApiError::PayloadVersion(K::NOUN))?;
+        Ok(Self { spec, version, kind: PhantomData })
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
+        Ok(self)
+    }
+}
+
+impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
+    type Resolved = PayloadObject<K>;
+    type Output = ();
+
+    fn resolve(&self, state: &State, target: &str) -> ApiResult<Self::Resolved> {
+        Ok(PayloadObject::clone(resolve::payload::<K>(state, target)?))
+    }
+
+    fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
+        // Clients send back the spec that they read, which has no data for a secret.
+        if self.spec.name != object.spec.name || (!self.spec.data.is_empty() && self.spec.data != object.spec.data) {
+            return Err(ApiError::OnlyLabels);
+        }
+        if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
+    }
+
+    fn plan(&self, _: &State, mut object: Self::Resolved) -> ApiResult<WritePlan<()>> {
+        object.spec.labels.clone_from(&self.spec.labels);
+        object.updated_at = Context::now();
+        Ok(WritePlan::new(vec![Change::update(K::into_object(Arc::new(object)))], ()))
+    }
+}
+
+/// Checks that the referenced secrets and configs exist under the given names, and returns guards for them.
+pub(super) fn check_references_exist(state: &State, container: Option<&ContainerSpec>) -> ApiResult<Vec<Guard>> {
+    let Some(container) = container else { return Ok(Vec::new()) };
+    let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str()));
+    let configs = container.configs.iter().map(|r| (r.config_id.as_str(), r.config_name.as_str()));
+    let mut guards = guard_references::<SecretId>(state, secrets)?;
+    guards.extend(guard_references::<ConfigId>(state, configs)?);
+    Ok(guards)
+}
+
+fn guard_references<'a, K: PayloadKind>(state: &State, references: impl Iterator<Item = (&'a str, &'a str)>) -> ApiResult<Vec<Guard>> {
+    let (mut guards, mut names) = (Vec::new(), Vec::new());
+    for (id, name) in references {
+        let found = K::parse(id).and_then(|id| K::get(state, id)).filter(|object| object.spec.name == name);
+        match found {
+            Some(object) => guards.push(Guard::At(K::into_object(Arc::clone(object)).key(), object.version)),
+            None => names.push(name.to_owned()),
+        }
+    }
+    if names.is_empty() { Ok(guards) } else { Err(ApiError::PayloadsMissing { kind: K::NOUN, names }) }
+}

@@ -1,0 +1,236 @@
+//! Admits service creations, updates and rollbacks.
+
+use super::{StatefulSteps, StatelessSteps, api_version::drop_newer_fields, payload, random_names, service_spec};
+use crate::api::{ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, status::ApiResult};
+use std::sync::Arc;
+use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
+use swarm_state::{Guard, Key, Network, Service, State, Table};
+use swarm_types::{
+    ENGINE_NETWORKS, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
+    validate::{PortHolder, check_ports_free},
+};
+use tokio::sync::Mutex;
+
+/// After this many collisions, the generated name gets a numeric suffix.
+const NAME_ATTEMPTS_MAX: usize = 20;
+
+pub(in crate::api) struct CreateService {
+    spec: ServiceSpec,
+    is_unnamed: bool,
+    auth: Option<Arc<RegistryAuth>>,
+}
+
+impl StatelessSteps for CreateService {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec = drop_newer_fields(request.json()?, request.version);
+        Ok(Self { is_unnamed: spec.name.is_empty(), spec, auth: registry_auth(request) })
+    }
+
+    fn complete(mut self) -> Self {
+        if self.is_unnamed {
+            // Validation needs a name. `resolve` replaces it with an unused one.
+            self.spec.name = random_names::name(rand::random());
+        }
+        Self { spec: service_spec::complete(self.spec), ..self }
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
+        service_spec::validate(&self.spec).map(|()| self)
+    }
+}
+
+impl StatefulSteps for CreateService {
+    type Resolved = ServiceSpec;
+    type Output = ServiceId;
+
+    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+        has_fixed_ports(&self.spec).then_some(&context.ports_lock)
+    }
+
+    fn resolve(&self, state: &State, _: &str) -> ApiResult<ServiceSpec> {
+        let mut spec = self.spec.clone();
+        if self.is_unnamed {
+            spec.name = unused_name(state);
+        } else if state.service_named(&spec.name).is_some() {
+            return Err(ApiError::ServiceExists(spec.name));
+        }
+        resolve_networks(state, spec)
+    }
+
+    fn check(&self, _: &Context, state: &State, spec: &ServiceSpec) -> ApiResult<Vec<Guard>> {
+        check_dependencies(state, spec, None)
+    }
+
+    fn plan(&self, _: &State, spec: ServiceSpec) -> ApiResult<WritePlan<ServiceId>> {
+        let (id, mut changes) = new_service(spec, Context::now(), &mut rand::random::<[u8; 16]>);
+        set_registry_auth(&mut changes, self.auth.clone());
+        Ok(WritePlan::new(changes, id))
+    }
+}
+
+pub(in crate::api) struct UpdateService {
+    /// `None` for a rollback, which ignores the spec in the request.
+    spec: Option<ServiceSpec>,
+    version: Version,
+    auth: Option<Arc<RegistryAuth>>,
+    uses_previous_auth: bool,
+}
+
+impl StatelessSteps for UpdateService {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec = drop_newer_fields(request.json()?, request.version);
+        let version = request.query.version("service")?;
+        let spec = match request.query.get("rollback") {
+            "" | "none" => Some(spec),
+            "previous" => None,
+            other => return Err(ApiError::RollbackOption(other.to_owned())),
+        };
+        Ok(Self { spec, version, auth: registry_auth(request), uses_previous_auth: false })
+    }
+
+    fn complete(self) -> Self {
+        Self { spec: self.spec.map(service_spec::complete), ..self }
+    }
+
+    fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
+        match &self.spec {
+            Some(spec) if spec.name.is_empty() => return Err(ApiError::Rename),
+            Some(spec) => service_spec::validate(spec)?,
+            None => {}
+        }
+        // This parameter is read here, because errors in the spec take precedence.
+        match request.query.get("registryAuthFrom") {
+            "" | "spec" => Ok(self),
+            "previous-spec" => Ok(Self { uses_previous_auth: self.auth.is_none(), ..self }),
+            _ => Err(ApiError::RegistryAuthFrom),
+        }
+    }
+}
+
+impl StatefulSteps for UpdateService {
+    type Resolved = (Arc<Service>, ServiceSpec);
+    type Output = ServiceId;
+
+    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+        self.spec.as_ref().is_none_or(has_fixed_ports).then_some(&context.ports_lock)
+    }
+
+    fn resolve(&self, state: &State, target: &str) -> ApiResult<Self::Resolved> {
+        let service = resolve::service(state, target)?;
+        self.check_applies_to(service)?;
+        // A rollback resolves and checks the previous spec again, because its dependencies may have been removed.
+        let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
+        let spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?;
+        Ok((Arc::clone(service), resolve_networks(state, spec.clone())?))
+    }
+
+    fn check(&self, _: &Context, state: &State, (service, spec): &Self::Resolved) -> ApiResult<Vec<Guard>> {
+        check_dependencies(state, spec, Some(service))
+    }
+
+    fn plan(&self, _: &State, (service, spec): Self::Resolved) -> ApiResult<WritePlan<ServiceId>> {
+        if self.spec.is_none() {
+            let changes = rollback_service(&service, Context::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?;
+            return Ok(WritePlan::new(changes, service.id));
+        }
+        let mut changes = update_service(&service, spec, Context::now(), &mut rand::random::<[u8; 16]>);
+        if self.auth.is_some() {
+            set_registry_auth(&mut changes, self.auth.clone());
+        } else if let Some(previous) = service.previous.as_ref().filter(|_| self.uses_previous_auth) {
+            set_registry_auth(&mut changes, previous.registry_auth.clone());
+        }
+        Ok(WritePlan::new(changes, service.id))
+    }
+}
+
+impl UpdateService {
+    /// Checks that the request fits this service and version. These errors take precedence over unknown network names.
+    fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
+        match &self.spec {
+            _ if self.uses_previous_auth && service.previous.is_none() => Err(ApiError::NoPreviousAuth),
+            Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => Err(ApiError::ModeChange),
+            Some(spec) if spec.name != service.current.spec.name => Err(ApiError::Rename),
+            // Any version since the last spec change is accepted, so that the updater's progress does not fail the request.
+            _ if (service.spec_version..=service.version).contains(&self.version) => Ok(()),
+            _ => Err(ApiError::OutOfSequence),
+        }
+    }
+}
+
+/// Replaces network names with ids. The engine's predefined networks keep their names.
+fn resolve_networks(state: &State, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
+    for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
+        let network = resolve::network(state, &config.target)?;
+        if network.spec.ingress {
+            return Err(ApiError::ExplicitIngress(network.spec.name.clone()));
+        }
+        config.target = network.id.to_string();
+    }
+    Ok(spec)
+}
+
+/// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service that is being updated.
+fn check_dependencies(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
+    let has_same_ports = existing.is_some_and(|service| service.current.spec.endpoint_spec == spec.endpoint_spec);
+    let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
+    guards.extend(required_networks(state, spec)?.into_iter().map(|network| Guard::At(Key::Network(network.id), network.version)));
+    guards.extend(payload::check_references_exist(state, spec.task_template.container_spec.as_ref())?);
+    Ok(guards)
+}
+
+/// Checks the published ports against all services except `existing`. The guard covers the whole service table.
+fn check_ports(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
+    if !has_fixed_ports(spec) {
+        return Ok(Vec::new());
+    }
+    let others = state.services().filter(|s| existing.is_none_or(|existing| existing.id != s.id));
+    let holders =
+        others.map(|s| PortHolder { id: s.id, name: &s.current.spec.name, ports: [published_ports(&s.current.spec), &s.endpoint.ports] });
+    check_ports_free(published_ports(spec), holders)?;
+    Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
+}
+
+/// Returns the cluster networks that a resolved spec needs, including the ingress network.
+pub(in crate::api) fn required_networks<'a>(state: &'a State, spec: &ServiceSpec) -> ApiResult<Vec<&'a Arc<Network>>> {
+    let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
+    let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
+    if spec.endpoint_spec.as_ref().is_some_and(|e| e.ports.iter().any(|p| p.publish_mode == swarm_types::PublishMode::Ingress)) {
+        needed.push(state.ingress().ok_or(ApiError::NoIngress)?);
+    }
+    Ok(needed)
+}
+
+pub(in crate::api) fn mode_name(mode: &ServiceMode) -> &'static str {
+    if mode.global.is_some() {
+        "global"
+    } else if mode.replicated_job.is_some() {
+        "replicated-job"
+    } else if mode.global_job.is_some() {
+        "global-job"
+    } else {
+        "replicated"
+    }
+}
+
+/// Malformed credentials are ignored here. The response warns about them.
+fn registry_auth(request: &ApiRequest) -> Option<Arc<RegistryAuth>> {
+    RegistryAuth::parse(request.registry_auth()).ok().flatten().map(Arc::new)
+}
+
+fn unused_name(state: &State) -> String {
+    let mut tried = (0..NAME_ATTEMPTS_MAX).map(|_| random_names::name(rand::random()));
+    let free = tried.find(|name| state.service_named(name).is_none());
+    free.unwrap_or_else(|| format!("{}{}", random_names::name(rand::random()), rand::random::<u32>()))
+}
+
+fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
+    spec.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+}
+
+fn has_fixed_ports(spec: &ServiceSpec) -> bool {
+    published_ports(spec).iter().any(|port| port.published_port != 0)
+}

@@ -1,0 +1,76 @@
+//! Holds the dependencies that all API handlers share.
+
+use crate::{ca::External, events::EventLog, logs::Logs, store::Store};
+use axum::body::Body;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use std::{sync::Arc, time::SystemTime};
+use swarm_pki::ClockFault;
+use swarm_types::{NetworkId, NodeDiagnosis, NodeId, RemoteManager, Timestamp};
+use tokio::sync::Mutex;
+
+/// A request extension: another manager forwarded this request, so it is not forwarded again.
+#[derive(Debug, Clone, Copy)]
+pub struct Forwarded;
+
+pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>;
+
+pub type DiagnosesFuture<'a> = BoxFuture<'a, Vec<NodeDiagnosis>>;
+
+/// Sends requests to other managers.
+pub trait Forward: Send + Sync {
+    /// Returns the response unchanged, including error statuses.
+    fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
+
+    /// Collects the nodes' diagnoses of one network or of all, from the sessions on every manager.
+    fn diagnose(&self, _network: Option<NetworkId>) -> DiagnosesFuture<'_> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("manager {} at {} did not respond: {reason}", to.node_id, to.addr)]
+pub struct ForwardError {
+    pub to: RemoteManager,
+    pub reason: String,
+    /// Whether the request may have arrived. If so, a write must not be retried.
+    pub sent: bool,
+}
+
+#[derive(Clone)]
+pub struct Context {
+    pub(super) store: Store,
+    pub(super) forward: Arc<dyn Forward>,
+    pub(super) node_id: NodeId,
+    /// Serializes writes of services with fixed published ports. Each depends on all services, so concurrent ones would always conflict.
+    pub(super) ports_lock: Arc<Mutex<()>>,
+    /// Serializes network creation. Each creation depends on all networks.
+    pub(super) networks_lock: Arc<Mutex<()>>,
+    pub(super) events: EventLog,
+    pub(super) logs: Logs,
+    pub(super) external: External,
+    pub(super) clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
+}
+
+impl Context {
+    #[must_use]
+    pub fn new(store: Store, forward: Arc<dyn Forward>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
+        let (ports_lock, networks_lock, external) = (Arc::default(), Arc::default(), External::default());
+        Self { store, forward, node_id, ports_lock, networks_lock, events, logs, external, clock_fault: Arc::new(|| None) }
+    }
+
+    /// Sets the clock check. Without a leader, clients receive its finding instead of the "no leader" error.
+    #[must_use]
+    pub fn with_clock(self, clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static) -> Self {
+        Self { clock_fault: Arc::new(clock_fault), ..self }
+    }
+
+    #[must_use]
+    pub fn with_external(self, external: External) -> Self {
+        Self { external, ..self }
+    }
+
+    pub(super) fn now() -> Timestamp {
+        Timestamp::from_system(SystemTime::now())
+    }
+}

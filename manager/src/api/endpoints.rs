@@ -1,0 +1,188 @@
+//! Lists the API's endpoints, and matches requests against them. To add an endpoint, add a row to [`ENDPOINTS`].
+//!
+//! All endpoints need the same permission, so the table has no column for it. The API is reachable only through the manager's private
+//! socket, and through the forwarding route of port 2377, which admits managers only.
+
+use super::{
+    ApiError::PageNotFound, Context, diagnose, events, logs, networks, nodes, payloads, request::ApiRequest, services, status::ApiResult,
+    swarm, tasks,
+};
+use Handler::{FanOutRead, LeaderRead, Read, Stream, Write};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::Method;
+use swarm_state::State;
+use swarm_types::{ApiVersion, ConfigId, SecretId};
+
+const ENDPOINTS: &[Endpoint] = &[
+    endpoint("GET", "/swarm", Read(swarm::inspect)),
+    endpoint("GET", "/swarm/unlockkey", Read(swarm::unlock_key)),
+    endpoint("GET", "/swarm/networks/diagnose", FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
+    endpoint("POST", "/swarm/update", Write(|c, r| swarm::update(c, r).boxed())),
+    endpoint("GET", "/events", Stream(events::stream)),
+    endpoint("GET", "/nodes", LeaderRead(nodes::list)),
+    endpoint("GET", "/nodes/{id}", LeaderRead(nodes::inspect)),
+    endpoint("POST", "/nodes/{id}/update", Write(|c, r| nodes::update(c, r).boxed())),
+    endpoint("DELETE", "/nodes/{id}", Write(|c, r| nodes::remove(c, r).boxed())),
+    endpoint("GET", "/services", Read(services::list)),
+    endpoint("GET", "/services/{id}", Read(services::inspect)),
+    endpoint("GET", "/services/{id}/logs", Read(logs::service_logs)),
+    endpoint("POST", "/services/create", Write(|c, r| services::create(c, r).boxed())),
+    endpoint("POST", "/services/{id}/update", Write(|c, r| services::update(c, r).boxed())),
+    endpoint("DELETE", "/services/{id}", Write(|c, r| services::remove(c, r).boxed())),
+    endpoint("GET", "/tasks", Read(tasks::list)),
+    endpoint("GET", "/tasks/{id}", Read(tasks::inspect)),
+    endpoint("GET", "/tasks/{id}/logs", Read(logs::task_logs)),
+    endpoint("GET", "/networks", Read(networks::list)),
+    endpoint("GET", "/networks/{id}", Read(networks::inspect)),
+    endpoint("POST", "/networks/create", Write(|c, r| networks::create(c, r).boxed())),
+    endpoint("POST", "/networks/prune", Write(|c, r| networks::prune(c, r).boxed())),
+    endpoint("DELETE", "/networks/{id}", Write(|c, r| networks::remove(c, r).boxed())),
+    endpoint("GET", "/secrets", Read(payloads::list::<SecretId>)),
+    endpoint("GET", "/secrets/{id}", Read(payloads::inspect::<SecretId>)),
+    endpoint("POST", "/secrets/create", Write(|c, r| payloads::create::<SecretId>(c, r).boxed())),
+    endpoint("POST", "/secrets/{id}/update", Write(|c, r| payloads::update::<SecretId>(c, r).boxed())),
+    endpoint("DELETE", "/secrets/{id}", Write(|c, r| payloads::remove::<SecretId>(c, r).boxed())),
+    endpoint("GET", "/configs", Read(payloads::list::<ConfigId>)),
+    endpoint("GET", "/configs/{id}", Read(payloads::inspect::<ConfigId>)),
+    endpoint("POST", "/configs/create", Write(|c, r| payloads::create::<ConfigId>(c, r).boxed())),
+    endpoint("POST", "/configs/{id}/update", Write(|c, r| payloads::update::<ConfigId>(c, r).boxed())),
+    endpoint("DELETE", "/configs/{id}", Write(|c, r| payloads::remove::<ConfigId>(c, r).boxed())),
+];
+
+pub(super) struct Endpoint {
+    method: &'static str,
+    path: &'static str,
+    pub(super) handler: Handler,
+}
+
+/// A handler function. The variant decides which manager runs it, and on which state.
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    /// Runs on this manager, even without a leader.
+    Stream(fn(&Context, &ApiRequest) -> ApiResult),
+    /// Runs on this manager, on a linearizable state.
+    Read(fn(&Context, &ApiRequest, &State) -> ApiResult),
+    /// Like `Read`, and also waits for responses from the nodes.
+    FanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a State) -> BoxFuture<'a, ApiResult>),
+    /// Runs on the leader, on a linearizable state.
+    LeaderRead(fn(&Context, &ApiRequest, &State) -> ApiResult),
+    /// Runs on the leader. It is never retried if it may have reached the leader.
+    Write(for<'a> fn(&'a Context, &'a ApiRequest) -> BoxFuture<'a, ApiResult>),
+}
+
+const fn endpoint(method: &'static str, path: &'static str, handler: Handler) -> Endpoint {
+    Endpoint { method, path, handler }
+}
+
+/// Returns the matching endpoint, the path's `{id}` segment, and its version prefix.
+pub(super) fn find(method: &Method, path: &str) -> ApiResult<(&'static Endpoint, String, Option<ApiVersion>)> {
+    let segments: Option<Vec<String>> = path.strip_prefix('/').unwrap_or(path).split('/').map(percent_decode).collect();
+    let segments = segments.filter(|_| !path.ends_with('/')).ok_or(PageNotFound)?;
+    let version = segments.first().and_then(|first| first.strip_prefix('v')).and_then(ApiVersion::parse_lenient);
+    let segments = &segments[usize::from(version.is_some())..];
+    let mut candidates = ENDPOINTS.iter().filter(|endpoint| endpoint.method == method.as_str());
+    candidates.find_map(|endpoint| Some((endpoint, match_path(endpoint.path, segments)?.to_owned(), version))).ok_or(PageNotFound)
+}
+
+/// Returns the `{id}` segment (empty if the pattern has none), or `None` if the path does not match.
+fn match_path<'a>(pattern: &str, segments: &'a [String]) -> Option<&'a str> {
+    let (mut pattern, mut target) = (pattern.split('/').skip(1), "");
+    for segment in segments {
+        match pattern.next()? {
+            "{id}" => target = segment,
+            literal if literal == segment => {}
+            _ => return None,
+        }
+    }
+    pattern.next().is_none().then_some(target)
+}
+
+/// Returns `None` for an invalid escape or invalid UTF-8.
+fn percent_decode(part: &str) -> Option<String> {
+    let mut bytes = Vec::with_capacity(part.len());
+    let mut rest = part.as_bytes();
+    while let [first, after @ ..] = rest {
+        rest = after;
+        let hex = |b: u8| char::from(b).to_digit(16).and_then(|d| u8::try_from(d).ok());
+        match (first, after) {
+            (b'%', [high, low, after @ ..]) => {
+                bytes.push(hex(*high)? << 4 | hex(*low)?);
+                rest = after;
+            }
+            (b'%', _) => return None,
+            (byte, _) => bytes.push(*byte),
+        }
+    }
+    String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(method: Method, path: &str) -> Result<(&'static str, String), String> {
+        find(&method, path).map(|(endpoint, target, _)| (endpoint.path, target)).map_err(|e| e.to_string())
+    }
+
+    #[test]
+    fn paths_have_routes_with_or_without_a_version() {
+        let cases = [
+            (Method::GET, "/swarm", "/swarm", ""),
+            (Method::GET, "/v1.41/services/web", "/services/{id}", "web"),
+            (Method::POST, "/services/create", "/services/create", ""),
+            (Method::POST, "/v1.53/services/create/update", "/services/{id}/update", "create"),
+            (Method::DELETE, "/nodes/a%2Fb%20c", "/nodes/{id}", "a/b c"),
+            (Method::GET, "/tasks/web.1.x", "/tasks/{id}", "web.1.x"),
+            (Method::GET, "/tasks/a/logs", "/tasks/{id}/logs", "a"),
+            (Method::GET, "/v1.44/services/web/logs", "/services/{id}/logs", "web"),
+            (Method::GET, "/v1.30/configs", "/configs", ""),
+            (Method::GET, "/secrets/create", "/secrets/{id}", "create"),
+            (Method::POST, "/secrets/create", "/secrets/create", ""),
+            (Method::POST, "/configs/a/update", "/configs/{id}/update", "a"),
+            (Method::GET, "/v1.41/networks", "/networks", ""),
+            (Method::GET, "/networks/create", "/networks/{id}", "create"),
+            (Method::POST, "/networks/create", "/networks/create", ""),
+            (Method::POST, "/networks/prune", "/networks/prune", ""),
+            (Method::GET, "/v1.41/swarm/networks/diagnose", "/swarm/networks/diagnose", ""),
+            (Method::DELETE, "/networks/a", "/networks/{id}", "a"),
+            (Method::DELETE, "/configs/a", "/configs/{id}", "a"),
+        ];
+        for (method, path, pattern, target) in cases {
+            assert_eq!(route(method, path), Ok((pattern, target.to_owned())), "{path}");
+        }
+        assert_eq!(find(&Method::GET, "/v1.41/tasks").ok().and_then(|(_, _, v)| v), "1.41".parse().ok());
+    }
+
+    #[test]
+    fn everything_else_is_not_found() {
+        let missing = [
+            "",
+            "/",
+            "//",
+            "/nodes/",
+            "/nodes//update",
+            "/services/a/b",
+            "/v1.41",
+            "/x",
+            "/nodes/%zz",
+            "/nodes/%f",
+            "/nodes/%ff",
+            "/swarm/init",
+            "/secrets/a/b",
+            "/configs/",
+        ];
+        for path in missing {
+            assert_eq!(route(Method::GET, path), Err("page not found".into()), "{path}");
+        }
+        assert_eq!(route(Method::PUT, "/swarm"), Err("page not found".into()));
+        assert_eq!(route(Method::GET, "/services/create/update"), Err("page not found".into()));
+    }
+
+    #[test]
+    fn only_reads_without_reachability_are_local() {
+        for Endpoint { method, path, handler } in ENDPOINTS {
+            assert_eq!(matches!(handler, Write(_)), *method != "GET", "{method} {path}");
+            assert_eq!(matches!(handler, LeaderRead(_)), *method == "GET" && path.starts_with("/nodes"), "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Rejects the features of Docker's API that this version does not implement.
+//!
+//! Such a feature is rejected by name, never ignored or partly applied. Remove its row when you implement it.
+
+use swarm_types::{ENGINE_NETWORKS, MountType, NetworkAttachmentConfig, NetworkCreate, PublishMode, SCOPE_SWARM, ServiceSpec};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is not supported by this version of Swarm yet")]
+pub struct UnsupportedFeature(pub(super) &'static str);
+
+pub(super) const PLUGINS: UnsupportedFeature = UnsupportedFeature("a plugin service (TaskTemplate.PluginSpec)");
+pub(super) const SECRET_DRIVER: UnsupportedFeature = UnsupportedFeature("\"--driver\" (Spec.Driver) of a secret");
+
+/// A feature, and a predicate for the specs that use it.
+type Rule<Spec> = (&'static str, fn(&Spec) -> bool);
+
+pub(super) const SERVICE: &[Rule<ServiceSpec>] = &[
+    ("an option for one of the engine's own networks (TaskTemplate.Networks.DriverOpts)", |s| {
+        engine_networks(s).any(|n| !n.driver_opts.is_empty())
+    }),
+    ("a port published in ingress mode by a service on the engine's network \"bridge\" (TaskTemplate.Networks)", |s| {
+        engine_networks(s).any(|n| n.target == "bridge")
+            && s.endpoint_spec.iter().flat_map(|e| &e.ports).any(|p| p.publish_mode == PublishMode::Ingress)
+    }),
+    ("\"--mount type=cluster\" (TaskTemplate.ContainerSpec.Mounts)", |s| {
+        s.task_template.container_spec.as_ref().is_some_and(|c| c.mounts.iter().any(|m| m.kind == MountType::Cluster))
+    }),
+];
+
+pub(super) const NETWORK: &[Rule<NetworkCreate>] = &[
+    ("\"--config-only\" (ConfigOnly) in the scope of the swarm", |n| n.config_only),
+    ("\"--config-from\" (ConfigFrom) in the scope of the swarm", |n| n.config_from.as_ref().is_some_and(|from| !from.network.is_empty())),
+    ("a network of the swarm with a driver other than overlay", |n| n.scope == SCOPE_SWARM && !matches!(n.driver.as_str(), "" | "overlay")),
+];
+
+/// Fails with the first feature in `rules` that `spec` uses.
+pub(super) fn reject<Spec>(rules: &[Rule<Spec>], spec: &Spec) -> Result<(), UnsupportedFeature> {
+    rules.iter().find(|(_, is_used)| is_used(spec)).map_or(Ok(()), |(feature, _)| Err(UnsupportedFeature(feature)))
+}
+
+fn engine_networks(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachmentConfig> {
+    spec.task_template.networks.iter().filter(|n| ENGINE_NETWORKS.contains(&n.target.as_str()))
+}

@@ -1,0 +1,109 @@
+//! Handles the CA's routes on port 2377: root download, node admission and certificate renewal.
+
+use super::{
+    admit::admit,
+    certificate_expiry,
+    signing::{Authority, issue_certificate, no_cluster},
+};
+use crate::{
+    server::{CallError, PeerAddr},
+    store::Leadership,
+};
+use axum::{Extension, Json, body::Body, extract::State as AxumState, response::IntoResponse, response::Response};
+use http::{Request, StatusCode, header};
+use std::{sync::Arc, time::SystemTime};
+use swarm_pki::Peer;
+use swarm_protocol::{ErrorCode, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths};
+use swarm_state::{Node, State};
+use swarm_types::{NodeId, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
+
+/// A request holds only a CSR and a token.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// Returns the root certificates to a joining node, or 503 while there is no cluster.
+pub async fn root(AxumState(authority): AxumState<Authority>) -> Result<Response, CallError> {
+    let state = authority.store.state();
+    let cluster = state.cluster().ok_or_else(no_cluster)?;
+    Ok(([(header::CONTENT_TYPE, "application/x-pem-file")], cluster.api.tls_info.trust_root.clone()).into_response())
+}
+
+/// Admits a node. A follower forwards the request to the leader.
+///
+/// Responds with 400 for an invalid token or CSR, and with 503 without a leader.
+pub async fn issue(
+    AxumState(authority): AxumState<Authority>,
+    Extension(PeerAddr(from)): Extension<PeerAddr>,
+    request: Request<Body>,
+) -> Response {
+    authority.issue(from.ip(), request).await.into_response()
+}
+
+/// Renews the caller's certificate.
+///
+/// # Errors
+/// 403 for a removed node; 400 for a bad request; 503 while the state cannot be read.
+pub async fn renew(
+    AxumState(authority): AxumState<Authority>,
+    Extension(peer): Extension<Peer>,
+    Json(request): Json<RenewRequest>,
+) -> Result<Json<RenewResponse>, CallError> {
+    let identity = peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))?;
+    authority.renew(&identity.node_id, &request.csr).await.map(Json)
+}
+
+fn require_node<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError> {
+    let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
+    node.ok_or_else(|| {
+        let text = format!("rpc error: code = NotFound desc = node {node_id} not found when attempting to renew certificate");
+        CallError { code: Some(ErrorCode::NodeRemoved), ..CallError::new(StatusCode::FORBIDDEN, text) }
+    })
+}
+
+impl Authority {
+    /// Issues a new certificate to an authenticated node. The local agent also calls this through the private socket, when its certificate
+    /// expired while the cluster was off.
+    pub(crate) async fn renew(&self, node_id: &str, csr: &str) -> Result<RenewResponse, CallError> {
+        let state = self.linearizable_state().await?;
+        let node = require_node(&state, node_id)?;
+        self.check_clock().await?;
+        let now = SystemTime::now();
+        let certificate = issue_certificate(&self.peers, &state, csr, node.id(), node.role, now).await?;
+        let cluster = state.cluster().ok_or_else(no_cluster)?;
+        let until = certificate_expiry::expiry_of(&certificate, &state, Timestamp::from_system(now));
+        if until > cluster.certificates_until {
+            self.extend_expiry_bound(until).await?;
+            // A node that was removed before the bound was raised would leave the deny list too early.
+            require_node(&self.linearizable_state().await?, node_id)?;
+        }
+        Ok(RenewResponse { role: node.role, certificate, root_ca: cluster.api.tls_info.trust_root.clone() })
+    }
+
+    async fn linearizable_state(&self) -> Result<State, CallError> {
+        self.store.linearizable().await.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
+    }
+
+    async fn issue(&self, from: std::net::IpAddr, request: Request<Body>) -> Result<Response, CallError> {
+        let body = axum::body::to_bytes(request.into_body(), REQUEST_BYTES_MAX).await;
+        let body = body.map_err(|e| CallError::new(StatusCode::PAYLOAD_TOO_LARGE, e.to_string()))?;
+        let leadership = self.store.leadership().borrow().clone();
+        match leadership {
+            Leadership::Own { .. } => {
+                let parsed: IssueRequest =
+                    serde_json::from_slice(&body).map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
+                let issued = admit(self, parsed, from).await?;
+                Ok(Json(issued).into_response())
+            }
+            Leadership::Other(leader) => {
+                let request = Request::post(paths::CA_ISSUE).header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
+                let request = request.map_err(|e| CallError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+                let response = self.peers.send(&leader.addr, request).await;
+                let response = response.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e)))?;
+                // Not streamed: a caller that does not read would block the connection to the leader, which all calls share.
+                let (head, body) = response.into_parts();
+                let body = axum::body::to_bytes(body, NODE_MESSAGE_BYTES_MAX).await;
+                Ok((head, body.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&e)))?).into_response())
+            }
+            Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)),
+        }
+    }
+}
