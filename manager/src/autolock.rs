@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
 use std::{path::Path, sync::Arc, time::Duration};
-use swarm_pki::{CertStore, Seal, StoreError, UnlockKey};
+use swarm_pki::{CertStore, StoreError, UnlockKey, WrappingKey};
 use swarm_protocol::{ManagerPhase, ManagerStatus, UnlockRequest, paths};
 use swarm_raftlog::{Kek, Keys, KeysError};
 use swarm_state::Autolock;
@@ -112,7 +112,7 @@ const DERIVATION_LABEL: &str = "the key of the node's certificate";
 /// Publishes the keys that decrypt the node's private key, if autolock is on or was being changed when the manager stopped. After a reboot
 /// no process can read the private key before this call.
 pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &CertStore) -> Result<()> {
-    let is_sealed = || Ok::<_, StoreError>(certs.sealed_with()?.is_some() || certs.seal_in_force()?.is_some());
+    let is_sealed = || Ok::<_, StoreError>(certs.sealed_with()?.is_some() || certs.active_wrapping_key()?.is_some());
     let uses_autolock = kek.is_some() || is_sealed().context("could not inspect this node's key")?;
     // `Keys::open` would create a missing data key, which must not happen here.
     if !uses_autolock || !matches!(Keys::is_locked(state_dir), Ok(Some(_))) {
@@ -130,8 +130,8 @@ pub(crate) fn unseal_certificate(state_dir: &Path, kek: Option<&Kek>, certs: &Ce
 
 /// The agent renews the node's private key when the active sealing key changes or disappears.
 fn publish_sealing_keys(keys: &Keys, certs: &CertStore) -> Result<()> {
-    let seals: Vec<Seal> = keys.derive_keys(DERIVATION_LABEL).into_iter().map(Seal::from_bytes).collect();
-    certs.keep_seals(&seals, keys.are_locked()).context("could not publish the key that decrypts this node's key")
+    let seals: Vec<WrappingKey> = keys.derive_keys(DERIVATION_LABEL).into_iter().map(WrappingKey::from_bytes).collect();
+    certs.add_wrapping_keys(&seals, keys.are_locked()).context("could not publish the key that decrypts this node's key")
 }
 
 /// Applies each new autolock setting to the data keys and the node's private key.
@@ -189,5 +189,5 @@ fn reseal(keys: &mut Keys, desired: &Autolock, certs: &CertStore, has_new_key: &
     let kek = desired.key.as_deref().map(parse_kek).transpose().context("the unlock key in the state is unreadable")?;
     *has_new_key |= keys.reseal(kek.as_ref(), desired.version)?;
     // A cluster that never used autolock has no sealing keys to update.
-    if keys.are_locked() || certs.seal_in_force()?.is_some() { publish_sealing_keys(keys, certs) } else { Ok(()) }
+    if keys.are_locked() || certs.active_wrapping_key()?.is_some() { publish_sealing_keys(keys, certs) } else { Ok(()) }
 }

@@ -73,7 +73,7 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerS
         error,
         node_id: Some(control.node_id),
         cluster_id: Some(control.cluster_id),
-        certificate_seal: control.certs.seal_in_force().unwrap_or_else(|error| {
+        certificate_seal: control.certs.active_wrapping_key().unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "it is not known how this node's key is to be sealed");
             None
         }),

@@ -31,7 +31,7 @@ use std::{
     sync::{Arc, RwLock},
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, ClockFault, LiveIdentity, NodeKey, NodeSubject, RootBundle, RootCa, StateIndex, Stored, UnlockKey};
+use swarm_pki::{CertStore, ClockFault, LiveIdentity, NodeKey, NodeSubject, RootBundle, RootCa, StateIndex, StoredIdentity, UnlockKey};
 use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, RaftJoinRequest, paths};
 use swarm_raftlog::{Kek, Keys, KeysError, RaftLog};
 use swarm_rpc::RpcError;
@@ -95,7 +95,7 @@ fn read_init(config: &Config) -> Result<Option<InitFile>> {
 
 /// The identity of this manager and, during `swarm init`, the new root CA.
 struct Identity {
-    stored: Stored,
+    stored: StoredIdentity,
     node_id: NodeId,
     cluster_id: ClusterId,
     new_root: Option<NewRootCa>,
@@ -133,8 +133,8 @@ impl Identity {
             Some(first) => {
                 let root = &first.ca_cert;
                 let roots = RootBundle::from_pem(root).context("could not use the external CA's root certificate")?;
-                let authorities = ca::external::of_root(&ca_config.external_cas, root, root);
-                let chain = ca::External::default().sign(&authorities, root, &csr, subject).await?;
+                let authorities = ca::external::cas_for_root(&ca_config.external_cas, root, root);
+                let chain = ca::ExternalCaClient::default().sign(&authorities, root, &csr, subject).await?;
                 (NewRootCa { roots, ca_key: String::new() }, chain)
             }
             None => {
@@ -147,7 +147,7 @@ impl Identity {
         let credentials = swarm_pki::Credentials::new(&chain, key)?;
         certs.save_roots(&new_root.roots).context("could not write the root certificate")?;
         certs.save(&credentials).context("could not write this node's certificate")?;
-        let stored = Stored { roots: new_root.roots.clone(), credentials };
+        let stored = StoredIdentity { roots: new_root.roots.clone(), credentials };
         Ok(Self { stored, node_id: init.node_id, cluster_id, new_root: Some(new_root) })
     }
 }
@@ -187,7 +187,7 @@ async fn start(
     let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, identity.node_id, events.clone(), logs.clone());
     let clock = raft.clone();
-    let context = context.with_external(ca::External::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
+    let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
     let docker_api = api::router(context);
     let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: raft.raft_id };
     let handlers = Handlers {

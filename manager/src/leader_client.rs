@@ -4,7 +4,7 @@
 use crate::{
     api,
     dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture},
-    logs::CallNodes,
+    logs::NodeNotifier,
     peer::Peers,
     raft::membership::{Membership, MembershipError},
     store::{Leadership, Store},
@@ -161,8 +161,8 @@ impl LeaderLink for LeaderClient {
     }
 }
 
-impl CallNodes for LeaderClient {
-    fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
+impl NodeNotifier for LeaderClient {
+    fn notify<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (own, others): (Vec<_>, Vec<_>) = self.store.peers().into_iter().partition(|peer| peer.node_id == self.node_id);
             let (Some(own), Some(dispatcher)) = (own.into_iter().next(), self.dispatcher.get()) else { return };
@@ -187,7 +187,7 @@ impl CallNodes for LeaderClient {
     }
 }
 
-impl api::Forward for LeaderClient {
+impl api::Forwarder for LeaderClient {
     fn diagnose(&self, network: Option<NetworkId>) -> api::DiagnosesFuture<'_> {
         Box::pin(async move {
             let asked = DiagnoseRequest { network };

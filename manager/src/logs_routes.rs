@@ -24,6 +24,6 @@ pub async fn arrive(
 ) -> Result<Response, CallError> {
     let identity = caller(&peer)?;
     let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
-    let taken = logs.arrive(node_of(identity)?, reading, valid_for, body).await;
+    let taken = logs.accept_connection(node_of(identity)?, reading, valid_for, body).await;
     taken.ok_or_else(|| CallError::new(StatusCode::NOT_FOUND, "nobody reads these logs any more"))
 }

@@ -30,7 +30,7 @@ use axum::{
 use http::StatusCode;
 use request_limits::{RequestLimits, buffer_body, reserve_until_sent};
 use std::sync::Arc;
-use swarm_pki::{Allow, Denied, Peer, permits};
+use swarm_pki::{Peer, Permission, PermissionDenied, permits};
 use swarm_protocol::paths;
 use swarm_types::NodeId;
 use tower::ServiceExt;
@@ -55,7 +55,7 @@ pub struct Handlers {
 
 struct Route {
     path: &'static str,
-    allow: Allow,
+    allow: Permission,
     handler: MethodRouter,
 }
 
@@ -65,38 +65,38 @@ fn table(handlers: &Handlers) -> Vec<Route> {
     let agents = handlers.dispatcher.clone();
     let route = |path, allow, handler| Route { path, allow, handler };
     vec![
-        route(paths::CA_ROOT, Allow::Anyone, get(ca::root).with_state(ca.clone())),
-        route(paths::CA_ISSUE, Allow::Anyone, post(ca::issue).with_state(ca.clone())),
-        route(paths::CA_RENEW, Allow::Node, post(ca::renew).with_state(ca.clone())),
-        route(paths::CA_RECORD_EXPIRY, Allow::ManagerOnly, post(ca::given).with_state(ca)),
-        route(paths::SESSION, Allow::Node, post(dispatcher_routes::session).with_state(agents.clone())),
-        route(paths::NETWORKS_FIND, Allow::Node, post(dispatcher_routes::find_network).with_state(agents.clone())),
-        route(paths::NETWORKS_ATTACH, Allow::Node, post(dispatcher_routes::attach).with_state(agents.clone())),
-        route(paths::NETWORKS_DETACH, Allow::Node, post(dispatcher_routes::detach).with_state(agents.clone())),
-        route(paths::LOGS, Allow::Node, post(logs_routes::arrive).with_state(handlers.logs.clone())),
-        route(paths::LEAVE, Allow::Node, post(dispatcher_routes::leave).with_state(agents.clone())),
-        route(paths::DISPATCH_LEADER_MESSAGE, Allow::ManagerOnly, post(dispatcher_routes::take).with_state(agents.clone())),
-        route(paths::DISPATCH_HAS_LEADER, Allow::ManagerOnly, post(dispatcher_routes::is_led).with_state(agents.clone())),
-        route(paths::DISPATCH_DIAGNOSE, Allow::ManagerOnly, post(dispatcher_routes::diagnose).with_state(agents.clone())),
-        route(paths::DISPATCH_ENDPOINTS_REMOVED, Allow::ManagerOnly, post(dispatcher_routes::left).with_state(agents.clone())),
-        route(paths::DISPATCH_LOGS, Allow::ManagerOnly, post(dispatcher_routes::call_for_logs).with_state(agents)),
-        route(paths::RAFT_APPEND, Allow::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
-        route(paths::RAFT_VOTE, Allow::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),
-        route(paths::RAFT_SNAPSHOT, Allow::ManagerOnly, post(raft_routes::snapshot).with_state(raft.clone())),
-        route(paths::RAFT_READ_INDEX, Allow::ManagerCertificate, post(raft_routes::read_index).with_state(raft.clone())),
-        route(paths::RAFT_STATUS, Allow::ManagerOnly, post(raft_routes::status).with_state(raft.clone())),
-        route(paths::RAFT_IS_MEMBER, Allow::ManagerCertificate, post(raft_routes::is_member).with_state(raft.clone())),
-        route(paths::RAFT_MEMBER_REMOVED, Allow::ManagerOnly, post(raft_routes::member_removed).with_state(raft.clone())),
-        route(paths::RAFT_JOIN, Allow::ManagerCertificate, post(raft_routes::join).with_state(raft.clone())),
-        route(paths::RAFT_LEAVE, Allow::ManagerCertificate, post(raft_routes::leave).with_state(raft)),
+        route(paths::CA_ROOT, Permission::Anyone, get(ca::root).with_state(ca.clone())),
+        route(paths::CA_ISSUE, Permission::Anyone, post(ca::issue).with_state(ca.clone())),
+        route(paths::CA_RENEW, Permission::Node, post(ca::renew).with_state(ca.clone())),
+        route(paths::CA_RECORD_EXPIRY, Permission::ManagerOnly, post(ca::record_expiry).with_state(ca)),
+        route(paths::SESSION, Permission::Node, post(dispatcher_routes::session).with_state(agents.clone())),
+        route(paths::NETWORKS_FIND, Permission::Node, post(dispatcher_routes::find_network).with_state(agents.clone())),
+        route(paths::NETWORKS_ATTACH, Permission::Node, post(dispatcher_routes::attach).with_state(agents.clone())),
+        route(paths::NETWORKS_DETACH, Permission::Node, post(dispatcher_routes::detach).with_state(agents.clone())),
+        route(paths::LOGS, Permission::Node, post(logs_routes::arrive).with_state(handlers.logs.clone())),
+        route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(agents.clone())),
+        route(paths::DISPATCH_LEADER_MESSAGE, Permission::ManagerOnly, post(dispatcher_routes::take).with_state(agents.clone())),
+        route(paths::DISPATCH_HAS_LEADER, Permission::ManagerOnly, post(dispatcher_routes::is_led).with_state(agents.clone())),
+        route(paths::DISPATCH_DIAGNOSE, Permission::ManagerOnly, post(dispatcher_routes::diagnose).with_state(agents.clone())),
+        route(paths::DISPATCH_ENDPOINTS_REMOVED, Permission::ManagerOnly, post(dispatcher_routes::left).with_state(agents.clone())),
+        route(paths::DISPATCH_LOGS, Permission::ManagerOnly, post(dispatcher_routes::call_for_logs).with_state(agents)),
+        route(paths::RAFT_APPEND, Permission::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
+        route(paths::RAFT_VOTE, Permission::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),
+        route(paths::RAFT_SNAPSHOT, Permission::ManagerOnly, post(raft_routes::snapshot).with_state(raft.clone())),
+        route(paths::RAFT_READ_INDEX, Permission::ManagerCertificate, post(raft_routes::read_index).with_state(raft.clone())),
+        route(paths::RAFT_STATUS, Permission::ManagerOnly, post(raft_routes::status).with_state(raft.clone())),
+        route(paths::RAFT_IS_MEMBER, Permission::ManagerCertificate, post(raft_routes::is_member).with_state(raft.clone())),
+        route(paths::RAFT_MEMBER_REMOVED, Permission::ManagerOnly, post(raft_routes::member_removed).with_state(raft.clone())),
+        route(paths::RAFT_JOIN, Permission::ManagerCertificate, post(raft_routes::join).with_state(raft.clone())),
+        route(paths::RAFT_LEAVE, Permission::ManagerCertificate, post(raft_routes::leave).with_state(raft)),
     ]
 }
 
 /// Returns the path and permission of each route, for tests. The forward prefix stands for all paths below it.
 #[must_use]
-pub fn route_permissions(handlers: &Handlers) -> Vec<(&'static str, Allow)> {
+pub fn route_permissions(handlers: &Handlers) -> Vec<(&'static str, Permission)> {
     let routes = table(handlers).into_iter().map(|r| (r.path, r.allow));
-    routes.chain([(paths::FORWARD_PREFIX, Allow::ManagerOnly)]).collect()
+    routes.chain([(paths::FORWARD_PREFIX, Permission::ManagerOnly)]).collect()
 }
 
 /// Requests must carry the [`Peer`] and [`PeerAddr`] extensions.
@@ -116,7 +116,7 @@ pub fn router(handlers: &Handlers) -> Router {
     // A nested router would respond with 404 before the permission check.
     let api = handlers.api.clone();
     let forwarded = any(move |request: Request| forwarded(api.clone(), request));
-    router.route(&format!("{}/{{*path}}", paths::FORWARD_PREFIX), forwarded.layer(admit(Allow::ManagerOnly)))
+    router.route(&format!("{}/{{*path}}", paths::FORWARD_PREFIX), forwarded.layer(admit(Permission::ManagerOnly)))
 }
 
 /// Passes a forwarded request to the API under its original path.
@@ -126,7 +126,7 @@ async fn forwarded(api: Router, mut request: Request) -> Response {
         Ok(uri) => *request.uri_mut() = uri,
         Err(error) => return CallError::new(StatusCode::BAD_REQUEST, format!("bad path: {error}")).into_response(),
     }
-    request.extensions_mut().insert(crate::api::Forwarded);
+    request.extensions_mut().insert(crate::api::ForwardedMarker);
     match api.oneshot(request).await {
         Ok(response) => response,
         Err(never) => match never {},
@@ -141,12 +141,12 @@ struct Admission {
 }
 
 impl Admission {
-    async fn admit(self: Arc<Self>, allow: Allow, peer: Peer, mut request: Request, next: Next) -> Result<Response, CallError> {
+    async fn admit(self: Arc<Self>, allow: Permission, peer: Peer, mut request: Request, next: Next) -> Result<Response, CallError> {
         let check = |allow| permits(allow, &peer, &self.cluster_id, |identity| ca::role_in_state(&self.store, identity));
         // A manager may call every route.
-        if check(Allow::ManagerOnly).is_ok() {
+        if check(Permission::ManagerOnly).is_ok() {
             // Only Raft must trust a certificate that is newer than the local state, because its messages deliver that state.
-            if allow == Allow::ManagerOnly && !request.uri().path().starts_with(paths::RAFT_PREFIX) {
+            if allow == Permission::ManagerOnly && !request.uri().path().starts_with(paths::RAFT_PREFIX) {
                 self.require_recorded_manager(node_of(caller(&peer)?)?).await?;
             }
             return Ok(next.run(request).await);
@@ -165,7 +165,7 @@ impl Admission {
     async fn require_recorded_manager(&self, node_id: NodeId) -> Result<(), CallError> {
         match ca::is_recorded_manager(&self.store, node_id).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Denied::Demoted { node_id: node_id.to_string() }.into()),
+            Ok(false) => Err(PermissionDenied::Demoted { node_id: node_id.to_string() }.into()),
             Err(error) => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
         }
     }

@@ -108,7 +108,7 @@ fn check(issued: IssueResponse, key: NodeKey, local: SocketAddr, now: SystemTime
     let identity = credentials.identity();
     roots.check_chain(credentials.chain(), now).map_err(|error| match error {
         // The certificate is new, so a clock must be wrong.
-        ChainError::Expired => JoinError::Clock(ClockFault::other_than_managers(now, identity.signed_at())),
+        ChainError::Expired => JoinError::Clock(ClockFault::differs_from_managers(now, identity.signed_at())),
         error => refused(error.to_string()),
     })?;
     let is_as_said = identity.node_id == issued.node_id.as_str()

@@ -105,7 +105,7 @@ impl ManagerClock {
     fn fault_of(&self, now: SystemTime, at: Instant) -> Option<ClockFault> {
         let manager = self.time + at.duration_since(self.at);
         let difference = now.duration_since(manager).unwrap_or_else(|error| error.duration());
-        (difference > CLOCK_DIFFERENCE_MAX).then(|| ClockFault::other_than_managers(now, manager))
+        (difference > CLOCK_DIFFERENCE_MAX).then(|| ClockFault::differs_from_managers(now, manager))
     }
 }
 

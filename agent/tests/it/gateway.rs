@@ -269,7 +269,7 @@ async fn errors_without_a_manager_match_docker() {
     let worker = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
     let preparing = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
     let expired = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
-    let clock_fault = swarm_pki::ClockFault::before_begin(std::time::SystemTime::UNIX_EPOCH, std::time::SystemTime::now());
+    let clock_fault = swarm_pki::ClockFault::not_yet_valid(std::time::SystemTime::UNIX_EPOCH, std::time::SystemTime::now());
     let node_id = Some(NodeId::from_random([1; 16]));
     let active = NodeView { state: LocalNodeState::Active, node_id, ..NodeView::default() };
     for (view, expected) in [

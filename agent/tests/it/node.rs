@@ -12,7 +12,7 @@ use std::{
     os::unix::{fs::PermissionsExt as _, net::UnixListener, process::CommandExt as _},
     process::{Command, Stdio},
 };
-use swarm_pki::{CertStore, Seal, in_memory};
+use swarm_pki::{CertStore, WrappingKey, tmpfs};
 use swarm_protocol::paths;
 use swarm_types::Role;
 
@@ -140,13 +140,13 @@ async fn a_node_resumes_when_its_key_is_unsealed() {
     fixture.start().await;
     let node = init(&fixture).await;
     assert_eq!(fixture.end(Signal::SIGTERM).await, Some(0));
-    let (certificates, seals) = (CertStore::new(&fixture.state), [Seal::from_bytes([7; 32])]);
-    certificates.keep_seals(&seals, true).expect("mounts");
+    let (certificates, seals) = (CertStore::new(&fixture.state), [WrappingKey::from_bytes([7; 32])]);
+    certificates.add_wrapping_keys(&seals, true).expect("mounts");
     let stored = certificates.load().expect("loads").expect("is there");
     certificates.save(&stored.credentials).expect("saves");
     // Simulates a reboot.
     fixture.kill_manager().await;
-    in_memory::uncover(&fixture.state.join("certificates.open")).expect("unmounts");
+    tmpfs::unmount_and_remove(&fixture.state.join("certificates.open")).expect("unmounts");
     // The manager stays in `Starting`, as if most managers were still locked.
     fixture.manager_mode("hang");
     fixture.start().await;
@@ -154,7 +154,7 @@ async fn a_node_resumes_when_its_key_is_unsealed() {
     let is_open = || fixture.log().contains("this node's key is unsealed");
     until("the manager's socket", || fixture.state.join("manager.sock").exists()).await;
     assert!(!is_open(), "{}", fixture.log());
-    certificates.keep_seals(&seals, true).expect("mounts");
+    certificates.add_wrapping_keys(&seals, true).expect("mounts");
     until("a member", is_open).await;
     let (status, body) = fixture.post("/swarm/leave?force=1", "").await;
     assert_eq!(status, 200, "{body}");

@@ -45,7 +45,7 @@ impl From<NodeIdentity> for Peer {
 
 /// The peers that may call a route of the cluster port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Allow {
+pub enum Permission {
     /// Any peer, with or without a certificate.
     Anyone,
     /// Workers and managers of the cluster.
@@ -67,7 +67,7 @@ pub enum RoleInState {
 
 /// The reason for rejecting a peer. The message is sent to the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
+pub enum PermissionDenied {
     #[error("Permission denied: no client certificates in request")]
     NoCertificate,
     #[error("Permission denied: remote certificate not part of organization: {cluster_id}")]
@@ -80,28 +80,28 @@ pub enum Denied {
     Demoted { node_id: String },
 }
 
-/// Checks that `peer` may call a route with the permission `allow` in the cluster `cluster_id`.
+/// Checks that `peer` may call a route with the permission `permission` in the cluster `cluster_id`.
 ///
 /// `role_in_state` looks the node up in the replicated state: a certificate is valid for months, and the operator may demote or remove its
-/// node at any time. [`Allow::Anyone`] checks nothing, so such a route must not trust the peer's certificate.
+/// node at any time. [`Permission::Anyone`] checks nothing, so such a route must not trust the peer's certificate.
 pub fn permits(
-    allow: Allow,
+    permission: Permission,
     peer: &Peer,
     cluster_id: &str,
     role_in_state: impl FnOnce(&NodeIdentity) -> RoleInState,
-) -> Result<(), Denied> {
-    if allow == Allow::Anyone {
+) -> Result<(), PermissionDenied> {
+    if permission == Permission::Anyone {
         return Ok(());
     }
-    let identity = peer.identity().ok_or(Denied::NoCertificate)?;
+    let identity = peer.identity().ok_or(PermissionDenied::NoCertificate)?;
     if identity.cluster_id != cluster_id {
-        return Err(Denied::OtherCluster { cluster_id: cluster_id.to_owned() });
+        return Err(PermissionDenied::OtherCluster { cluster_id: cluster_id.to_owned() });
     }
     let node_id = || identity.node_id.clone();
-    match (allow, identity.role, role_in_state(identity)) {
-        (_, _, RoleInState::Removed) => Err(Denied::Removed { node_id: node_id() }),
-        (Allow::ManagerCertificate | Allow::ManagerOnly, Role::Worker, _) => Err(Denied::NotManager),
-        (Allow::ManagerOnly, Role::Manager, RoleInState::Worker) => Err(Denied::Demoted { node_id: node_id() }),
+    match (permission, identity.role, role_in_state(identity)) {
+        (_, _, RoleInState::Removed) => Err(PermissionDenied::Removed { node_id: node_id() }),
+        (Permission::ManagerCertificate | Permission::ManagerOnly, Role::Worker, _) => Err(PermissionDenied::NotManager),
+        (Permission::ManagerOnly, Role::Manager, RoleInState::Worker) => Err(PermissionDenied::Demoted { node_id: node_id() }),
         _ => Ok(()),
     }
 }
@@ -139,13 +139,13 @@ mod tests {
             ("foreign manager", peer(Role::Manager, "c2"), Manager),
         ];
         let mut table = String::new();
-        for allow in [Allow::Anyone, Allow::Node, Allow::ManagerCertificate, Allow::ManagerOnly] {
+        for permission in [Permission::Anyone, Permission::Node, Permission::ManagerCertificate, Permission::ManagerOnly] {
             for (name, peer, role_in_state) in &peers {
-                let verdict = match permits(allow, peer, "c1", |_| *role_in_state) {
+                let verdict = match permits(permission, peer, "c1", |_| *role_in_state) {
                     Ok(()) => "ok".to_owned(),
                     Err(denied) => denied.to_string().replace("Permission denied: ", ""),
                 };
-                table.push_str(&format!("{allow:?}, {name}: {verdict}\n"));
+                table.push_str(&format!("{permission:?}, {name}: {verdict}\n"));
             }
         }
         assert_eq!(table, TABLE);

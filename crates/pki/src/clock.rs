@@ -39,12 +39,12 @@ const ADVICE: &str = ": set the clock";
 
 impl ClockFault {
     /// A node or root certificate in use is not yet valid at `now`.
-    pub fn before_begin(now: SystemTime, begin: SystemTime) -> Self {
+    pub fn not_yet_valid(now: SystemTime, begin: SystemTime) -> Self {
         Self { now, evidence: Evidence::NotBefore(begin) }
     }
 
     /// The certificate of a running manager has expired at `now`.
-    pub fn after_end(now: SystemTime, end: SystemTime) -> Self {
+    pub fn expired(now: SystemTime, end: SystemTime) -> Self {
         Self { now, evidence: Evidence::NotAfter(end) }
     }
 
@@ -55,16 +55,16 @@ impl ClockFault {
     }
 
     /// The managers report the time `managers`.
-    pub fn other_than_managers(now: SystemTime, managers: SystemTime) -> Self {
+    pub fn differs_from_managers(now: SystemTime, managers: SystemTime) -> Self {
         Self { now, evidence: Evidence::Managers(managers) }
     }
 
     /// Checks the clock against a certificate that was just issued. With a correct clock, it is valid and not yet due for renewal.
     pub fn from_new_certificate(new: &NodeIdentity, now: SystemTime) -> Option<Self> {
         if now < new.not_before {
-            return Some(Self::before_begin(now, new.not_before));
+            return Some(Self::not_yet_valid(now, new.not_before));
         }
-        (new.renew_at(0.0) <= now).then(|| Self::other_than_managers(now, new.signed_at()))
+        (new.renew_at(0.0) <= now).then(|| Self::differs_from_managers(now, new.signed_at()))
     }
 
     /// Finds a clock message in a node's status message, which lists the node's problems.
@@ -83,7 +83,7 @@ impl ClockFault {
         let mut next = Some(error);
         while let Some(error) = next {
             if let Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after })) = error.downcast_ref() {
-                return Some(Self::after_end(system_time(*time), system_time(*not_after)));
+                return Some(Self::expired(system_time(*time), system_time(*not_after)));
             }
             if let Some(fault) = error.downcast_ref() {
                 return Some(*fault);
@@ -140,12 +140,12 @@ mod tests {
     #[test]
     fn the_message_names_both_times() {
         let begin = at(1_797_865_200);
-        let text = ClockFault::before_begin(at(60), begin).to_string();
+        let text = ClockFault::not_yet_valid(at(60), begin).to_string();
         assert_eq!(text, "this host's clock says 1970-01-01 00:01, the swarm's certificates begin 2026-12-21: set the clock");
         let text = ClockFault::before_first_swarm(at(60)).expect("the clock is wrong").to_string();
         assert_eq!(text, "this host's clock says 1970-01-01 00:01, no swarm is older than 2026-01-01: set the clock");
         assert_eq!(ClockFault::before_first_swarm(begin), None);
-        let text = ClockFault::other_than_managers(at(60), begin).to_string();
+        let text = ClockFault::differs_from_managers(at(60), begin).to_string();
         assert_eq!(text, "this host's clock says 1970-01-01 00:01, the clocks of the swarm's managers say 2026-12-21 15:00: set the clock");
     }
 

@@ -14,7 +14,7 @@ use crate::x509::{self, PemError, dns_names};
 
 /// The reason for rejecting a certificate from an external CA.
 #[derive(Debug, thiserror::Error)]
-pub enum IssuedError {
+pub enum IssuedCertError {
     #[error("the response is not a PEM certificate")]
     Pem(#[from] PemError),
     #[error("the certificate is not a node certificate")]
@@ -38,20 +38,20 @@ pub fn check_issued(
     subject: NodeSubject<'_>,
     roots: &RootBundle,
     now: SystemTime,
-) -> Result<(), IssuedError> {
+) -> Result<(), IssuedCertError> {
     let chain = x509::certificates(chain_pem)?;
     let identity = peer_identity(&chain)?;
     let found = format!("{} {} of cluster {}", identity.role, identity.node_id, identity.cluster_id);
     let expected = format!("{} {} of cluster {}", subject.role, subject.node_id, subject.cluster_id);
     if found != expected {
-        return Err(IssuedError::Subject { found, expected });
+        return Err(IssuedCertError::Subject { found, expected });
     }
     let names = x509::parse(&chain[0]).map(|leaf| dns_names(&leaf)).unwrap_or_default();
     if let Some(missing) = node_names(subject).into_iter().find(|name| !names.contains(name)) {
-        return Err(IssuedError::Name(missing));
+        return Err(IssuedCertError::Name(missing));
     }
     if public_key_of(&chain[0]).as_deref() != Some(verified_csr_key(csr_pem)?.der_bytes()) {
-        return Err(IssuedError::Key);
+        return Err(IssuedCertError::Key);
     }
     Ok(roots.check_chain(&chain, now)?)
 }
@@ -109,11 +109,11 @@ mod tests {
         let signed = |ca: &RootCa, csr: &str, subject| ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, now).expect("signs");
         let check = |chain: String| check_issued(&chain, &requested, expected, root.roots(), now);
         check(signed(&root, &requested, expected)).expect("the certificate matches the request");
-        assert!(matches!(check(signed(&root, &foreign, expected)), Err(IssuedError::Key)));
-        assert!(matches!(check(signed(&other, &requested, expected)), Err(IssuedError::Chain(ChainError::UnknownAuthority))));
+        assert!(matches!(check(signed(&root, &foreign, expected)), Err(IssuedCertError::Key)));
+        assert!(matches!(check(signed(&other, &requested, expected)), Err(IssuedCertError::Chain(ChainError::UnknownAuthority))));
         let more = check(signed(&root, &requested, subject("n1", Role::Manager))).expect_err("the role differs");
         assert_eq!(more.to_string(), "the certificate is for manager n1 of cluster c1, not for worker n1 of cluster c1");
-        assert!(matches!(check("x".into()), Err(IssuedError::Pem(_))));
+        assert!(matches!(check("x".into()), Err(IssuedCertError::Pem(_))));
     }
 
     #[test]

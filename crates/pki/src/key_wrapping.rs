@@ -18,9 +18,9 @@ const LABEL: &[u8] = b"swarm node key";
 
 /// A key that seals node keys. `Debug` shows only its name.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Seal(Zeroizing<[u8; 32]>);
+pub struct WrappingKey(Zeroizing<[u8; 32]>);
 
-impl Seal {
+impl WrappingKey {
     /// `bytes` must be secret and uniformly random.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
@@ -48,7 +48,7 @@ impl Seal {
     }
 }
 
-impl fmt::Debug for Seal {
+impl fmt::Debug for WrappingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Seal({})", self.name())
     }
@@ -65,7 +65,7 @@ pub(crate) fn wrapping_key_name(key: &str) -> Option<&str> {
 pub(crate) struct KeyRing {
     /// Whether new node keys are sealed with the first key in `all`.
     pub(crate) is_sealing: bool,
-    pub(crate) all: Vec<Seal>,
+    pub(crate) all: Vec<WrappingKey>,
 }
 
 /// The two possible first lines of the key ring file.
@@ -74,7 +74,7 @@ const UNSEALING: &str = "unsealing";
 
 impl KeyRing {
     /// Returns the key that seals new node keys.
-    pub(crate) fn active_key(&self) -> Option<&Seal> {
+    pub(crate) fn active_key(&self) -> Option<&WrappingKey> {
         self.all.first().filter(|_| self.is_sealing)
     }
 
@@ -97,7 +97,7 @@ impl KeyRing {
         };
         let wrapping_key = |line: &str| {
             let bytes = Zeroizing::new(BASE64.decode(line).ok()?);
-            Some(Seal::from_bytes(bytes.as_slice().try_into().ok()?))
+            Some(WrappingKey::from_bytes(bytes.as_slice().try_into().ok()?))
         };
         Some(Self { is_sealing, all: lines.map(wrapping_key).collect::<Option<_>>()? })
     }
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn unsealing_needs_the_right_key_and_intact_data() {
-        let (wrapping_key, other) = (Seal::from_bytes([7; 32]), Seal::from_bytes([8; 32]));
+        let (wrapping_key, other) = (WrappingKey::from_bytes([7; 32]), WrappingKey::from_bytes([8; 32]));
         let sealed = wrapping_key.seal("the key").unwrap();
         assert!(!sealed.contains("the key") && !sealed.contains(&BASE64.encode("the key")));
         assert_eq!(wrapping_key_name(&format!("chain\n{sealed}")), Some(wrapping_key.name().as_str()));
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn the_key_ring_round_trips() {
         for is_sealing in [true, false] {
-            let wrapping_keys = KeyRing { is_sealing, all: vec![Seal::from_bytes([1; 32]), Seal::from_bytes([2; 32])] };
+            let wrapping_keys = KeyRing { is_sealing, all: vec![WrappingKey::from_bytes([1; 32]), WrappingKey::from_bytes([2; 32])] };
             assert_eq!(KeyRing::parse(&wrapping_keys.text()), Some(wrapping_keys.clone()));
             assert_eq!(wrapping_keys.active_key(), wrapping_keys.all.first().filter(|_| is_sealing));
         }

@@ -11,7 +11,7 @@
 //!
 //! The crate has no network, runtime or clock: time is an argument. Randomness comes from the operating system through ring.
 
-pub mod in_memory;
+pub mod tmpfs;
 
 mod base36;
 mod crypto;
@@ -37,21 +37,21 @@ mod authorization;
 mod live_identity;
 mod tls;
 
-pub use authorization::{Allow, Denied, Peer, RoleInState, permits};
+pub use authorization::{Peer, Permission, PermissionDenied, RoleInState, permits};
 pub use base36::{id25, is_id25};
 pub use ca::{CaError, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, RootCa, SignError, node_validity};
 pub use clock::ClockFault;
 pub use credentials::{Credentials, CredentialsError};
 pub use cross_signing::{CrossSignError, check_successor};
 pub use crypto::{RandomError, random_bytes};
-pub use external_ca::{IssuedError, check_issued};
+pub use external_ca::{IssuedCertError, check_issued};
 pub use identity::{IdentityError, NODE_BACKDATE, NodeIdentity, NodeSubject, ROOT_NAME, Role, StateIndex, node_names, peer_identity};
 pub use key::{KeyError, NodeKey};
-pub use key_wrapping::Seal;
+pub use key_wrapping::WrappingKey;
 pub use live_identity::LiveIdentity;
 pub use roots::{ChainError, DigestMismatch, RootBundle, RootDigest, RootsError, TlsInfo};
-pub use store::{CertStore, StoreError, Stored};
-pub use tls::{ca_server_name, client_config, client_config_ca, client_config_outside, client_config_unverified};
+pub use store::{CertStore, StoreError, StoredIdentity};
+pub use tls::{ca_server_name, client_config, client_config_ca, client_config_external_ca, client_config_unverified};
 pub use tls::{manager_server_name, server_config};
 pub use token::{InvalidJoinToken, JoinToken};
 pub use unlock_key::{InvalidUnlockKey, UnlockKey};

@@ -71,7 +71,7 @@ pub enum StoreError {
 }
 
 #[derive(Debug, Clone)]
-pub struct Stored {
+pub struct StoredIdentity {
     pub roots: RootBundle,
     pub credentials: Credentials,
 }
@@ -85,7 +85,7 @@ pub struct Stored {
 /// Only the agent writes. Other processes may read at any time. Every write is durable when the call returns.
 ///
 /// With autolock, a manager's key is sealed in these files. The manager shares the wrapping keys through a tmpfs
-/// ([`CertStore::keep_seals`]), so they survive restarts of the agent and the manager, but no reboot. A worker's key is never sealed.
+/// ([`CertStore::add_wrapping_keys`]), so they survive restarts of the agent and the manager, but no reboot. A worker's key is never sealed.
 #[derive(Debug, Clone)]
 pub struct CertStore {
     state_dir: PathBuf,
@@ -119,7 +119,7 @@ impl CertStore {
     }
 
     /// Completes a save or wipe that a crash interrupted. The writing process calls it at startup. Readers do not need it.
-    pub fn settle(&self) -> Result<(), StoreError> {
+    pub fn recover(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         if let Some(credentials) = self.read_staged()? {
             for step in &SaveStep::ALL[1..] {
@@ -133,13 +133,13 @@ impl CertStore {
     ///
     /// # Errors
     /// [`StoreError::Missing`] and damaged files need the operator.
-    pub fn load(&self) -> Result<Option<Stored>, StoreError> {
+    pub fn load(&self) -> Result<Option<StoredIdentity>, StoreError> {
         let pair = read_pair(|| self.read_staged(), || self.read_installed())?;
         let Some(credentials) = pair else {
             return Ok(None);
         };
         let roots = self.load_roots()?.ok_or_else(|| StoreError::Missing { path: self.path(ROOTS) })?;
-        Ok(Some(Stored { roots, credentials }))
+        Ok(Some(StoredIdentity { roots, credentials }))
     }
 
     pub fn load_roots(&self) -> Result<Option<RootBundle>, StoreError> {

@@ -57,7 +57,7 @@ pub fn client_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ClientC
 }
 
 /// For calls to an external CA over HTTP/1.1: presents the identity of `node_config`, if any, and trusts `roots`.
-pub fn client_config_outside(node_config: Option<&ClientConfig>, roots: &RootBundle) -> ClientConfig {
+pub fn client_config_external_ca(node_config: Option<&ClientConfig>, roots: &RootBundle) -> ClientConfig {
     let mut config = finish(match node_config {
         Some(node_config) => builder_with_roots(roots).with_client_cert_resolver(Arc::clone(&node_config.client_auth_cert_resolver)),
         None => builder_with_roots(roots).with_no_client_auth(),

@@ -243,7 +243,7 @@ impl Connector {
         let (now, end) = (SystemTime::now(), topology::certificate_expiry_of(host_of(to)));
         if self.peer != Peer::Anonymous && end < now {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            return Err(RpcError::Clock(ClockFault::after_end(now, end)));
+            return Err(RpcError::Clock(ClockFault::expired(now, end)));
         }
         let (parts, body) = request.into_parts();
         let body = match parts.uri.path() {

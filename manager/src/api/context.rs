@@ -1,6 +1,6 @@
 //! Holds the dependencies that all API handlers share.
 
-use crate::{ca::External, events::EventLog, logs::Logs, store::Store};
+use crate::{ca::ExternalCaClient, events::EventLog, logs::Logs, store::Store};
 use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
@@ -11,14 +11,14 @@ use tokio::sync::Mutex;
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
 #[derive(Debug, Clone, Copy)]
-pub struct Forwarded;
+pub struct ForwardedMarker;
 
 pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>;
 
 pub type DiagnosesFuture<'a> = BoxFuture<'a, Vec<NodeDiagnosis>>;
 
 /// Sends requests to other managers.
-pub trait Forward: Send + Sync {
+pub trait Forwarder: Send + Sync {
     /// Returns the response unchanged, including error statuses.
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
 
@@ -40,7 +40,7 @@ pub struct ForwardError {
 #[derive(Clone)]
 pub struct Context {
     pub(super) store: Store,
-    pub(super) forward: Arc<dyn Forward>,
+    pub(super) forward: Arc<dyn Forwarder>,
     pub(super) node_id: NodeId,
     /// Serializes writes of services with fixed published ports. Each depends on all services, so concurrent ones would always conflict.
     pub(super) ports_lock: Arc<Mutex<()>>,
@@ -48,14 +48,14 @@ pub struct Context {
     pub(super) networks_lock: Arc<Mutex<()>>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
-    pub(super) external: External,
+    pub(super) external: ExternalCaClient,
     pub(super) clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
 }
 
 impl Context {
     #[must_use]
-    pub fn new(store: Store, forward: Arc<dyn Forward>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
-        let (ports_lock, networks_lock, external) = (Arc::default(), Arc::default(), External::default());
+    pub fn new(store: Store, forward: Arc<dyn Forwarder>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
+        let (ports_lock, networks_lock, external) = (Arc::default(), Arc::default(), ExternalCaClient::default());
         Self { store, forward, node_id, ports_lock, networks_lock, events, logs, external, clock_fault: Arc::new(|| None) }
     }
 
@@ -66,7 +66,7 @@ impl Context {
     }
 
     #[must_use]
-    pub fn with_external(self, external: External) -> Self {
+    pub fn with_external_ca(self, external: ExternalCaClient) -> Self {
         Self { external, ..self }
     }
 

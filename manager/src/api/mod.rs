@@ -38,7 +38,7 @@ mod unsupported;
 #[cfg(test)]
 mod tests;
 
-pub use context::{Context, DiagnosesFuture, Forward, ForwardError, ForwardFuture, Forwarded};
+pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub use go_json::{DecodeError, decode};
 pub use serve::router;
 pub use status::ApiError;

@@ -1,7 +1,7 @@
 //! Runs a request on this manager or forwards it to the leader, and retries while there is no leader.
 
 use super::{
-    ApiError, Context, Forwarded,
+    ApiError, Context, ForwardedMarker,
     commit::linearizable_state,
     endpoints::{self, Handler},
     request::ApiRequest,
@@ -36,7 +36,7 @@ async fn serve(State(context): State<Arc<Context>>, request: Request<Body>) -> R
 }
 
 async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
-    let is_forwarded = request.extensions().get::<Forwarded>().is_some();
+    let is_forwarded = request.extensions().get::<ForwardedMarker>().is_some();
     let (endpoint, target, path_version) = endpoints::find(request.method(), request.uri().path())?;
     let request = ApiRequest::read(request, target, path_version).await?;
     let needs_leader = matches!(endpoint.handler, Handler::LeaderRead(_) | Handler::Write(_));

@@ -22,11 +22,14 @@ const ATTEMPTS_MAX: usize = 10;
 /// The margin is the certificate's lifetime divided by this.
 const MARGIN_DIVISOR: u32 = 4;
 
-/// `POST /ca/commit_expiry_bound-expiry`: another manager is about to give a certificate that holds until then.
+/// Raises the bound for a follower that is about to return a certificate that expires at `until`.
 ///
 /// # Errors
 /// 421 when this manager is not the leader; 503 when the bound cannot be stored.
-pub async fn given(AxumState(authority): AxumState<Authority>, Msgpack(until): Msgpack<Timestamp>) -> Result<Msgpack<()>, CallError> {
+pub async fn record_expiry(
+    AxumState(authority): AxumState<Authority>,
+    Msgpack(until): Msgpack<Timestamp>,
+) -> Result<Msgpack<()>, CallError> {
     commit_expiry_bound(&authority.store, until).await.map(Msgpack)
 }
 
@@ -115,7 +118,7 @@ mod tests {
             store: store.clone(),
             peers: Arc::new(Peers::with_transport(Arc::new(LeaderTransport(Router::new())))),
         };
-        let leader = Router::new().route(paths::CA_RECORD_EXPIRY, post(given)).with_state(leading);
+        let leader = Router::new().route(paths::CA_RECORD_EXPIRY, post(record_expiry)).with_state(leading);
         let authority =
             Authority { raft_id: 2, store: store.clone(), peers: Arc::new(Peers::with_transport(Arc::new(LeaderTransport(leader)))) };
         let [first, second] = [0, 1].map(|n| NodeId::from_random([n; 16]));

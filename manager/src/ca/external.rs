@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{IssuedError, NodeSubject, RootBundle, RootCa, RootsError, SignError, check_issued, node_names};
+use swarm_pki::{IssuedCertError, NodeSubject, RootBundle, RootCa, RootsError, SignError, check_issued, node_names};
 use swarm_types::ExternalCa;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -49,7 +49,7 @@ pub enum ExternalCaFailure {
     #[error("the request was rejected: {0}")]
     Refused(String),
     #[error("the issued certificate is invalid")]
-    InvalidCertificate(#[from] IssuedError),
+    InvalidCertificate(#[from] IssuedCertError),
     #[error("could not cross-sign the new root certificate")]
     CrossSigned(#[source] SignError),
 }
@@ -100,16 +100,16 @@ struct CfsslError {
 }
 
 /// Returns the CAs that sign for the root `root` (PEM). A CA without a root certificate signs for the current root.
-pub fn of_root<'a>(all: &'a [ExternalCa], root: &str, current: &str) -> Vec<&'a ExternalCa> {
+pub fn cas_for_root<'a>(all: &'a [ExternalCa], root: &str, current: &str) -> Vec<&'a ExternalCa> {
     let root_of = |ca: &'a ExternalCa| if ca.ca_cert.trim().is_empty() { current.trim() } else { ca.ca_cert.trim() };
     all.iter().filter(|ca| root_of(ca) == root.trim()).collect()
 }
 
 /// The default client presents no certificate, as needed during `swarm init`.
 #[derive(Clone, Default)]
-pub struct External(Option<Arc<Peers>>);
+pub struct ExternalCaClient(Option<Arc<Peers>>);
 
-impl External {
+impl ExternalCaClient {
     /// Presents the same certificate as `peers`.
     #[must_use]
     pub fn new(peers: Arc<Peers>) -> Self {
@@ -220,7 +220,7 @@ impl External {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host.clone()).map_err(|_| ExternalCaFailure::Url)?;
         let current = self.0.as_ref().and_then(|peers| peers.tls());
-        let config = swarm_pki::client_config_outside(current.as_deref(), &RootBundle::from_pem(root)?);
+        let config = swarm_pki::client_config_external_ca(current.as_deref(), &RootBundle::from_pem(root)?);
         let tcp = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await.map_err(ExternalCaFailure::Connect)?;
         TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(ExternalCaFailure::Connect)
     }
@@ -234,7 +234,7 @@ mod tests {
     fn a_ca_without_a_root_signs_for_the_current_root() {
         let ca = |url: &str, root: &str| ExternalCa { url: url.into(), ca_cert: root.into(), ..ExternalCa::default() };
         let all = [ca("a", ""), ca("b", "old\n"), ca("c", "new")];
-        let urls = |root| of_root(&all, root, "old").into_iter().map(|ca| ca.url.as_str()).collect::<Vec<_>>();
+        let urls = |root| cas_for_root(&all, root, "old").into_iter().map(|ca| ca.url.as_str()).collect::<Vec<_>>();
         assert_eq!((urls("old"), urls("new")), (vec!["a", "b"], vec!["c"]));
     }
 

@@ -14,7 +14,7 @@ mod signing;
 
 pub use admit::{AdmitError, admit, first_node};
 pub(crate) use authorization::{is_recorded_manager, role_in_state};
-pub use certificate_expiry::given;
-pub use external::External;
+pub use certificate_expiry::record_expiry;
+pub use external::ExternalCaClient;
 pub use routes::{issue, renew, root};
 pub use signing::{Authority, issue_certificate, pki_role, sign, validity};

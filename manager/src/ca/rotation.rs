@@ -9,7 +9,7 @@
 //! removed, because it would be locked out otherwise. A node that goes offline after renewing still trusts only the old root when it
 //! returns. Chains therefore include the cross-signed certificate until that node's certificate has expired.
 
-use super::external::{External, ExternalCaError, of_root};
+use super::external::{ExternalCaClient, ExternalCaError, cas_for_root};
 use crate::store::Store;
 use std::{
     sync::Arc,
@@ -94,13 +94,13 @@ pub fn requested_root(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> R
 /// Checks that the external CAs in `spec` are reachable. If an external CA holds the current key, also has it cross-sign the new root, and
 /// returns that certificate.
 pub async fn prepare(
-    external: &External,
+    external: &ExternalCaClient,
     cluster: &Cluster,
     spec: &CaConfig,
     new_root: Option<&NewRoot>,
 ) -> Result<Option<String>, RotationError> {
     let current = &cluster.api.tls_info.trust_root;
-    let cas_for = |root: &str| of_root(&spec.external_cas, root, current);
+    let cas_for = |root: &str| cas_for_root(&spec.external_cas, root, current);
     // A configured but unreachable CA would block every join and renewal.
     let ensure = async |root: &str, is_needed: bool, which: &'static str| {
         let authorities = cas_for(root);

@@ -2,7 +2,7 @@
 
 use super::{
     authorization::state_index,
-    external::{self, External},
+    external::{self, ExternalCaClient},
 };
 use crate::{peer::Peers, raft::check_clock_for_signing, server::CallError, store::Store};
 use http::StatusCode;
@@ -44,14 +44,14 @@ pub async fn issue_certificate(
     let cluster = state.cluster().ok_or_else(no_cluster)?;
     let current = &cluster.api.tls_info.trust_root;
     let root = cluster.root_rotation.as_ref().map_or(current, |pending| &pending.root);
-    let external_cas = external::of_root(&cluster.api.spec.ca_config.external_cas, root, current);
+    let external_cas = external::cas_for_root(&cluster.api.spec.ca_config.external_cas, root, current);
     if external_cas.is_empty() {
         return sign(state, csr, node_id, role, now);
     }
     let cluster_id = cluster.id().to_string();
     let subject =
         NodeSubject { node_id: node_id.as_str(), role: pki_role(role), cluster_id: &cluster_id, issued_from: Some(state_index(state)) };
-    let signed = External::new(Arc::clone(peers)).sign(&external_cas, root, csr, subject).await;
+    let signed = ExternalCaClient::new(Arc::clone(peers)).sign(&external_cas, root, csr, subject).await;
     let chain = signed.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))?;
     Ok(format!("{}\n{}", chain.trim_end(), cross_signed_chain(cluster, now)))
 }

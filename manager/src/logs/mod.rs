@@ -18,7 +18,7 @@ mod subscription;
 mod task_log;
 
 pub use query::{LogQuery, LogSource};
-pub use subscription::CallNodes;
+pub use subscription::NodeNotifier;
 
 use crate::store::Store;
 use axum::{body::Body, response::Response};
@@ -45,7 +45,7 @@ const QUEUED_COMMANDS_MAX: usize = 16;
 #[derive(Clone)]
 pub struct Logs {
     store: Store,
-    nodes: Arc<dyn CallNodes>,
+    nodes: Arc<dyn NodeNotifier>,
     subscriptions: SubscriptionRegistry,
 }
 
@@ -53,7 +53,7 @@ type SubscriptionRegistry = Arc<Mutex<HashMap<ReadingId, mpsc::Sender<IncomingCo
 
 impl Logs {
     #[must_use]
-    pub fn new(store: Store, nodes: Arc<dyn CallNodes>) -> Self {
+    pub fn new(store: Store, nodes: Arc<dyn NodeNotifier>) -> Self {
         Self { store, nodes, subscriptions: SubscriptionRegistry::default() }
     }
 
@@ -75,7 +75,7 @@ impl Logs {
 
     /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the node's certificate. Returns `None` if
     /// the subscription has ended.
-    pub async fn arrive(&self, node: NodeId, reading: ReadingId, valid_for: Duration, frames: Body) -> Option<Response> {
+    pub async fn accept_connection(&self, node: NodeId, reading: ReadingId, valid_for: Duration, frames: Body) -> Option<Response> {
         let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&reading).cloned()?;
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         incoming_tx.send(IncomingConnection { node, valid_for, frames: frames.into_data_stream(), commands }).await.ok()?;

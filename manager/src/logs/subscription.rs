@@ -38,9 +38,9 @@ const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be
 struct ClientDisconnected;
 
 /// Notifies nodes through their sessions, on any manager.
-pub trait CallNodes: Send + Sync {
+pub trait NodeNotifier: Send + Sync {
     /// Requests that the nodes connect to this manager. Returns promptly, even if some are unreachable.
-    fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()>;
+    fn notify<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()>;
 }
 
 pub(super) struct Subscription {
@@ -48,7 +48,7 @@ pub(super) struct Subscription {
     query: LogQuery,
     format: LogFormat,
     store: Store,
-    notifier: Arc<dyn CallNodes>,
+    notifier: Arc<dyn NodeNotifier>,
     out: mpsc::Sender<Bytes>,
     nodes: BTreeMap<NodeId, SourceNode>,
     tracked_tasks: BTreeSet<TaskId>,
@@ -72,7 +72,7 @@ struct SourceNode {
 }
 
 impl Subscription {
-    pub(super) fn new(id: ReadingId, query: LogQuery, store: Store, notifier: Arc<dyn CallNodes>, out: mpsc::Sender<Bytes>) -> Self {
+    pub(super) fn new(id: ReadingId, query: LogQuery, store: Store, notifier: Arc<dyn NodeNotifier>, out: mpsc::Sender<Bytes>) -> Self {
         Self {
             id,
             format: LogFormat::new(&query),
@@ -116,7 +116,7 @@ impl Subscription {
             }
             if notification.is_none() && !absent.is_empty() {
                 let (notifier, id) = (Arc::clone(&self.notifier), self.id);
-                notification = Some(Box::pin(async move { notifier.call(&absent, id).await }));
+                notification = Some(Box::pin(async move { notifier.notify(&absent, id).await }));
             }
             // All branches are cancel-safe.
             tokio::select! {

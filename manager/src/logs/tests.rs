@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout};
 
 struct RecordingNotifier(mpsc::Sender<(Vec<NodeId>, ReadingId)>);
 
-impl CallNodes for RecordingNotifier {
-    fn call<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
+impl NodeNotifier for RecordingNotifier {
+    fn notify<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
         Box::pin(async move { drop(self.0.send((nodes.to_vec(), reading)).await) })
     }
 }
@@ -109,7 +109,8 @@ impl World {
     async fn connect(&self, n: u8, reading: ReadingId) -> Agent {
         let (frames, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
-        let response = self.logs.arrive(node(n), reading, Duration::from_secs(1000), body).await.expect("the subscription exists");
+        let response =
+            self.logs.accept_connection(node(n), reading, Duration::from_secs(1000), body).await.expect("the subscription exists");
         Agent { frames, commands: response.into_body().into_data_stream(), decoder: FrameDecoder::default(), credit: 0 }
     }
 }
@@ -184,7 +185,7 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     texts.sort();
     assert_eq!(texts, ["a\n", "b\n"]);
     assert_eq!((one.next_read().await, two.next_read().await), (None, None));
-    assert!(world.logs.arrive(node(1), reading, Duration::from_secs(1), Body::empty()).await.is_none());
+    assert!(world.logs.accept_connection(node(1), reading, Duration::from_secs(1), Body::empty()).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]

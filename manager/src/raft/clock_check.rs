@@ -65,7 +65,7 @@ pub(crate) async fn check_clock_for_signing(store: &Store, peers: &Peers, raft_i
     let now = SystemTime::now();
     let earliest = others.iter().filter_map(|other| if let PeerClock::Time(time) = other { Some(*time) } else { None }).min();
     let behind =
-        earliest.filter(|time| now + validity / LOST_VALIDITY_DIVISOR < *time).map(|time| ClockFault::other_than_managers(now, time));
+        earliest.filter(|time| now + validity / LOST_VALIDITY_DIVISOR < *time).map(|time| ClockFault::differs_from_managers(now, time));
     behind.or_else(|| find_fault(now, &others, count_voters(store))).map_or(Ok(()), Err)
 }
 
@@ -105,7 +105,7 @@ fn find_fault(now: SystemTime, others: &[PeerClock], voters: usize) -> Option<Cl
     let against: Vec<&PeerClock> = others.iter().filter(|other| contradicts(other)).collect();
     let has_majority = |one: &&&PeerClock| against.iter().filter(|other| agree(one, other)).count() > voters / 2;
     against.iter().find(has_majority).map(|other| match other {
-        PeerClock::Time(time) => ClockFault::other_than_managers(now, *time),
+        PeerClock::Time(time) => ClockFault::differs_from_managers(now, *time),
         PeerClock::Fault(fault) => *fault,
     })
 }
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn expired_peer_certificates_indicate_a_clock_that_is_ahead() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_797_865_200);
-        let ended = PeerClock::Fault(ClockFault::before_begin(now, now));
+        let ended = PeerClock::Fault(ClockFault::not_yet_valid(now, now));
         let at = |time| PeerClock::Time(time);
         let hour = Duration::from_secs(3600);
         assert!(find_fault(now, &[ended, at(now - hour)], 3).is_some());

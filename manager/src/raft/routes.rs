@@ -26,7 +26,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
 use std::{net::SocketAddr, time::SystemTime};
-use swarm_pki::{Denied, Peer, RoleInState};
+use swarm_pki::{Peer, PermissionDenied, RoleInState};
 use swarm_protocol::{ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
 use swarm_types::{NodeId, Timestamp};
 
@@ -73,7 +73,7 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<
     let forbidden = |text: String| Err(CallError::new(StatusCode::FORBIDDEN, text));
     let (identity, store) = (caller(peer)?, routes.node.store());
     if ca::role_in_state(&store, identity) != RoleInState::Manager {
-        return forbidden(Denied::Demoted { node_id: identity.node_id.clone() }.to_string());
+        return forbidden(PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string());
     }
     let (sender, raft_id) = (node_of(identity)?, vote.leader_id().voted_for());
     let is_member = match known {

@@ -9,7 +9,7 @@ use axum::{
 use http::{HeaderValue, StatusCode, header};
 use serde::{Serialize, de::DeserializeOwned};
 use std::net::SocketAddr;
-use swarm_pki::{Denied, NodeIdentity, Peer};
+use swarm_pki::{NodeIdentity, Peer, PermissionDenied};
 use swarm_protocol::{ErrorBody, ErrorCode, headers};
 use swarm_types::{
     NodeId,
@@ -40,9 +40,9 @@ impl CallError {
     }
 }
 
-impl From<Denied> for CallError {
-    fn from(denied: Denied) -> Self {
-        let code = matches!(denied, Denied::Removed { .. }).then_some(ErrorCode::NodeRemoved);
+impl From<PermissionDenied> for CallError {
+    fn from(denied: PermissionDenied) -> Self {
+        let code = matches!(denied, PermissionDenied::Removed { .. }).then_some(ErrorCode::NodeRemoved);
         Self { code, ..Self::new(StatusCode::FORBIDDEN, denied.to_string()) }
     }
 }

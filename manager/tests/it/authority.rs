@@ -24,7 +24,7 @@ use swarm_manager::{
     server::{self, Handlers},
     store::{Leadership, Store},
 };
-use swarm_pki::{Allow, Credentials, LiveIdentity, NodeKey, NodeSubject, RootCa};
+use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Permission, RootCa};
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
@@ -39,7 +39,7 @@ struct World {
     addr: SocketAddr,
     root: RootCa,
     cluster_id: ClusterId,
-    routes: Vec<(&'static str, Allow)>,
+    routes: Vec<(&'static str, Permission)>,
     store: Store,
     _dir: tempfile::TempDir,
 }
@@ -163,12 +163,12 @@ impl Caller {
         matches!(self, Self::Foreign | Self::Expired)
     }
 
-    fn is_allowed(self, allow: Allow) -> bool {
+    fn is_allowed(self, allow: Permission) -> bool {
         match allow {
-            Allow::Anyone => true,
-            Allow::Node => matches!(self, Self::Worker | Self::Manager | Self::DemotedManager),
-            Allow::ManagerCertificate => matches!(self, Self::Manager | Self::DemotedManager),
-            Allow::ManagerOnly => self == Self::Manager,
+            Permission::Anyone => true,
+            Permission::Node => matches!(self, Self::Worker | Self::Manager | Self::DemotedManager),
+            Permission::ManagerCertificate => matches!(self, Self::Manager | Self::DemotedManager),
+            Permission::ManagerOnly => self == Self::Manager,
         }
     }
 }

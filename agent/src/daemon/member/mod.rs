@@ -34,7 +34,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_pki::{CertStore, LiveIdentity, RootBundle, Stored};
+use swarm_pki::{CertStore, LiveIdentity, RootBundle, StoredIdentity};
 use swarm_protocol::NodeConfig;
 use swarm_types::{LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults, TlsInfo};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
@@ -88,7 +88,13 @@ struct Subscriptions {
 
 impl Member {
     /// Starts the loops. The caller passes the `manager` that already runs after an init or an unlock.
-    pub(crate) fn start(host: HostContext, record: NodeRecord, node_id: NodeId, stored: Stored, manager: Option<RunningManager>) -> Self {
+    pub(crate) fn start(
+        host: HostContext,
+        record: NodeRecord,
+        node_id: NodeId,
+        stored: StoredIdentity,
+        manager: Option<RunningManager>,
+    ) -> Self {
         let certificates = CertStore::new(&host.paths.state_dir);
         let manager = match manager {
             Some(manager) => ManagerLifecycle::Running(manager),

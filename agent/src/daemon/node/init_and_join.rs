@@ -21,7 +21,7 @@ use crate::{
     supervisor::{StartMode, StopMode},
 };
 use std::time::Duration;
-use swarm_pki::{CertStore, Stored};
+use swarm_pki::{CertStore, StoredIdentity};
 use swarm_protocol::{Generation, InitFile, ManagerStatus};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
 use tokio::{sync::oneshot, time::Instant};
@@ -196,7 +196,7 @@ impl NodeLoop {
     }
 }
 
-fn load_certificates(host: &HostContext, node_id: NodeId) -> Result<Stored, String> {
+fn load_certificates(host: &HostContext, node_id: NodeId) -> Result<StoredIdentity, String> {
     let stored = CertStore::new(&host.paths.state_dir).load().map_err(|error| chain(&error))?;
     let stored = stored.ok_or("the certificate is missing")?;
     if stored.credentials.identity().node_id == node_id.as_str() {

@@ -14,7 +14,7 @@ use crate::{
     supervisor::{ManagerState, StopMode},
 };
 use std::time::Duration;
-use swarm_pki::{CertStore, StoreError, Stored};
+use swarm_pki::{CertStore, StoreError, StoredIdentity};
 use swarm_types::{LocalNodeState, NodeId};
 use tokio::time::sleep;
 
@@ -68,9 +68,9 @@ impl LockedMember {
     }
 
     /// Returns `None` until the manager has provided the seal.
-    pub(super) fn certificates(&self, host: &HostContext) -> Option<Stored> {
+    pub(super) fn certificates(&self, host: &HostContext) -> Option<StoredIdentity> {
         let certificates = CertStore::new(&host.paths.state_dir);
-        match certificates.settle().and_then(|()| certificates.load()) {
+        match certificates.recover().and_then(|()| certificates.load()) {
             Ok(stored) => stored,
             Err(StoreError::Locked { .. }) => None,
             Err(error) => {

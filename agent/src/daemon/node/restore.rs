@@ -16,7 +16,7 @@ use crate::{
     supervisor,
 };
 use std::{sync::Arc, time::Duration};
-use swarm_pki::{CertStore, LiveIdentity, StoreError, Stored};
+use swarm_pki::{CertStore, LiveIdentity, StoreError, StoredIdentity};
 use swarm_types::{NodeId, Role};
 use tokio::time::{Instant, timeout};
 
@@ -36,7 +36,7 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
     let record = file.load()?;
     let on_disk = record.clone();
     let certificates = CertStore::new(&host.paths.state_dir);
-    let stored = certificates.settle().and_then(|()| certificates.load());
+    let stored = certificates.recover().and_then(|()| certificates.load());
     // A sealed key cannot be loaded, so the node id comes from the record.
     let locked = record.as_ref().and_then(|record| record.node_id).filter(|_| matches!(stored, Err(StoreError::Locked { .. })));
     let (stored, damage) = match stored {
@@ -91,8 +91,8 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
 /// Removes the local manager from the Raft membership after an interrupted leave, so that it no longer counts towards the quorum.
 ///
 /// Tries every manager, because only the leader can do it. The request is idempotent. The node leaves even if it fails.
-async fn leave_group(record: &NodeRecord, stored: Option<Stored>) {
-    let Some(Stored { roots, credentials }) = stored else { return };
+async fn leave_group(record: &NodeRecord, stored: Option<StoredIdentity>) {
+    let Some(StoredIdentity { roots, credentials }) = stored else { return };
     let Ok(own) = NodeId::parse(&credentials.identity().node_id) else { return };
     if role_of(credentials.identity().role) == Role::Worker {
         return;

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
-use swarm_pki::in_memory;
+use swarm_pki::tmpfs;
 use swarm_types::TaskId;
 
 const TEMP_EXTENSION: &str = "new";
@@ -76,7 +76,7 @@ impl TaskFiles {
                 remove_directory(&directory)?;
             }
             written.clear();
-            in_memory::uncover(root)
+            tmpfs::unmount_and_remove(root)
         };
         self.with_lock("could not remove the files of secrets and configs", clearing).await
     }
@@ -117,7 +117,7 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
 }
 
 fn write_all(root: &Path, task: TaskId, files: &[TaskFile]) -> io::Result<Vec<Mount>> {
-    if in_memory::cover(root)? {
+    if tmpfs::ensure_mounted(root)? {
         tracing::info!(path = %root.display(), "mounted a tmpfs for secrets and configs");
     }
     // The rename ensures that a task's directory is complete, even after a crash.
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(fs::metadata(mounts[1].source.as_deref().expect("a source")).expect("a file").mode() & 0o7777, 0o4755);
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert_eq!(fs::read(&source).expect("readable"), b"hidden");
-        assert!(in_memory::is_covered(&files.root).expect("a directory"));
+        assert!(tmpfs::is_mounted(&files.root).expect("a directory"));
         // A restarted agent reuses the tmpfs and removes stale files.
         let later = TaskFiles::new(files.root.clone());
         later.write(task(2), &[file("/a", 0, 0o444)]).await.expect("written");

@@ -53,7 +53,7 @@ impl World {
         names
     }
 
-    fn loaded(&self) -> Stored {
+    fn loaded(&self) -> StoredIdentity {
         self.store.load().unwrap().unwrap()
     }
 }
@@ -83,10 +83,10 @@ fn a_crash_after_any_step_leaves_a_matching_pair() {
         let expected = if steps_done == 0 { &old } else { &new };
         assert!(same(&world.loaded().credentials, expected), "after {steps_done} steps");
 
-        world.store.settle().unwrap();
+        world.store.recover().unwrap();
         assert!(same(&world.loaded().credentials, expected), "after {steps_done} steps");
         assert_eq!(world.files().len(), 3);
-        world.store.settle().unwrap();
+        world.store.recover().unwrap();
     }
 }
 
@@ -208,7 +208,7 @@ fn an_interrupted_wipe_is_finished() {
     let wiped = world.dir.path().join(WIPED_DIR);
     fs::rename(world.store.dir(), &wiped).unwrap();
     assert!(world.store.load().unwrap().is_none());
-    world.store.settle().unwrap();
+    world.store.recover().unwrap();
     assert!(!wiped.exists());
 }
 
@@ -219,12 +219,12 @@ fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
     }
     let (world, _) = World::member();
     let manager = world.credentials_as("manager", Role::Manager);
-    let (wrapping_key, newer) = (crate::Seal::from_bytes([1; 32]), crate::Seal::from_bytes([2; 32]));
+    let (wrapping_key, newer) = (crate::WrappingKey::from_bytes([1; 32]), crate::WrappingKey::from_bytes([2; 32]));
     let on_disk = || fs::read_to_string(world.store.path(KEY)).unwrap();
     world.store.save(&manager).unwrap();
-    assert_eq!((world.store.seal_in_force().unwrap(), world.store.sealed_with().unwrap()), (None, None));
+    assert_eq!((world.store.active_wrapping_key().unwrap(), world.store.sealed_with().unwrap()), (None, None));
 
-    world.store.keep_seals(std::slice::from_ref(&wrapping_key), true).unwrap();
+    world.store.add_wrapping_keys(std::slice::from_ref(&wrapping_key), true).unwrap();
     assert!(same(&world.loaded().credentials, &manager), "an unsealed key stays readable");
     for steps_done in 1..=SaveStep::ALL.len() {
         for step in &SaveStep::ALL[..steps_done] {
@@ -234,13 +234,13 @@ fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
         assert_eq!(world.store.sealed_with().unwrap(), Some(wrapping_key.name()));
     }
     assert!(!on_disk().contains("BEGIN PRIVATE KEY"));
-    assert_eq!(world.store.seal_in_force().unwrap(), Some(wrapping_key.name()));
+    assert_eq!(world.store.active_wrapping_key().unwrap(), Some(wrapping_key.name()));
 
     // The host reboots, and the operator unlocks the manager.
     world.store.remove_key_ring().unwrap();
     assert!(matches!(world.store.load(), Err(StoreError::Locked { .. })));
-    world.store.settle().unwrap();
-    world.store.keep_seals(&[newer.clone(), wrapping_key], true).unwrap();
+    world.store.recover().unwrap();
+    world.store.add_wrapping_keys(&[newer.clone(), wrapping_key], true).unwrap();
     assert!(same(&world.loaded().credentials, &manager));
     world.store.save(&manager).unwrap();
     assert_eq!(world.store.sealed_with().unwrap(), Some(newer.name()));
@@ -249,7 +249,7 @@ fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
     assert!(same(&world.loaded().credentials, &manager));
     world.store.save(&manager).unwrap();
     assert!(on_disk().contains("BEGIN PRIVATE KEY"));
-    world.store.keep_seals(&[newer], true).unwrap();
+    world.store.add_wrapping_keys(&[newer], true).unwrap();
     world.store.save(&world.credentials("worker")).unwrap();
     assert!(on_disk().contains("BEGIN PRIVATE KEY"), "a worker's key is never sealed");
     world.store.wipe().unwrap();

@@ -3,8 +3,8 @@
 use super::{CertStore, KEY, SECRET_MODE, STAGED, StoreError, io_error, read};
 use crate::credentials::Credentials;
 use crate::identity::Role;
-use crate::in_memory;
-use crate::key_wrapping::{self, KeyRing, Seal};
+use crate::key_wrapping::{self, KeyRing, WrappingKey};
+use crate::tmpfs;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -17,10 +17,10 @@ const WRAPPING_KEYS_MAX: usize = 8;
 impl CertStore {
     /// Shares wrapping keys with this host's processes until the next reboot. If `is_sealing`, later saves seal a manager's key with the
     /// first one. The manager calls this, because it derives the keys.
-    pub fn keep_seals(&self, wrapping_keys: &[Seal], is_sealing: bool) -> Result<(), StoreError> {
+    pub fn add_wrapping_keys(&self, wrapping_keys: &[WrappingKey], is_sealing: bool) -> Result<(), StoreError> {
         let known = self.read_key_ring()?;
         let dir = self.key_ring_dir();
-        in_memory::cover(&dir).map_err(io_error("mount a tmpfs at", &dir))?;
+        tmpfs::ensure_mounted(&dir).map_err(io_error("mount a tmpfs at", &dir))?;
         let mut all = wrapping_keys.to_vec();
         all.extend(known.all.into_iter().filter(|wrapping_key| !wrapping_keys.contains(wrapping_key)));
         all.truncate(WRAPPING_KEYS_MAX);
@@ -34,8 +34,8 @@ impl CertStore {
     }
 
     /// Returns the name of the wrapping key for later saves, or `None` if sealing is off.
-    pub fn seal_in_force(&self) -> Result<Option<String>, StoreError> {
-        Ok(self.read_key_ring()?.active_key().map(Seal::name))
+    pub fn active_wrapping_key(&self) -> Result<Option<String>, StoreError> {
+        Ok(self.read_key_ring()?.active_key().map(WrappingKey::name))
     }
 
     /// Returns the name of the wrapping key that sealed the stored key, or `None` if that key is absent or unsealed.
@@ -72,7 +72,7 @@ impl CertStore {
 
     pub(super) fn remove_key_ring(&self) -> Result<(), StoreError> {
         let dir = self.key_ring_dir();
-        in_memory::uncover(&dir).map_err(io_error("remove", &dir))
+        tmpfs::unmount_and_remove(&dir).map_err(io_error("remove", &dir))
     }
 
     fn key_ring_dir(&self) -> PathBuf {

@@ -10,9 +10,9 @@ use std::time::{Duration, SystemTime};
 use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, HandshakeKind, ServerConfig, ServerConnection};
 use rustls_pki_types::ServerName;
 use swarm_pki::{
-    Allow, ChainError, ClockFault, Credentials, Denied, LiveIdentity, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Peer, Role, RoleInState,
-    RootBundle, RootCa, ca_server_name, client_config, client_config_ca, client_config_unverified, manager_server_name, permits,
-    server_config,
+    ChainError, ClockFault, Credentials, LiveIdentity, NODE_VALIDITY_DEFAULT, NodeKey, NodeSubject, Peer, Permission, PermissionDenied,
+    Role, RoleInState, RootBundle, RootCa, ca_server_name, client_config, client_config_ca, client_config_unverified, manager_server_name,
+    permits, server_config,
 };
 
 const CLUSTER: &str = "c1";
@@ -230,8 +230,8 @@ fn another_cluster_under_the_same_root_is_denied_by_the_table() {
     let sibling = Cluster { ca: RootCa::from_pem(cluster.ca.cert_pem(), cluster.ca.key_pem()).unwrap(), id: "c2" };
     let client = cluster.client(sibling.credentials("n7", Role::Manager));
     let connected = handshake(&client, manager_server_name(), &cluster.manager()).unwrap();
-    let denied = permits(Allow::Node, &connected.peer(), CLUSTER, |_| RoleInState::Worker).unwrap_err();
-    assert_eq!(denied, Denied::OtherCluster { cluster_id: CLUSTER.into() });
+    let denied = permits(Permission::Node, &connected.peer(), CLUSTER, |_| RoleInState::Worker).unwrap_err();
+    assert_eq!(denied, PermissionDenied::OtherCluster { cluster_id: CLUSTER.into() });
 }
 
 #[test]

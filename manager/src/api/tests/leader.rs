@@ -1,7 +1,7 @@
 //! Tests forwarding to the leader, and requests without a leader.
 
 use super::*;
-use crate::api::Forwarded;
+use crate::api::ForwardedMarker;
 use std::sync::Mutex;
 use std::time::Duration;
 use swarm_protocol::{NO_LEADER, headers};
@@ -14,7 +14,7 @@ struct FakeLeader {
     responses: Mutex<Vec<Result<StatusCode, bool>>>,
 }
 
-impl Forward for FakeLeader {
+impl Forwarder for FakeLeader {
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a> {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
@@ -34,7 +34,7 @@ impl Forward for FakeLeader {
 
 fn follower(responses: Vec<Result<StatusCode, bool>>) -> (World, Arc<FakeLeader>) {
     let leader = Arc::new(FakeLeader { responses: Mutex::new(responses), ..FakeLeader::default() });
-    let world = World::with(World::new().store.state(), Arc::clone(&leader) as Arc<dyn Forward>);
+    let world = World::with(World::new().store.state(), Arc::clone(&leader) as Arc<dyn Forwarder>);
     world.leadership.send_replace(leads(9));
     (world, leader)
 }
@@ -58,7 +58,7 @@ async fn writes_and_nodes_go_to_the_leader_and_other_reads_stay() {
 async fn nothing_is_forwarded_twice() {
     let (world, leader) = follower(vec![]);
     let mut request = Request::delete("/services/web").body(Body::empty()).unwrap();
-    request.extensions_mut().insert(Forwarded);
+    request.extensions_mut().insert(ForwardedMarker);
     let response = world.send(request).await;
     assert!(response.headers().contains_key(headers::NOT_LEADER));
     let (status, body) = read(response).await;
@@ -111,7 +111,7 @@ async fn without_a_leader_a_write_waits_for_one_and_then_fails() {
 #[tokio::test(start_paused = true)]
 async fn a_request_to_a_hanging_leader_times_out() {
     struct HangingLeader;
-    impl Forward for HangingLeader {
+    impl Forwarder for HangingLeader {
         fn forward<'a>(&'a self, _to: &'a RemoteManager, _request: Request<Body>) -> ForwardFuture<'a> {
             Box::pin(std::future::pending())
         }

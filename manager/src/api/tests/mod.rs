@@ -12,10 +12,10 @@ mod services;
 mod swarm;
 mod tasks;
 
-use super::{Context, Forward, ForwardError, ForwardFuture, router};
+use super::{Context, ForwardError, ForwardFuture, Forwarder, router};
 use crate::{
     events::EventLog,
-    logs::{CallNodes, Logs},
+    logs::{Logs, NodeNotifier},
     store::{Leadership, Peer, Store, testing::LocalLog},
 };
 use axum::{Router, body::Body};
@@ -37,7 +37,7 @@ use tower::ServiceExt;
 /// Refuses to forward: for tests in which this manager leads.
 struct NoOtherManager;
 
-impl Forward for NoOtherManager {
+impl Forwarder for NoOtherManager {
     fn forward<'a>(&'a self, to: &'a RemoteManager, _request: Request<Body>) -> ForwardFuture<'a> {
         Box::pin(async move { Err(ForwardError { to: to.clone(), reason: "there is no other manager".into(), sent: false }) })
     }
@@ -46,8 +46,8 @@ impl Forward for NoOtherManager {
 /// No node ever connects.
 struct NoNodes;
 
-impl CallNodes for NoNodes {
-    fn call<'a>(&'a self, _nodes: &'a [NodeId], _reading: ReadingId) -> BoxFuture<'a, ()> {
+impl NodeNotifier for NoNodes {
+    fn notify<'a>(&'a self, _nodes: &'a [NodeId], _reading: ReadingId) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }
@@ -98,7 +98,7 @@ impl World {
         Self::with(state, Arc::new(NoOtherManager))
     }
 
-    fn with(state: State, forward: Arc<dyn Forward>) -> Self {
+    fn with(state: State, forward: Arc<dyn Forwarder>) -> Self {
         let (store, log, leadership) = LocalLog::store(state);
         log.set_peers(vec![peer(1, true, true)]);
         let events = EventLog::default();

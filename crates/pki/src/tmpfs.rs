@@ -9,9 +9,9 @@ use std::{fs, io};
 
 /// Creates `dir` and mounts a tmpfs on it, with `noswap` where the kernel supports it. Returns `false` if one was already mounted. Requires
 /// root.
-pub fn cover(dir: &Path) -> io::Result<bool> {
+pub fn ensure_mounted(dir: &Path) -> io::Result<bool> {
     fs::create_dir_all(dir)?;
-    if is_covered(dir)? {
+    if is_mounted(dir)? {
         return Ok(false);
     }
     // No `MS_NOEXEC`: configs often contain scripts.
@@ -26,11 +26,11 @@ pub fn cover(dir: &Path) -> io::Result<bool> {
 }
 
 /// Unmounts the tmpfs and removes `dir`, if they exist.
-pub fn uncover(dir: &Path) -> io::Result<()> {
+pub fn unmount_and_remove(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
     }
-    if is_covered(dir)? {
+    if is_mounted(dir)? {
         umount2(dir, MntFlags::MNT_DETACH)?;
     }
     // The mount point contains files if it was restored from a backup.
@@ -38,7 +38,7 @@ pub fn uncover(dir: &Path) -> io::Result<()> {
 }
 
 /// Returns whether `dir` is the mount point of a tmpfs.
-pub fn is_covered(dir: &Path) -> io::Result<bool> {
+pub fn is_mounted(dir: &Path) -> io::Result<bool> {
     let parent = dir.parent().unwrap_or(dir);
     Ok(fs::metadata(dir)?.dev() != fs::metadata(parent)?.dev() && statfs(dir)?.filesystem_type() == TMPFS_MAGIC)
 }
