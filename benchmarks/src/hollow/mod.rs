@@ -40,7 +40,7 @@ pub struct HollowNodes {
 
 struct Node {
     state: watch::Receiver<SessionState>,
-    told: watch::Receiver<NetworkConfig>,
+    network_config_rx: watch::Receiver<NetworkConfig>,
     _stop: tokio_util::sync::DropGuard,
     /// The session stops when these senders are dropped.
     _inputs: (watch::Sender<RootBundle>, watch::Sender<Vec<swarm_types::RemoteManager>>, watch::Sender<Vec<String>>),
@@ -89,8 +89,8 @@ impl HollowNodes {
 
     /// Returns a receiver of each node's network configuration.
     #[must_use]
-    pub fn told(&self) -> Vec<watch::Receiver<NetworkConfig>> {
-        self.nodes.iter().map(|n| n.told.clone()).collect()
+    pub fn network_configs(&self) -> Vec<watch::Receiver<NetworkConfig>> {
+        self.nodes.iter().map(|n| n.network_config_rx.clone()).collect()
     }
 
     #[must_use]
@@ -106,7 +106,7 @@ impl Node {
         let node_id = issued.node_id;
         let hostname = format!("hollow-{number}");
         let networks: Arc<watch::Sender<NetworkConfig>> = Arc::default();
-        let told = networks.subscribe();
+        let network_config_rx = networks.subscribe();
         let config = WorkerConfig { dir: None, node_id, hostname: hostname.clone(), prefer_offline_images: true, networks };
         let tasks = WorkerHandle::open(config, Arc::new(FakeEngine::<()>::default())).await?;
         let description = NodeDescription {
@@ -123,7 +123,7 @@ impl Node {
         let stop = CancellationToken::new();
         let node = Self {
             state: state.subscribe(),
-            told,
+            network_config_rx,
             _stop: stop.clone().drop_guard(),
             _inputs: (roots, managers, own),
             _description: description,

@@ -53,9 +53,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let states = [desired(true)?, desired(false)?];
     let mut took = Vec::new();
     let before = ResourceUsage::of(std::process::id())?;
-    for wanted in states.iter().cycle().take(if options.quick { CHANGES_QUICK } else { CHANGES }) {
+    for state in states.iter().cycle().take(if options.quick { CHANGES_QUICK } else { CHANGES }) {
         let started_at = Instant::now();
-        let report = host.plane.update(wanted);
+        let report = host.plane.update(state);
         took.push(started_at.elapsed());
         ensure!(report.errors.is_empty() && report.added == 1, "not one change: {report:?}");
     }

@@ -50,11 +50,12 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
     until_running(&leader, "many", count).await?;
     // On an overloaded machine some nodes may miss heartbeats and lose their tasks. Such nodes receive no tables.
     let with_tasks = nodes_with_tasks(&mut api).await?;
-    let has_tasks =
-        |told: &watch::Receiver<NetworkConfig>| told.borrow().member().is_some_and(|member| with_tasks.contains(member.node.as_str()));
-    let nodes: Vec<_> = hollow.told().into_iter().filter(has_tasks).collect();
-    for told in &nodes {
-        wait(told.clone(), Endpoints::new(), "many", count).await?;
+    let has_tasks = |config_rx: &watch::Receiver<NetworkConfig>| {
+        config_rx.borrow().member().is_some_and(|member| with_tasks.contains(member.node.as_str()))
+    };
+    let nodes: Vec<_> = hollow.network_configs().into_iter().filter(has_tasks).collect();
+    for config_rx in &nodes {
+        wait_for_endpoints(config_rx.clone(), Endpoints::new(), "many", count).await?;
     }
     let cpu_time = || -> Result<Duration> {
         let cpu = managers.members().iter().map(|manager| Ok(ResourceUsage::of(manager.pid())?.cpu));
@@ -65,13 +66,13 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
     for number in 0..changes {
         let name = format!("change-{number}");
         let mut waiting = JoinSet::new();
-        let before: Vec<Endpoints> = nodes.iter().map(|told| endpoints(&told.borrow())).collect();
+        let before: Vec<Endpoints> = nodes.iter().map(|config_rx| endpoints(&config_rx.borrow())).collect();
         let started_at = Instant::now();
         api.post("/services/create", &service(&name, 1)).await?;
-        for (told, before) in nodes.iter().cloned().zip(before) {
+        for (config_rx, before) in nodes.iter().cloned().zip(before) {
             let name = name.clone();
             waiting.spawn(async move {
-                wait(told, before, &name, 1).await?;
+                wait_for_endpoints(config_rx, before, &name, 1).await?;
                 anyhow::Ok(started_at.elapsed())
             });
         }
@@ -105,18 +106,23 @@ fn service(name: &str, replicas: usize) -> Value {
 /// One node's view of the tasks on the network.
 type Endpoints = OrdMap<TaskId, Arc<NetworkEndpoint>>;
 
-fn endpoints(told: &NetworkConfig) -> Endpoints {
-    let table = told.member().and_then(|member| member.view.tables.values().find(|table| table.network.name == NETWORK));
+fn endpoints(config: &NetworkConfig) -> Endpoints {
+    let table = config.member().and_then(|member| member.view.tables.values().find(|table| table.network.name == NETWORK));
     table.map(|table| table.endpoints.clone()).unwrap_or_default()
 }
 
 /// Waits until `count` tasks of a service that are not in `before` are in service. It checks only the differences, because a full scan
 /// would cost more than the measured work.
-async fn wait(mut told: watch::Receiver<NetworkConfig>, mut before: Endpoints, service: &str, count: usize) -> Result<()> {
+async fn wait_for_endpoints(
+    mut config_rx: watch::Receiver<NetworkConfig>,
+    mut before: Endpoints,
+    service: &str,
+    count: usize,
+) -> Result<()> {
     let serves = |endpoint: &Arc<NetworkEndpoint>| endpoint.in_service && endpoint.service_name == service;
     let mut found = BTreeSet::new();
-    let found = told.wait_for(|told| {
-        let now = endpoints(told);
+    let found = config_rx.wait_for(|config| {
+        let now = endpoints(config);
         for change in before.diff(&now) {
             match change {
                 DiffItem::Add(id, new) | DiffItem::Update { new: (id, new), .. } if serves(new) => drop(found.insert(*id)),
