@@ -85,7 +85,8 @@ pub struct StoredIdentity {
 /// Only the agent writes. Other processes may read at any time. Every write is durable when the call returns.
 ///
 /// With autolock, a manager's key is sealed in these files. The manager shares the wrapping keys through a tmpfs
-/// ([`CertStore::add_wrapping_keys`]), so they survive restarts of the agent and the manager, but no reboot. A worker's key is never sealed.
+/// ([`CertStore::add_wrapping_keys`]), so they survive restarts of the agent and the manager, but no reboot. A worker's key is never
+/// sealed.
 #[derive(Debug, Clone)]
 pub struct CertStore {
     state_dir: PathBuf,

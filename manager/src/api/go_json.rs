@@ -261,7 +261,7 @@ impl<'de> MapAccess<'de> for ObjectAccess {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, DecodeError> {
-        let (name, value) = self.value.take().ok_or_else(|| de::Error::custom("a value was asked for before its name"))?;
+        let (name, value) = self.value.take().ok_or_else(|| de::Error::custom("a value was requested before its name"))?;
         seed.deserialize(GoDeserializer(value)).map_err(|e| e.in_field(&name))
     }
 }

@@ -71,13 +71,13 @@ async fn a_status_change_does_not_fail_a_spec_update() {
     let stored = || (**world.store.state().node(node_id(2)).unwrap()).clone();
     let read = stored();
     let mut beat = read.clone();
-    beat.api.status.message = "heard of".into();
+    beat.api.status.message = "heartbeat".into();
     world.put(Object::Node(Arc::new(beat))).await;
     let path = |version: u64| format!("/nodes/w1/update?version={version}");
     assert_eq!(world.post(&path(read.api.version.index), &node_spec("worker", "drain")).await, (StatusCode::OK, Value::Null));
     let after = stored();
     assert_eq!((after.api.spec.availability.as_str(), after.api.spec.labels["zone"].as_str()), ("drain", "a"));
-    assert_eq!(after.api.status.message, "heard of");
+    assert_eq!(after.api.status.message, "heartbeat");
     for version in [0, read.api.version.index, after.api.version.index + 1] {
         let (status, body) = world.post(&path(version), &node_spec("worker", "active")).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
