@@ -1,10 +1,12 @@
-//! Containers on cluster networks that are no tasks: the managers give each start of one its address, and hear of its end.
+//! Attaches standalone containers (containers that are not tasks) to cluster networks. The managers allocate an address at each start of
+//! such a container and release it when the container stops.
 //!
-//! What a container asks for lies in the engine's own record of it ([`Wish`]), so it is the same over all its lives, whoever starts
-//! it and whatever became of this agent meanwhile. What always holds:
-//! - An address that the managers gave is in the book before the engine hears of it, or is given back.
-//! - The managers are told what there is, not what went: whatever was cut short, the next telling puts it right.
-//! - A container that starts again while no manager answers gets the address back that it had.
+//! dockerd stores the [`AttachRequest`] with the container, so the request survives restarts of the container and of the agent.
+//!
+//! Invariants:
+//! - An allocated address is saved in the [`DriverState`] before dockerd receives it, or else it is released.
+//! - The agent reports the full set of attachments, not the removals. The next report therefore repairs any interrupted operation.
+//! - A container that restarts while no manager is reachable gets its previous address back.
 
 use super::{
     config::NetworkConfig,
@@ -30,75 +32,65 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long a manager is waited for that accepts this node, as after the agent's start. The engine waits 15 s for each answer.
+/// How long an attach waits for a session, for example after the agent starts. dockerd times out each driver call after 15 s.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long this node may take to hear of a network that one of its containers was attached to.
+/// How long an attach waits for the new endpoint to appear in this node's [`NetworkConfig`].
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(4);
-/// How soon managers that did not answer are told again what there is.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// No manager answered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no manager could be asked: {reason}")]
 pub struct ManagersUnavailable {
-    /// Why, of the last one tried.
+    /// The error of the last attempt.
     pub reason: String,
-    /// Whether one may have done what it was asked for all the same.
+    /// A manager may have applied the request despite the error.
     pub may_have_applied: bool,
 }
 
-/// What is asked of the managers about this host's containers. Any of them answers for all.
+/// The manager requests for standalone containers. Any manager can serve them.
 pub trait AttachmentApi: Send + Sync + 'static {
-    /// Which network is meant?
+    /// Resolves a network name, id or id prefix.
     fn find(&self, network: String) -> BoxFuture<'_, Result<FindNetworkResponse, ManagersUnavailable>>;
-    /// A container is to be on a network. Asking twice gives the same.
+    /// Allocates addresses for a container. Idempotent.
     fn attach(&self, request: swarm_protocol::AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>>;
-    /// Containers are attached no more.
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>>;
 }
 
-/// The managers, once one has accepted this node.
+/// The connection to the managers, available once this node has had a session.
 #[derive(Clone, Default)]
 pub(super) struct ManagerLink {
     pub(super) managers: Option<Arc<dyn AttachmentApi>>,
-    /// Rises each time a manager accepts this node: it may have forgotten containers, or count some that are gone.
+    /// Counts the sessions. After each new session, the managers' set of attachments may differ from this host's.
     pub(super) session_count: u64,
 }
 
-/// A container cannot be on a network now.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::network) enum AttachError {
-    /// What came with the container cannot be read.
     #[error("what the container asks for cannot be read: {0}")]
     InvalidOption(#[from] serde_json::Error),
-    /// The host is in no cluster, or has just begun.
     #[error("no manager has accepted this node yet")]
     NoManagers,
-    /// The managers refuse; in Docker's words.
+    /// The managers rejected the request. The text is the same as Docker's.
     #[error("{0}")]
     Refused(String),
-    /// The book cannot be written.
     #[error("could not write the network driver's book")]
     SaveState(#[from] io::Error),
-    /// Nobody could decide.
     #[error(transparent)]
     ManagersUnavailable(#[from] ManagersUnavailable),
-    /// The network did not come.
     #[error("the managers gave an address, and did not tell this node of the network in time")]
     ConfigTimeout,
 }
 
-/// Servers of names that containers were given by their users, by the container's name.
+/// The `--dns` servers of standalone containers, by container name.
 pub(super) type NameServers = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
 
-/// This host's containers on cluster networks.
 pub(in crate::network) struct Attachments {
     state: Arc<Mutex<DriverState>>,
     link: watch::Receiver<ManagerLink>,
     config: watch::Receiver<NetworkConfig>,
-    /// Shared by those who attach containers, until that is in the book. Who tells the managers what there is has it alone.
+    /// An attach holds the read lock until its result is saved. A report holds the write lock.
     attach_lock: RwLock<()>,
-    /// The managers may count containers that are gone.
+    /// The managers may hold attachments of containers that have stopped.
     needs_report: AtomicBool,
     report_wake: Notify,
     servers: NameServers,
@@ -130,7 +122,7 @@ impl Attachments {
         Arc::new(attachments)
     }
 
-    /// Gets a container its place on a network. The guard is to be kept until the place is in the book.
+    /// Allocates addresses for a container. The caller must hold the guard until the attachment is saved in the [`DriverState`].
     pub(in crate::network) async fn attach(
         &self,
         network: NetworkId,
@@ -138,7 +130,7 @@ impl Attachments {
     ) -> Result<(Attachment, RwLockReadGuard<'_, ()>), AttachError> {
         let request: AttachRequest = serde_json::from_str(request)?;
         let guard = self.attach_lock.read().await;
-        // Before this node is told of the container, which makes its names.
+        // Insert the servers first: the config update that contains the container rebuilds the DNS tables.
         self.servers().insert(request.name.clone(), request.servers.clone());
         let pending_detach = self.state().take_pending_detach(network, &request.container)?;
         let attachment = match pending_detach {
@@ -179,18 +171,18 @@ impl Attachments {
             Ok(AttachResponse::Unavailable(reason)) => ManagersUnavailable { reason, may_have_applied: true },
             Err(unavailable) => unavailable,
         };
-        // It may have been done all the same.
+        // The managers may have allocated the address despite the error.
         self.request_report();
         Err(unavailable.into())
     }
 
-    /// The managers may count a container that is not in the book, and are to hear what is.
+    /// Schedules a report, because the managers may hold an attachment that is not in the [`DriverState`].
     pub(in crate::network) fn request_report(&self) {
         self.needs_report.store(true, Ordering::Release);
         self.report_wake.notify_one();
     }
 
-    /// Tells the managers what there is: when a container ended, and when one of them accepts this node anew. Runs until dropped.
+    /// Reports the attachments whenever a container stops or a new session opens. Runs until dropped.
     pub(super) async fn run(self: Arc<Self>) {
         let mut link = self.link.clone();
         let mut session_count = 0;
@@ -203,8 +195,8 @@ impl Attachments {
                 }
                 _ => true,
             };
-            // Managers may act late on what they were told in vain, and forget a container that came since: next time all are named
-            // to them again.
+            // A manager may apply a failed report late and release a container that has started since. The next report therefore attaches
+            // all containers again.
             session_count = if is_done { now.session_count } else { 0 };
             tokio::select! {
                 () = self.report_wake.notified() => {}
@@ -214,7 +206,7 @@ impl Attachments {
         }
     }
 
-    /// Whether the managers know now what there is.
+    /// Sends the set of attachments to the managers and returns whether that succeeded.
     async fn report(&self, managers: &dyn AttachmentApi, is_new_session: bool) -> bool {
         let _no_attach_in_flight = self.attach_lock.write().await;
         self.needs_report.store(false, Ordering::Release);
@@ -238,7 +230,7 @@ impl Attachments {
         true
     }
 
-    /// A cluster that gave this node up has forgotten its containers; those that run on are to keep their places.
+    /// Attaches a running container again with the same addresses. The managers release the attachments of a node that stays down.
     async fn reattach(&self, managers: &dyn AttachmentApi, network: NetworkId, attachment: &Attachment) -> bool {
         let addresses = attachment.addresses.iter().map(IpNet::addr).collect();
         match managers.attach(wire_request(network, &attachment.request, addresses)).await {
@@ -257,7 +249,6 @@ impl Attachments {
         }
     }
 
-    /// Forgets the servers of containers that are gone.
     fn prune_name_servers(&self) {
         let live = self.state().attachments();
         *self.servers() = live.into_iter().map(|(_, attachment)| (attachment.request.name, attachment.request.servers)).collect();
@@ -272,7 +263,7 @@ impl Attachments {
     }
 }
 
-/// What the book says of the past alone may be lost: the managers are told what there is.
+/// Losing this write is harmless, because each report contains the full set of attachments.
 fn warn_if_unsaved(written: io::Result<()>) {
     if let Err(error) = written {
         tracing::warn!(%error, "the network driver's book cannot be written");

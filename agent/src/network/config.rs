@@ -1,36 +1,30 @@
-//! What the managers said of cluster networks, as it goes from the worker to whoever acts on it.
+//! The network configuration that the worker receives from the managers and publishes to the network loops.
 
 use std::{collections::BTreeMap, net::IpAddr};
 use swarm_protocol::{AgentView, Generation, NetworkView};
 use swarm_types::{NodeId, TaskId};
 
-/// What this host knows of cluster networks.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum NetworkConfig {
-    /// Nothing yet: the agent has just begun. What is there stays as it is.
+    /// The agent has just started. The loops change nothing.
     #[default]
     Unknown,
-    /// The host is in no cluster, so it carries no network.
+    /// The loops remove all networks.
     NoCluster,
-    /// The host is a node.
     Member(MemberConfig),
 }
 
-/// What a node was told.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberConfig {
-    /// This node.
     pub node: NodeId,
-    /// The state that `view` is derived from.
+    /// The generation of the cluster state that `view` derives from.
     pub generation: Generation,
-    /// The networks it needs.
     pub view: NetworkView,
-    /// The name servers of tasks whose template names some.
+    /// The DNS servers of the tasks whose spec sets any.
     pub name_servers: BTreeMap<TaskId, Vec<IpAddr>>,
 }
 
 impl NetworkConfig {
-    /// What was told, if the host is a node.
     #[must_use]
     pub fn member(&self) -> Option<&MemberConfig> {
         match self {
@@ -41,7 +35,6 @@ impl NetworkConfig {
 }
 
 impl MemberConfig {
-    /// What `node` was told, out of everything it was.
     #[must_use]
     pub fn from_view(node: NodeId, view: &AgentView) -> Self {
         let name_servers = view.tasks.values().filter_map(|task| {
@@ -52,7 +45,7 @@ impl MemberConfig {
         Self { node, generation: view.generation, view: view.networks.clone(), name_servers: name_servers.collect() }
     }
 
-    /// Takes over what changed when that was no task.
+    /// Applies an update that changed no task.
     pub(crate) fn update_networks(&mut self, view: &AgentView) {
         self.generation = view.generation;
         self.view = view.networks.clone();

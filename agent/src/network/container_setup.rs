@@ -1,5 +1,4 @@
-//! What somebody needs who makes a container that is no task and is to be on a cluster network: the network at the engine, and how
-//! names are resolved there.
+//! Prepares a cluster network for a standalone container: finds the network, creates it in dockerd and derives the DNS settings.
 
 use super::{
     NetworkConfig, Networks, RESOLV_CONF,
@@ -12,60 +11,46 @@ use std::{net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_protocol::{FindNetworkResponse, NodeNetwork};
 use swarm_types::{ContainerSpec, NetworkId};
 
-/// A container cannot be put on a network.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkSetupError {
-    /// It is for tasks only.
+    /// The network is not attachable.
     #[error("{0}")]
     Refused(String),
-    /// Several are meant.
+    /// Several networks match.
     #[error("{0}")]
     Ambiguous(String),
-    /// No manager tells whether there is such a network.
     #[error("could not find out whether the cluster has network {network}: {reason}")]
-    ManagersUnavailable {
-        /// What was asked for.
-        network: String,
-        /// Why.
-        reason: String,
-    },
-    /// The engine does not do its part.
+    ManagersUnavailable { network: String, reason: String },
     #[error(transparent)]
     Engine(#[from] ExecutorError),
 }
 
-/// A network as the engine has it, for as long as this is kept, and after that as long as a container is on it.
+/// The dockerd network that represents a cluster network. It exists while this value lives or a container uses it.
 #[derive(Debug)]
 pub struct EngineNetwork {
-    /// The engine's name of it.
+    /// The network's name in dockerd.
     pub name: String,
     _reservation: Reservation,
 }
 
-/// How a container resolves names; empty lists are the engine's own.
+/// The DNS settings of a standalone container. An empty list selects dockerd's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ContainerDns {
-    /// The servers that the engine's resolver asks.
+    /// The upstream servers of dockerd's embedded resolver.
     pub servers: Vec<String>,
-    /// Domains to look in.
     pub search: Vec<String>,
-    /// Options.
     pub options: Vec<String>,
-    /// The file that is to be its `resolv.conf`, where the engine's would not do.
+    /// A file to mount as `resolv.conf` in order to bypass the embedded resolver.
     pub file: Option<PathBuf>,
 }
 
 impl Networks {
-    /// A manager has accepted this node; these are to be asked from now on.
+    /// Sends further requests through `managers` and triggers a report of all attachments.
     pub fn on_session_opened(&self, managers: Arc<dyn AttachmentApi>) {
         self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
     }
 
-    /// The cluster network that is meant by a name, an id or the beginning of one, if containers may be on it; `None` if the cluster has
-    /// none like that, or this host is in none.
-    ///
-    /// # Errors
-    /// [`PlaceError`].
+    /// Finds an attachable cluster network by name, id or id prefix. Returns `None` if none matches or the host is in no cluster.
     pub async fn find(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
         if let Some(known) = find_in_config(&self.config.borrow(), name_or_id) {
             return match known.attachable {
@@ -88,24 +73,19 @@ impl Networks {
         }
     }
 
-    /// Makes sure that the engine has a network.
-    ///
-    /// # Errors
-    /// [`PlaceError::Engine`].
+    /// Creates the network in dockerd unless it exists.
     pub async fn ensure_engine_network(&self, network: &NodeNetwork) -> Result<EngineNetwork, NetworkSetupError> {
-        // First: what is reserved is not taken away any more.
+        // Reserve first, so that the garbage collector cannot remove the network in between.
         let reservation = self.reservations.reserve(network.id);
         Ok(EngineNetwork { name: self.engine.ensure_network(network).await?, _reservation: reservation })
     }
 
-    /// How a container on this network resolves names, that asks for `spec`. `None` on networks without an address for it.
-    ///
-    /// # Errors
-    /// [`PlaceError::Engine`] when its file cannot be written.
+    /// Returns the DNS settings for a container on `network`, or `None` if the network has no IPv4 gateway. Fails if the container's
+    /// `resolv.conf` cannot be written.
     pub async fn container_dns(&self, network: &NodeNetwork, spec: &ContainerSpec) -> Result<Option<ContainerDns>, NetworkSetupError> {
         let gateway = network.subnets.iter().map(|subnet| subnet.gateway).find(IpAddr::is_ipv4);
         let Some(gateway) = gateway else { return Ok(None) };
-        // Without the file there is nothing that it adds.
+        // A missing file only means that the host contributes no settings.
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(spec, gateway, &host_file);
         let file = match &resolver.file {
@@ -116,7 +96,6 @@ impl Networks {
     }
 }
 
-/// The network among those that this host has been told of.
 fn find_in_config(config: &NetworkConfig, name_or_id: &str) -> Option<NodeNetwork> {
     let tables = &config.member()?.view.tables;
     let by_id = NetworkId::parse(name_or_id).ok().and_then(|id| tables.get(&id));

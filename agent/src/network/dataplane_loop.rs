@@ -1,7 +1,13 @@
-//! The loop that owns the kernel side of this host's networks.
+//! Decides when to reconcile the kernel with the [`NetworkConfig`], and serializes all dataplane operations on a blocking thread.
 //!
-//! It makes the kernel what the managers said last: when they say something else, when others change what is there, at every look,
-//! and before a container is linked. One thing is done at a time, on a thread where it may block.
+//! A config change triggers an incremental pass over the changed and the encrypted networks ([`Dataplane::update`]). A full pass
+//! ([`Dataplane::ensure`]) runs:
+//! - every 15 s;
+//! - immediately when the kernel reports an external change ([`KernelWatch`]);
+//! - within 5 s of the agent's own changes, whose events hide those of external changes;
+//! - before a container is connected to a network that does not exist yet.
+//!
+//! While another process holds a needed resource, such as a published port, the retries back off to 30 s.
 
 use super::{
     config::{MemberConfig, NetworkConfig},
@@ -25,113 +31,97 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// How often the kernel is compared with what it should hold, when nothing changes.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(15);
-/// How soon it is compared when others changed something: what belongs together comes within this time.
+/// Delay after an external change, so that one pass handles related changes.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// Between two comparisons for that reason, at least: who keeps changing it does not keep this host busy.
+/// Limits the CPU that a stream of external changes can consume.
 const RECONCILE_INTERVAL_MIN: Duration = Duration::from_millis(500);
-/// How soon it is compared after this agent changed something: what others did meanwhile was not told apart from that.
 const RECONCILE_AFTER_OWN_CHANGE: Duration = Duration::from_secs(5);
-/// How soon a pass with faults is tried again, and at first one that met what somebody else has.
+/// Delay after a pass with errors, and the initial back-off after a pass with warnings.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// How seldom it becomes when somebody else keeps it.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
-/// Bytes of the largest packet towards other nodes, where no device has this node's address.
+/// The underlay MTU if no device has this node's address.
 const MTU_DEFAULT: u32 = 1500;
 
-/// What was done last.
+/// The result of the latest pass.
 #[derive(Debug, Clone, Default)]
 pub struct NetworkStatus {
-    /// The state that the kernel is made after.
     pub generation: Generation,
-    /// Ids of the networks that there are on this node; of these, those refused reach no other node.
+    /// The ids of the networks that exist on this node. Those that are also in `refused` reach no other node.
     pub carried: BTreeSet<String>,
-    /// Networks that this node does not carry, by id, and why.
+    /// The networks that this node cannot provide, by id, with the reason.
     pub refused: BTreeMap<String, String>,
-    /// What could not be done in the last pass, for operators.
+    /// Failures after which traffic may still reach a task that is out of service.
     pub errors: Vec<String>,
-    /// What this host cannot have, which sends no traffic to a task that is leaving.
+    /// Resources that are unavailable on this host. They misdirect no traffic.
     pub warnings: Vec<String>,
-    /// Entries that others had changed and that were put right, since the agent started.
+    /// Externally changed entries that were repaired since the agent started.
     pub repaired: u64,
-    /// Tracked connections that were forgotten since the agent started.
+    /// Conntrack entries deleted since the agent started.
     pub purged: u64,
-    /// The host is in no cluster, and nothing of this agent is left in the kernel.
+    /// The host is in no cluster, and all kernel objects of this agent are removed.
     pub is_clear: bool,
 }
 
 impl NetworkStatus {
-    /// Everything that is not as it should be.
     pub(super) fn problems(&self) -> impl Iterator<Item = &String> {
         self.errors.iter().chain(&self.warnings)
     }
 }
 
-/// A container's link, made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ContainerLink {
-    /// Name of the container's end, in the host's namespace.
+    /// The container's end of the veth pair, still in the host namespace.
     pub(super) name: String,
-    /// Who routes for it, and what is behind him.
     pub(super) routes: ContainerRoutes,
-    /// The network has no way out of the cluster.
     pub(super) internal: bool,
-    /// The network carries the routing mesh.
     pub(super) ingress: bool,
 }
 
-/// A container's place on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LinkSpec {
     pub(super) network: NetworkId,
     pub(super) address: Ipv4Addr,
     pub(super) ipv6: Option<Ipv6Addr>,
     pub(super) mac: [u8; 6],
-    /// The engine's name for it, unlike that of any other.
+    /// dockerd's endpoint id.
     pub(super) endpoint: String,
 }
 
-/// What others ask of the loop. An answer that nobody waits for any more changes nothing about what was done.
+/// A request to the loop. It takes effect even if the caller stops waiting.
 #[derive(Debug)]
 pub(super) enum Request {
-    /// Make a container's link.
     CreateLink(LinkSpec, oneshot::Sender<Result<ContainerLink, String>>),
-    /// Take the link of this address away.
     RemoveLink(NetworkId, Ipv4Addr, oneshot::Sender<Result<(), String>>),
-    /// Compare the kernel with what it should hold, of this network or of all, and leave it as it is.
+    /// Compares the kernel with the desired state of one network or all, without changing it.
     Compare(Option<NetworkId>, oneshot::Sender<BTreeMap<String, Comparison>>),
 }
 
-/// How a pass makes the kernel what is desired.
+/// [`Dataplane::ensure`] or [`Dataplane::update`].
 type PassFn = fn(&mut Dataplane, &DesiredState) -> Report;
 
-/// Owns the kernel side.
 pub(super) struct DataplaneLoop {
     dataplane: Arc<Mutex<Dataplane>>,
     watch: Arc<Mutex<KernelWatch>>,
     last_pass_at: Instant,
-    /// When everything is looked at next, at the latest.
     next_full_pass_at: Instant,
-    /// The last look put right what others had changed: they may have gone on meanwhile, unheard.
+    /// The last pass repaired external changes. More may have happened unnoticed during that pass.
     has_repaired: bool,
     config: watch::Receiver<NetworkConfig>,
     requests: mpsc::Receiver<Request>,
     status: watch::Sender<NetworkStatus>,
-    /// Up to which generation everything is in place.
     applied_generation: watch::Sender<Generation>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
     plan: Option<Plan>,
-    /// What is in place.
+    /// The input of the last pass, if that pass had no errors.
     applied_view: Option<(NodeId, NetworkView)>,
     is_clear: bool,
-    /// How long the last pass that met limits waits for the next.
+    /// Spaces out the passes that end with warnings.
     backoff: Backoff,
 }
 
 impl DataplaneLoop {
-    /// For this host's networks, which nobody else changes.
     pub(super) fn new(
         dataplane: Dataplane,
         config: watch::Receiver<NetworkConfig>,
@@ -160,18 +150,18 @@ impl DataplaneLoop {
         }
     }
 
-    /// Runs until nobody can ask or tell any more. Everything in the kernel stays: containers go on.
+    /// Runs until a channel closes, and leaves the kernel state in place.
     pub(super) async fn run(mut self) {
         loop {
             let external_change = lock(&self.watch).changed();
             tokio::select! {
-                // In no order: news that keep coming do not keep containers waiting, and a link asks for news itself.
+                // Unbiased, so that a stream of config changes cannot starve link requests. `create_link` reconciles by itself if needed.
                 changed = self.config.changed() => {
                     if changed.is_err() {
                         return;
                     }
                     if !self.confirm_if_unchanged() {
-                        // To change the kernel drowns what others did to it before.
+                        // Check first: a pass discards the pending kernel events.
                         let has_external_change = lock(&self.watch).take_changed();
                         if has_external_change { self.full_pass().await } else { self.incremental_pass().await }
                     }
@@ -186,7 +176,7 @@ impl DataplaneLoop {
         }
     }
 
-    /// Whether what was told last says nothing new of networks, and everything is in place.
+    /// Confirms the new generation without a pass if the networks did not change. Returns whether it did.
     fn confirm_if_unchanged(&mut self) -> bool {
         let config = self.config.borrow_and_update().clone();
         let (NetworkConfig::Member(member), Some((node, view))) = (config, &self.applied_view) else { return false };
@@ -208,22 +198,22 @@ impl DataplaneLoop {
         self.schedule_full_pass(next.min(self.last_pass_at + RECONCILE_AFTER_OWN_CHANGE));
     }
 
-    /// Looks at everything at this time at the latest: whatever comes does not put that off.
+    /// Moves the next full pass forward to `at`. Never postpones it.
     fn schedule_full_pass(&mut self, at: Instant) {
         self.next_full_pass_at = self.next_full_pass_at.min(at);
     }
 
-    /// To be called when this agent has changed something outside of a look.
+    /// Must follow every kernel change that the agent makes outside a pass.
     fn after_own_change(&mut self) {
         lock(&self.watch).discard_events();
         self.schedule_full_pass(Instant::now() + RECONCILE_AFTER_OWN_CHANGE);
     }
 
-    /// Makes the kernel what was told last, by looking at everything or at the news. When to look again.
+    /// Runs one pass and returns when the next is due.
     async fn reconcile(&mut self, pass_fn: PassFn) -> Instant {
         let config = self.config.borrow_and_update().clone();
         self.has_repaired = false;
-        // Who is no longer in service loses its names before its place in the kernel, and before anybody hears that it lost both.
+        // A task that is out of service leaves DNS first, then the load balancers. Only then is the generation confirmed.
         self.dns.publish(&self.config);
         let succeeded = match config {
             NetworkConfig::Unknown => true,
@@ -248,7 +238,7 @@ impl DataplaneLoop {
         self.plan = None;
         self.applied_view = None;
         if !self.is_clear {
-            // Its sockets would keep the namespaces.
+            // Open sockets would keep the namespaces alive.
             self.dns.close();
             lock(&self.watch).close();
             let cleared = self.blocking(Dataplane::clear).await;
@@ -293,7 +283,7 @@ impl DataplaneLoop {
                 self.plan = Some(plan);
                 succeeded
             }
-            // A node without a place in the data path carries nothing, unless it had one before.
+            // A node that was never in the data path has no networks, so it cannot misdirect traffic.
             Err(PassError::Plan(error)) if self.plan.is_none() => {
                 status.errors.clear();
                 status.warnings = vec![error.to_string()];
@@ -304,7 +294,7 @@ impl DataplaneLoop {
                 false
             }
         };
-        // With faults a task may still get new connections: managers then wait their longest before they stop one.
+        // After an error a task may still receive connections. Without a confirmation the managers wait the full drain timeout.
         self.applied_view = succeeded.then_some(target);
         if succeeded {
             self.applied_generation.send_replace(generation);
@@ -313,7 +303,7 @@ impl DataplaneLoop {
         succeeded
     }
 
-    /// Tells what was done; faults go to the log once.
+    /// Publishes the status and logs each new problem once.
     fn publish(&self, status: NetworkStatus) {
         let known = self.status.borrow().clone();
         for problem in status.problems().filter(|problem| !known.problems().any(|known| known == *problem)) {
@@ -348,11 +338,11 @@ impl DataplaneLoop {
             let id = id.clone();
             move |dataplane| dataplane.namespace(&id).is_ok()
         });
-        // After a boot nothing is there yet.
+        // After a reboot the network does not exist yet.
         if !has_namespace.await || !is_carried(&self.plan) {
             self.full_pass().await;
         }
-        // Its tasks would reach nobody, and a task that cannot do its work is to run somewhere else.
+        // The task could reach no other node. Fail it, so that it is scheduled elsewhere.
         if let Some(reason) = self.status.borrow().refused.get(&id) {
             return Err(reason.clone());
         }
@@ -374,20 +364,16 @@ impl DataplaneLoop {
         Ok(ContainerLink { name: link, routes, internal, ingress })
     }
 
-    /// Whether a network is internal, and whether it carries the mesh.
+    /// Returns `(internal, ingress)`.
     fn network_flags(&self, network: NetworkId) -> (bool, bool) {
         let config = self.config.borrow();
         let table = config.member().and_then(|member| member.view.tables.get(&network));
         table.map_or((false, false), |table| (table.network.internal, table.network.ingress))
     }
 
-    /// Runs what blocks on a thread for it.
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&mut Dataplane) -> T + Send + 'static) -> T {
         let dataplane = Arc::clone(&self.dataplane);
-        let result = tokio::task::spawn_blocking(move || {
-            // A pass that panicked has not spoilt what the next one starts from: it compares with the kernel.
-            work(&mut lock(&dataplane))
-        });
+        let result = tokio::task::spawn_blocking(move || work(&mut lock(&dataplane)));
         match result.await {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
@@ -398,18 +384,17 @@ impl DataplaneLoop {
     }
 }
 
-/// What a panic left is good for going on: it is compared with the kernel.
+/// Ignores poisoning: the next pass compares with the kernel, so the state after a panic is still usable.
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether both were told the same: what did not change stays the same allocation.
+/// Compares by pointer, because the unchanged parts of a view keep their allocation.
 fn is_same(a: &NetworkView, b: &NetworkView) -> bool {
     let tables = |view: &NetworkView| view.tables.values().map(Arc::as_ptr).collect::<Vec<_>>();
     tables(a) == tables(b) && Arc::ptr_eq(&a.nodes, &b.nodes) && a.data_path_port == b.data_path_port
 }
 
-/// Where this node's end of the sealed way comes from.
 #[derive(Debug, Clone)]
 pub(super) struct TunnelSettings {
     pub(super) key: KeyFile,
@@ -425,7 +410,7 @@ impl TunnelSettings {
     }
 }
 
-/// Networks that this node does not carry, and why: those that cannot be planned, and encrypted ones without a sealed way.
+/// Returns the networks that the plan refused, plus the encrypted ones if there is no tunnel.
 fn refused(plan: &Plan, report: &Report) -> BTreeMap<String, String> {
     let mut refused = plan.refused.clone();
     if let Some(reason) = report.tunnel_error.as_ref().or(plan.key_error.as_ref()) {
@@ -440,7 +425,6 @@ struct PassOutcome {
     report: Report,
 }
 
-/// Why there was no pass.
 #[derive(Debug, thiserror::Error)]
 enum PassError {
     #[error(transparent)]
@@ -456,7 +440,7 @@ fn pass(
     tunnel: &TunnelSettings,
     member: &MemberConfig,
 ) -> Result<PassOutcome, PassError> {
-    // Where the network is there already, as after the agent's start, its tasks wait for answers.
+    // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
     for problem in dns.listen(&member.view) {
         tracing::debug!(problem, "names cannot be answered yet");
     }

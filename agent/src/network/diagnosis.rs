@@ -1,4 +1,4 @@
-//! What this host holds of cluster networks, beside what it should hold, for people.
+//! Compares the observed and the desired network state of this host for the operator's diagnosis.
 
 use super::{
     Networks,
@@ -14,7 +14,7 @@ use swarm_protocol::NetworkTable;
 use swarm_types::{DiagnosedEntries, NetworkDiagnosis, NetworkId, NodeDiagnosis};
 use tokio::sync::oneshot;
 
-/// Entries that are named at most, of each kind on a network; the numbers tell how many there are.
+/// Limits the entries listed per kind and network. The counts are not limited.
 const LISTED_MAX: usize = 20;
 
 impl NetworkInspector for Networks {
@@ -74,7 +74,7 @@ fn diagnosis(
 
 fn compare_dns(table: &Arc<NetworkTable>, dns: &DnsService) -> EntryDiff {
     let mut compared = dns.compare(table);
-    // The same order each time, since only the first are named.
+    // Only the first entries are listed, so their order must be stable.
     compared.missing.sort();
     compared.unexpected.sort();
     compared

@@ -1,8 +1,7 @@
-//! Names on cluster networks: what the managers told, for the server of names.
+//! Builds the DNS server's tables from the [`NetworkConfig`].
 //!
-//! What is told reaches the server before the kernel is changed by it, and does not wait for the kernel: a task that is no
-//! longer in service loses its names at once. A task is answered from the moment that it is told of, so a container that
-//! starts finds its names with its first instruction.
+//! The tables are updated before the kernel and do not wait for it. A task that goes out of service loses its names immediately. The server
+//! answers a task as soon as the config contains it, so a container can resolve names from its first instruction.
 
 use super::{
     attachments::NameServers,
@@ -23,35 +22,31 @@ use swarm_protocol::{NetworkTable, NetworkView};
 use swarm_types::{NetworkId, NodeId, ServiceId, TaskId};
 use tokio::sync::watch;
 
-/// Where servers of names listen.
 const DNS_PORT: u16 = 53;
 
-/// The names of this host's networks.
 #[derive(Debug)]
 pub(super) struct DnsService {
     server: Server,
     prefix: Prefix,
     zones: Mutex<Zones>,
-    /// Servers that containers which are no tasks were given.
     servers: NameServers,
 }
 
-/// Zones as they were made, with the tables that they were made of.
+/// Caches each zone with the table that it was built from.
 type Zones = HashMap<NetworkId, (Arc<NetworkTable>, Arc<Zone>)>;
 
 impl DnsService {
-    /// Nothing is known and nobody answered yet. `resolv_conf` is the host's, `servers` are those of containers that are no tasks.
     pub(super) fn new(prefix: Prefix, resolv_conf: PathBuf, servers: NameServers) -> Self {
         Self { server: Server::new(resolv_conf), prefix, zones: Mutex::default(), servers }
     }
 
-    /// Answers by what was told last from now on.
+    /// Rebuilds the server's tables from the current config.
     pub(super) fn publish(&self, config: &watch::Receiver<NetworkConfig>) {
         let mut zones = self.zones.lock().unwrap_or_else(PoisonError::into_inner);
-        // Looked at under the lock, so that of two callers the later one has the newer.
+        // Read under the lock, so that the later of two callers publishes the newer config.
         let config = config.borrow().clone();
         let tables = match &config {
-            // What the server knew before is nothing, too.
+            // The server's tables are still empty.
             NetworkConfig::Unknown => return,
             NetworkConfig::NoCluster => {
                 zones.clear();
@@ -65,8 +60,8 @@ impl DnsService {
         self.server.publish(tables);
     }
 
-    /// Listens on the gateways of all networks that have a namespace by now, and on no others. Returns what could not be
-    /// done. Must be called from within a runtime, and blocks shortly.
+    /// Listens on the gateways of exactly those networks that have a namespace, and returns the errors. Needs a tokio runtime and blocks
+    /// briefly.
     pub(super) fn listen(&self, view: &NetworkView) -> Vec<String> {
         let mut errors = Vec::new();
         let desired: BTreeSet<String> = view.tables.keys().map(ToString::to_string).collect();
@@ -89,7 +84,7 @@ impl DnsService {
         errors
     }
 
-    /// The names of a network as they are answered, beside those that it has.
+    /// Compares the served names of a network with the desired ones.
     pub(super) fn compare(&self, table: &NetworkTable) -> EntryDiff {
         let id = table.network.id.to_string();
         let (desired, tables) = (zone(table), self.server.tables());
@@ -108,13 +103,12 @@ impl DnsService {
         compared
     }
 
-    /// Listens nowhere.
     pub(super) fn close(&self) {
         self.listen(&NetworkView::default());
     }
 }
 
-/// Publishes what is told as soon as it is, until nobody can tell any more.
+/// Publishes every config change until the channel closes.
 pub(super) async fn publish_changes(dns: Arc<DnsService>, mut config: watch::Receiver<NetworkConfig>) {
     loop {
         config.borrow_and_update();
@@ -125,12 +119,11 @@ pub(super) async fn publish_changes(dns: Arc<DnsService>, mut config: watch::Rec
     }
 }
 
-/// The addresses that names are asked at.
 fn gateways(table: &NetworkTable) -> Vec<IpAddr> {
     table.network.subnets.iter().map(|subnet| subnet.gateway).filter(IpAddr::is_ipv4).collect()
 }
 
-/// Makes the zones of tables that changed, and keeps the others.
+/// Rebuilds only the zones whose tables changed.
 fn refresh_zones(zones: &mut Zones, view: &NetworkView) {
     zones.retain(|id, _| view.tables.contains_key(id));
     for (id, table) in &view.tables {
@@ -144,7 +137,7 @@ fn zone(table: &NetworkTable) -> Zone {
     let subnets = table.network.subnets.iter().map(|subnet| subnet.subnet).collect();
     let mut zone = Zone::new(&table.network.name, subnets);
     let mut in_service = HashMap::<ServiceId, Vec<IpAddr>>::new();
-    // A task may well have the host name `web` that its service is called.
+    // A task's hostname may equal the name of a service. The service takes precedence.
     let of_services = table.services.values().flat_map(|service| std::iter::once(&service.name).chain(&service.aliases));
     let of_services: HashSet<_> = of_services.map(|name| name.to_ascii_lowercase()).collect();
     for endpoint in table.endpoints.values() {
@@ -188,21 +181,19 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
     Tables { zones: zones.iter().map(|(id, (_, zone))| (id.to_string(), Arc::clone(zone))).collect(), clients }
 }
 
-/// A task's place on a network.
 struct ClientEndpoint<'a> {
     table: &'a NetworkTable,
     addresses: &'a [IpAddr],
 }
 
-/// Who asks for names. A container that is no task is several to the managers, one on each of its networks.
+/// A DNS client. A standalone container has one task id per network, so its name identifies it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ClientId<'a> {
     Task(TaskId),
     Container(&'a str),
 }
 
-/// The clients on this node with their networks, in the order in which names are looked for: the ingress network last, the
-/// others by name.
+/// Returns this node's clients with their networks in lookup order: by name, with the ingress network last.
 fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec<ClientEndpoint<'_>>> {
     let mut tables: Vec<_> = view.tables.values().collect();
     tables.sort_by_key(|table| (table.network.ingress, &table.network.name));
@@ -216,7 +207,7 @@ fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec
     clients
 }
 
-/// Where a task's other questions go. On internal networks alone there is no way out of the cluster, for names neither.
+/// Chooses the upstream servers of a client. A client that has only internal networks gets none.
 fn forward(endpoints: &[ClientEndpoint<'_>], servers: Option<&Vec<IpAddr>>) -> Forward {
     let servers = servers.filter(|servers| !servers.is_empty());
     if endpoints.iter().all(|endpoint| endpoint.table.network.internal) {

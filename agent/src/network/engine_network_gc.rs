@@ -1,7 +1,6 @@
-//! What the engine has of cluster networks, compared with what it should have.
+//! Removes unused networks from dockerd and stale endpoints from the driver.
 //!
-//! The engine's networks go when no task of the node needs them, and endpoints go whose end the driver was not told: an engine
-//! that is killed, or that asked while the agent was away, says nothing about them later.
+//! An endpoint becomes stale when dockerd is killed, or deletes the endpoint while the agent is down. dockerd never repeats that call.
 
 use super::{
     config::{MemberConfig, NetworkConfig},
@@ -25,80 +24,70 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// How often the engine is looked at when nothing changes.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
-/// How soon it is looked at again while something is to go that cannot yet.
+/// Delay after a collection that could not remove everything.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
-/// How long an endpoint may be known to the driver and not to the engine that made it: a container that is just starting is not
-/// listed.
+/// How long an endpoint may be missing from dockerd's list. dockerd does not list the endpoints of a starting container.
 const START_GRACE: Duration = Duration::from_secs(60);
 
-/// The engine's networks of our driver.
+/// Operations on the dockerd networks that use this agent's driver.
 pub trait EngineNetworks: Send + Sync + 'static {
-    /// What there is.
     fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks>;
-    /// Removes a network unless `is_needed` says at the last moment, when no container can come to need it, that it stays.
-    /// Whether it is gone. One that does not exist is no error; one that is in use is. Containers that are no tasks keep it, running
-    /// or not, unless the host left the cluster: then they are `evicted`.
+    /// Removes a network and returns whether it is gone. A missing network is not an error; a network in use is.
+    ///
+    /// `is_needed` is checked last, when no container can start to use the network. Standalone containers, running or stopped, keep the
+    /// network unless `force` is set, which disconnects them.
     fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), force: bool) -> ExecutorFuture<'a, bool>;
-    /// Makes sure that there is a network behind which this cluster network is. Its name.
+    /// Creates the dockerd network for a cluster network unless it exists, and returns its name.
     fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String>;
-    /// Makes sure of a file with this content, for containers to have as their `resolv.conf`.
+    /// Returns the path of a file with this content, to be mounted as a container's `resolv.conf`.
     fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf>;
 }
 
-/// What the engine has of our driver.
+/// The networks and endpoint ids that dockerd lists for this driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedNetworks {
-    /// Its networks.
     pub networks: Vec<ObservedNetwork>,
-    /// The ids of the endpoints that containers have on them.
     pub endpoints: BTreeSet<String>,
 }
 
-/// The engine's network behind which a cluster network is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedNetwork {
-    /// The engine's id.
+    /// dockerd's network id.
     pub id: String,
-    /// The cluster network; `None` if it is not told.
+    /// The cluster network, or `None` if the driver option is missing or invalid.
     pub network: Option<NetworkId>,
 }
 
-/// What the engine has of a host that is in no cluster.
+/// The progress of removing dockerd's networks after the host has left the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum CleanupState {
-    /// Something, or that is not known yet.
+    /// Networks remain, or they have not been checked yet.
     #[default]
     Pending,
-    /// Nothing.
     Complete,
-    /// The engine does not answer.
     EngineUnreachable,
 }
 
-/// The loop.
 pub(super) struct EngineNetworkGc {
     pub(super) engine: Arc<dyn EngineNetworks>,
     pub(super) driver: Driver,
     pub(super) config: watch::Receiver<NetworkConfig>,
-    /// Networks on which containers are being made.
     pub(super) reservations: Reservations,
-    /// Endpoints that the engine did not show, and since when.
+    /// The endpoints that dockerd does not list, with the time when each was first missed.
     pub(super) missing: BTreeMap<String, Instant>,
-    /// Tells what the engine has, while the host is in no cluster.
     pub(super) cleanup: watch::Sender<CleanupState>,
 }
 
 impl EngineNetworkGc {
-    /// Runs until nobody tells anything any more.
+    /// Runs until the config channel closes.
     pub(super) async fn run(mut self) {
         let mut collect_at = Instant::now();
         let mut needed = None;
         let mut endpoints_at_activation = self.driver.endpoints_at_activation();
         loop {
             tokio::select! {
-                // An engine that was killed told of no end.
+                // dockerd restarted. If it was killed, it did not delete its endpoints.
                 Ok(()) = endpoints_at_activation.changed() => collect_at = Instant::now(),
                 changed = self.config.changed() => {
                     if changed.is_err() {
@@ -111,7 +100,7 @@ impl EngineNetworkGc {
                     if now_needed.as_ref().is_none_or(|needed| !needed.is_empty()) {
                         self.cleanup.send_replace(CleanupState::Pending);
                     }
-                    // A node that needs no network any more needs none after leaving either: who leaves waits for this look.
+                    // Leaving the cluster waits for a collection, so run one even if the needed networks did not change.
                     if has_left || now_needed != needed {
                         needed = now_needed;
                         collect_at = Instant::now();
@@ -134,16 +123,16 @@ impl EngineNetworkGc {
         }
     }
 
-    /// Whether nothing is left that should go.
+    /// Returns whether all garbage was removed.
     async fn collect(&mut self) -> Result<bool, ExecutorError> {
-        // What the driver knew before the engine was asked: what it learns meanwhile is not missing.
+        // Read the state before querying dockerd, so that endpoints created in between do not count as missing.
         let known: Vec<String> = self.driver.state().endpoints().keys().cloned().collect();
         let observed = self.engine.observe().await?;
         self.restore_networks(&observed);
         self.remove_stale_endpoints(known, &observed.endpoints).await;
         let (mut is_settled, mut remaining) = (true, observed.networks.len());
         for engine_network in observed.networks {
-            // Asked anew each time: while networks are removed one by one, a task may be told that needs the next.
+            // Evaluated on each call, because a new task may need the network while others are being removed.
             let is_needed = || match needed_networks(&self.config.borrow()) {
                 Some(needed) => {
                     engine_network.network.is_some_and(|network| needed.contains(&network) || self.reservations.contains(network))
@@ -176,7 +165,7 @@ impl EngineNetworkGc {
         Ok(is_settled)
     }
 
-    /// Notes the engine's networks that the book has lost.
+    /// Adds the dockerd networks that are missing from the driver's state.
     fn restore_networks(&self, observed: &ObservedNetworks) {
         for (id, network) in observed.networks.iter().filter_map(|engine_network| Some((&engine_network.id, engine_network.network?))) {
             let mut state = self.driver.state();
@@ -205,7 +194,7 @@ impl EngineNetworkGc {
     }
 }
 
-/// The networks that tasks of this node need; `None` as long as that is not known.
+/// Returns the networks that this node's tasks need, or `None` while the config is unknown.
 fn needed_networks(config: &NetworkConfig) -> Option<BTreeSet<NetworkId>> {
     match config {
         NetworkConfig::Unknown => None,
@@ -251,7 +240,7 @@ mod tests {
         }
 
         fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), _: bool) -> ExecutorFuture<'a, bool> {
-            // A task that needs it is told of just before.
+            // The hook changes the config just before the removal.
             if let Some(hook) = self.1.lock().expect("no panic").take() {
                 hook();
             }
@@ -324,7 +313,7 @@ mod tests {
         assert!(engine.0.lock().expect("no panic").networks.is_empty());
         assert_eq!(std::fs::read_dir(dir.path()).expect("a folder").count(), 0, "the book goes with the membership");
 
-        // An agent that began anew in a cluster, and needs no network when it leaves.
+        // The agent restarts as a member that needs no network, and then leaves.
         let member = MemberConfig {
             node: NodeId::from_random([2; 16]),
             generation: Generation::of(1),

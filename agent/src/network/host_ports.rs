@@ -1,7 +1,7 @@
-//! Ports that a host opens for its own task alone (`mode=host`) when that task is in the routing mesh too.
+//! Assigns port numbers to the `mode=host` ports of a task that is also in the routing mesh.
 //!
-//! The engine cannot open them: its way into a container is not the one by which a task of the mesh answers. So they are
-//! ports of the mesh that only this host has, and only its own task behind them.
+//! dockerd cannot publish these ports, because the task sends its replies through the ingress network and not through dockerd's bridge.
+//! They become mesh ports that exist only on this host and have this task as their only backend.
 
 use std::{
     collections::BTreeSet,
@@ -11,18 +11,16 @@ use std::{
 use swarm_protocol::{NetworkEndpoint, NetworkTable};
 use swarm_types::{NodeId, PortConfig, TaskId};
 
-/// Where numbers begin that nobody chose: above those that Linux takes for outgoing connections.
+/// Above Linux's ephemeral port range.
 const FIRST_PORT: u32 = 61_000;
-/// Numbers for one task.
 const PORTS_PER_BLOCK: u32 = 16;
-/// Tasks of one host that can have numbers of their own.
+/// The number of blocks that fit below port 65536. Each task gets one block.
 const BLOCKS: u32 = 283;
 
-/// The ports of a task that is about to start on `node`, with numbers where none were named. They go with the container and the
-/// task's status, by which the managers tell them to whoever opens them.
+/// Fills in the unspecified port numbers of a task that is about to start on `node`. The numbers travel with the container into the task's
+/// status, and return to the dataplane in the network table.
 ///
-/// The first choice is made from the task's address in the mesh, since of two tasks that start at the same time neither
-/// has told its numbers yet.
+/// The preferred block derives from the task's ingress address, because tasks that start concurrently have not reported their ports yet.
 pub(crate) fn assign_host_ports(
     task: TaskId,
     address: Ipv4Addr,
@@ -33,7 +31,7 @@ pub(crate) fn assign_host_ports(
     let neighbours = || mesh.endpoints.values().filter(move |endpoint| endpoint.node == node && endpoint.task != task);
     let known = neighbours().flat_map(|endpoint| &endpoint.host_ports).chain(mesh.services.values().flat_map(|service| &service.ports));
     let mut taken: BTreeSet<u32> = known.filter_map(|port| Some(port.published_port.checked_sub(FIRST_PORT)? / PORTS_PER_BLOCK)).collect();
-    // Addresses are given in turn: who has a lower one has chosen before.
+    // Addresses are allocated in ascending order, so tasks with lower addresses choose first.
     let starting = neighbours().filter(|endpoint| endpoint.host_ports.iter().any(|port| port.published_port == 0));
     let before: BTreeSet<Ipv4Addr> = starting.filter_map(ipv4_of).filter(|other| *other < address).collect();
     for other in before {
@@ -47,7 +45,7 @@ pub(crate) fn assign_host_ports(
     (0..).zip(ports).map(number).collect()
 }
 
-/// The part of the numbers that is an address's own, or the next one that nobody has.
+/// Returns the preferred block of an address, or the next free one.
 fn free_block(address: Ipv4Addr, taken: &BTreeSet<u32>) -> u32 {
     let own = u32::from(address) % BLOCKS;
     (own..BLOCKS).chain(0..own).find(|block| !taken.contains(block)).unwrap_or(own)

@@ -1,14 +1,16 @@
-//! This host's part in cluster networks.
+//! Implements cluster networks on this host.
 //!
-//! The worker publishes what the managers said of networks ([`Told`]), from its records before any manager answers. Of five
-//! loops one ([`plane`]) makes the kernel that, by the crate `swarm_dataplane`, another ([`names`]) the answers about names; the
-//! third ([`driver`]) links the engine's containers, the fourth ([`attachments`]) tells the managers which containers that are no
-//! tasks there are, and the last ([`shadows`]) takes what the engine no longer needs away. What always holds:
-//! - Nothing changes before something is told: an agent that has just begun leaves traffic alone.
-//! - Everything of this agent in the kernel carries its own prefix, made from its state folder, so that several agents share
-//!   a host.
-//! - An agent that stops or dies leaves the kernel as it is, and the process that seals for encrypted networks where the kernel
-//!   cannot: traffic goes on.
+//! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. Five loops act on it:
+//! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`.
+//! - `dns` builds the DNS tables.
+//! - `driver` is dockerd's network driver and connects containers.
+//! - `attachments` reports standalone containers to the managers.
+//! - `engine_network_gc` removes unused networks from dockerd.
+//!
+//! Invariants:
+//! - Nothing changes before the first config arrives, so starting the agent does not disturb traffic.
+//! - The agent's kernel objects carry a prefix derived from its state directory, so several agents can share a host.
+//! - The kernel state and the userspace tunnel outlive the agent, so traffic continues while the agent is down.
 
 mod attachments;
 mod config;
@@ -57,27 +59,24 @@ use swarm_types::TunnelEnd;
 use tokio::sync::{mpsc, watch};
 use tunnel_key::KeyFile;
 
-/// Requests that may wait for the loop. Reached: the caller waits.
+/// Capacity of the dataplane loop's queue. Senders wait when it is full.
 const REQUESTS_WAITING_MAX: usize = 64;
-/// A host that leaves does not wait longer for its networks to be cleared away.
+/// How long leaving the cluster waits for the removal of the networks.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
-/// The only word on the command line of the process that seals.
+/// The subcommand that runs the userspace WireGuard tunnel.
 pub const TUNNEL_SUBCOMMAND: &str = "tunnel";
-/// This host's networks cannot be kept.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// The agent cannot tell which namespace it is in.
     #[error("could not tell this host's network namespace")]
     Namespace(#[from] swarm_dataplane::Error),
 }
 
-/// This host's networks. Cloning is cheap.
+/// A handle to this host's network loops. Cheap to clone.
 #[derive(Clone)]
 pub struct Networks {
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
     applied_generation: watch::Receiver<Generation>,
-    /// What the engine has while the host is in no cluster.
     cleanup: watch::Receiver<CleanupState>,
     tunnel: TunnelSettings,
     link: Arc<watch::Sender<ManagerLink>>,
@@ -93,7 +92,7 @@ impl std::fmt::Debug for Networks {
     }
 }
 
-/// What runs for them.
+/// The loops behind [`Networks`].
 pub struct NetworkLoops {
     dataplane_loop: DataplaneLoop,
     driver: Driver,
@@ -105,14 +104,12 @@ pub struct NetworkLoops {
 }
 
 impl NetworkLoops {
-    /// Where the engine finds the network driver.
     #[must_use]
     pub fn driver_socket(&self) -> &Path {
         &self.socket
     }
 
-    /// Runs until dropped. Everything in the kernel stays: containers go on. `socket` is the driver's, if it is there already, and
-    /// stays then.
+    /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
     pub async fn run(self, socket: Option<UnixListener>) {
         let _socket = socket.is_none().then(|| SocketGuard { path: self.socket.clone(), config: self.config.clone() });
         let (dataplane_loop, driver, gc) = (self.dataplane_loop.run(), self.driver.serve(self.socket, socket), self.gc.run());
@@ -120,8 +117,8 @@ impl NetworkLoops {
     }
 }
 
-/// Takes the driver's socket away when the loops end on a host that is in no cluster. Elsewhere it stays: the engine's networks
-/// go on, and the next agent makes it anew.
+/// Removes the driver socket on drop if the host is in no cluster. Otherwise the file stays, because dockerd's networks still use the
+/// driver, and the next agent binds it again.
 struct SocketGuard {
     path: PathBuf,
     config: watch::Receiver<NetworkConfig>,
@@ -141,15 +138,14 @@ impl Drop for SocketGuard {
     }
 }
 
-/// The name under which the engine knows the agent with this state folder as a network driver. No two agents have the same.
+/// Returns the driver name under which dockerd knows this agent. It is unique per state directory.
 #[must_use]
 pub fn driver_name(state_dir: &Path) -> String {
     Prefix::of(&state_dir.to_string_lossy()).to_string()
 }
 
-/// How the process is started that seals where the kernel cannot: it is this program with another task.
 fn userspace_tunnel(state_dir: &Path) -> UserspaceTunnel {
-    // The file is another one after an upgrade, or gone; what runs is there under this name.
+    // An upgrade replaces or removes the binary. `/proc/self/exe` still refers to the running one.
     let own = std::env::current_exe().ok().filter(|path| path.exists());
     UserspaceTunnel {
         program: own.unwrap_or_else(|| "/proc/self/exe".into()),
@@ -160,11 +156,8 @@ fn userspace_tunnel(state_dir: &Path) -> UserspaceTunnel {
 }
 
 impl Networks {
-    /// The networks of the agent with this state folder, and what has to run for them. `engine` looks for drivers in
-    /// `plugin_dir`, packets of encrypted networks come to the UDP port `tunnel_port`. No network is touched yet.
-    ///
-    /// # Errors
-    /// [`NetworkError`].
+    /// Creates the handle and its loops without changing any network. `plugin_dir` is dockerd's plugin directory, and `tunnel_port` is the
+    /// UDP port for WireGuard.
     pub fn new(
         state_dir: &Path,
         plugin_dir: &Path,
@@ -216,14 +209,15 @@ impl Networks {
         Ok((networks, loops))
     }
 
-    /// Where the worker says what it was told.
+    /// The channel on which the worker publishes the config.
     #[must_use]
     pub fn config_tx(&self) -> Arc<watch::Sender<NetworkConfig>> {
         Arc::clone(&self.config)
     }
 
-    /// This node's end of the sealed way, for the managers to hand out; its key is made now if there is none. `None` if that
-    /// fails, which the log tells: no encrypted network is carried then. Waits for the disk.
+    /// Returns this node's WireGuard public key and port, and generates the key if necessary. Blocks on disk I/O.
+    ///
+    /// On failure it logs the error and returns `None`; the node then cannot use encrypted networks.
     #[must_use]
     pub fn tunnel_end(&self) -> Option<TunnelEnd> {
         match self.tunnel.key.ensure() {
@@ -235,27 +229,25 @@ impl Networks {
         }
     }
 
-    /// Up to which generation names and load balancing are as they were told; rises only while there are no faults, of which what
-    /// somebody else of this host has is none.
+    /// The newest generation that DNS and the load balancers reflect. Errors keep it from advancing; warnings do not.
     #[must_use]
     pub fn applied_generation(&self) -> watch::Receiver<Generation> {
         self.applied_generation.clone()
     }
 
-    /// What was done last.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<NetworkStatus> {
         self.status.clone()
     }
 
-    /// The host is in no cluster.
+    /// Declares that the host is in no cluster, which starts the removal of all its networks.
     pub fn leave_cluster(&self) {
         self.link.send_modify(|link| link.managers = None);
         self.config.send_replace(NetworkConfig::NoCluster);
     }
 
-    /// Waits until nothing of a host that is in no cluster is left in the kernel, nor in the engine if that answers. What takes
-    /// too long is tried again, and once more when an agent with this state folder starts.
+    /// Waits until the networks are removed from the kernel and, if it is reachable, from dockerd. After a timeout the loops keep retrying,
+    /// and so does the next agent with this state directory.
     pub async fn wait_until_cleared(&self) {
         let (mut status, mut cleanup) = (self.status.clone(), self.cleanup.clone());
         let cleared = async {

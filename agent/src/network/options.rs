@@ -3,31 +3,29 @@
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// Option of the engine's networks: the id of the cluster network behind one.
+/// Network option: the id of the cluster network that an engine network represents.
 pub(crate) const OPTION_NETWORK: &str = "swarm.network";
-/// Option of a container's attachment: its IPv4 address with the length of the prefix.
+/// Endpoint option of a task: its IPv4 address in CIDR notation.
 pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
-/// The same for its IPv6 address, on networks that have such.
+/// Endpoint option of a task: its IPv6 address in CIDR notation, if the network has IPv6.
 pub(crate) const OPTION_ADDRESS_IPV6: &str = "swarm.address.ipv6";
 
-/// The same of a container that is no task: what it asks for, as JSON.
+/// Endpoint option of a standalone container: its [`AttachRequest`] as JSON.
 pub(crate) const OPTION_CONTAINER: &str = "swarm.container";
 
-/// What a container asks for on a network.
+/// The settings that a standalone container requests on a cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AttachRequest {
-    /// Tells the container from all others of this host.
+    /// Identifies the container on this host.
     pub container: String,
-    /// Its name.
     pub name: String,
-    /// Further names on this network.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Addresses that it wants; none are chosen.
+    /// Static addresses. If this is empty, the managers choose.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Who answers names that are not of the cluster; none is as the host has it.
+    /// Upstream DNS servers. If this is empty, the host's servers are used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<IpAddr>,
 }

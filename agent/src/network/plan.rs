@@ -1,4 +1,4 @@
-//! From what the managers said to what this node's kernel shall hold. Pure.
+//! Translates the managers' [`NetworkView`] into the desired kernel state of this node. Does no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,74 +8,61 @@ use swarm_dataplane::{DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, P
 use swarm_protocol::{DataPathNode, NetworkTable, NetworkView, NodeNetwork};
 use swarm_types::{NodeId, OPTION_KEEP_CLIENT, PortConfig, PortProtocol, ServiceId};
 
-/// UDP port of VXLAN where the cluster names none.
+/// The default UDP port of VXLAN.
 const DATA_PATH_PORT: u16 = 4789;
-/// Bytes that VXLAN puts before each packet: IPv4, UDP, VXLAN and Ethernet headers.
+/// VXLAN overhead: the IPv4, UDP, VXLAN and Ethernet headers.
 const VXLAN_BYTES: u32 = 50;
-/// Bytes by which a header of IPv6 is longer.
+/// The extra length of an IPv6 header.
 const IPV6_BYTES: u32 = 20;
-/// Bytes that WireGuard puts around each packet: IPv6, UDP and its own headers, and the seal.
+/// WireGuard overhead: the IPv6, UDP and WireGuard headers and the authentication tag.
 const TUNNEL_BYTES: u32 = 80;
-/// Smallest packet that IPv4 requires a link to take, in bytes.
+/// The minimum MTU of IPv4.
 const MTU_MIN: u32 = 68;
-/// The same of IPv6. The kernel does without it on devices that take less.
+/// The kernel disables IPv6 on devices with a smaller MTU.
 const MTU_MIN_IPV6: u32 = 1280;
 
-// The number that the data plane keeps for itself is no network's.
+// The mesh VNI must not collide with the VNI of a network.
 const _: () = assert!(swarm_dataplane::MESH_VNI > swarm_types::VXLAN_ID_MAX);
 
-/// Nothing can be planned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum PlanError {
-    /// The managers have not given this node a number yet.
     #[error("the managers have not told this node's place in the data path yet")]
     NotInDataPath,
 }
 
-/// A plan, and what is left out of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// What the kernel shall hold.
     pub(super) desired: DesiredState,
-    /// What cannot be done, by network id, for operators and for tasks that ask for it.
+    /// The networks that this node cannot provide, by id, with the reason for operators and tasks.
     pub(super) refused: BTreeMap<String, String>,
-    /// Why there is no sealed way though networks need one.
+    /// Set if an encrypted network needs the tunnel and the key is unavailable.
     pub(super) key_error: Option<String>,
-    /// Which nodes cannot be reached, and why.
+    /// Set if the data path cannot reach some nodes.
     pub(super) unreachable_warning: Option<String>,
 }
 
-/// This node's own end of the sealed way.
+/// This node's WireGuard key and UDP port.
 #[derive(Debug, Clone)]
 pub(super) struct LocalTunnel {
     pub(super) key: PrivateKey,
-    /// UDP port that sealed packets come to.
     pub(super) port: u16,
 }
 
-/// Where this node takes packets.
-///
-/// # Errors
-/// [`PlanError`] when that is not known.
+/// Returns the node's data path index and VTEP address.
 pub(super) fn data_path_identity(node: NodeId, view: &NetworkView) -> Result<(u16, IpAddr), PlanError> {
     let own = view.nodes.get(&node).ok_or(PlanError::NotInDataPath)?;
     index(own).map(|index| (index, own.vtep)).ok_or(PlanError::NotInDataPath)
 }
 
-/// Whether something of what the node was told needs the sealed way.
 pub(super) fn needs_tunnel(view: &NetworkView) -> bool {
     view.tables.values().any(|table| table.network.encrypted)
 }
 
-/// What `node` shall hold. `underlay_mtu` is the largest packet that its way to the other nodes takes, in bytes, `tunnel` its
-/// own end of the sealed way, or why there is none.
-///
-/// # Errors
-/// As [`place`].
+/// Plans the kernel state of `node`. `underlay_mtu` is the MTU towards the other nodes.
 pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: Result<LocalTunnel, String>) -> Result<Plan, PlanError> {
     let (own, vtep) = data_path_identity(node, view)?;
     let peers = view.nodes.values().filter(|peer| peer.node != node);
-    // Packets for another agent of this host come to this one.
+    // Another agent on this host is unreachable, because its packets would arrive at this agent.
     let is_reachable = |peer: &&DataPathNode| peer.vtep.is_ipv4() == vtep.is_ipv4() && peer.vtep != vtep;
     let (reachable, unreachable): (Vec<&DataPathNode>, Vec<&DataPathNode>) = peers.partition(is_reachable);
     let unreachable_nodes: BTreeSet<_> = unreachable.iter().map(|peer| peer.node).collect();
@@ -110,7 +97,6 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
     Ok(Plan { desired, refused, key_error, unreachable_warning })
 }
 
-/// Says which nodes this one does not reach, since one has a data path over IPv4 and the other over IPv6, or both are on one host.
 fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     let (one, count) = (others[0].vtep, others.len());
     if one == own {
@@ -119,9 +105,8 @@ fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     format!("cluster networks lead from {own} to no node with an address like {one} ({count} nodes): all need IPv4, or all IPv6")
 }
 
-/// Bytes of the largest packet on a network.
 fn vxlan_mtu(spec: &NodeNetwork, underlay_mtu: u32, vtep: IpAddr) -> u32 {
-    // In the tunnel everybody has an IPv4 address, and what the tunnel adds is counted for IPv6 always.
+    // Addresses inside the tunnel are IPv4. The tunnel's own overhead always assumes IPv6.
     let overhead = match (spec.encrypted, vtep) {
         (true, _) => VXLAN_BYTES + TUNNEL_BYTES,
         (false, IpAddr::V4(_)) => VXLAN_BYTES,
@@ -130,10 +115,10 @@ fn vxlan_mtu(spec: &NodeNetwork, underlay_mtu: u32, vtep: IpAddr) -> u32 {
     spec.mtu.unwrap_or(underlay_mtu).saturating_sub(overhead).max(MTU_MIN)
 }
 
-/// The sealed way: to the nodes with which this one shares an encrypted network, and to no others.
+/// Only nodes that share an encrypted network with this node become WireGuard peers.
 fn tunnel_config(node: NodeId, view: &NetworkView, underlay_mtu: u32, end: LocalTunnel) -> TunnelConfig {
     let encrypted = || view.tables.values().filter(|table| table.network.encrypted);
-    // What comes in at a node goes to tasks anywhere, so all nodes send on that network.
+    // Every node forwards published ports over the ingress network, whether or not it runs a task there.
     let needs_all_nodes = encrypted().any(|table| table.network.ingress);
     let sharing: BTreeSet<NodeId> = encrypted().flat_map(|table| table.endpoints.values().map(|endpoint| endpoint.node)).collect();
     let others = view.nodes.values().filter(|peer| peer.node != node && (needs_all_nodes || sharing.contains(&peer.node)));
@@ -186,7 +171,7 @@ fn network(node: NodeId, view: &NetworkView, (table, backends): (&NetworkTable, 
     })
 }
 
-/// Addresses of the tasks of each service that virtual addresses and published ports may lead to.
+/// The task addresses behind the VIPs and published ports of each service.
 type Backends = BTreeMap<ServiceId, BTreeSet<IpAddr>>;
 
 fn backends(table: &NetworkTable, unreachable: &BTreeSet<NodeId>) -> Backends {
@@ -199,12 +184,12 @@ fn backends(table: &NetworkTable, unreachable: &BTreeSet<NodeId>) -> Backends {
     backends
 }
 
-/// What `node` opens: the ports of the mesh, and those of its own tasks that no other node has.
+/// Returns the ports that `node` publishes: the mesh ports and the host ports of its own tasks.
 fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(Protocol, u16), PublishedPort> {
     let mut published = BTreeMap::new();
     for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node && endpoint.in_service) {
         for port in endpoint.host_ports.iter().filter(|port| port.published_port != 0) {
-            // Of two tasks with a port one is about to end; the other's turn comes then.
+            // If two tasks have the same port, one is about to stop. The other gets the port afterwards.
             if let Some((key, target)) = port_mapping(port) {
                 published.entry(key).or_insert_with(|| PublishedPort { target, backends: endpoint.addresses.iter().copied().collect() });
             }
@@ -218,7 +203,7 @@ fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(P
     published
 }
 
-/// Where a port is open, and the port of the tasks behind it.
+/// Returns the published protocol and port, and the target port.
 fn port_mapping(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
     let protocol = match port.protocol {
         PortProtocol::Tcp => Protocol::Tcp,

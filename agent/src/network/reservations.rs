@@ -6,7 +6,7 @@ use std::{
 };
 use swarm_types::NetworkId;
 
-/// Networks that containers are being made on, and how many.
+/// Counts the containers that are being created on each network.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Reservations(Arc<Mutex<BTreeMap<NetworkId, usize>>>);
 
@@ -16,7 +16,6 @@ impl Reservations {
         Reservation { all: self.clone(), network }
     }
 
-    /// Whether somebody is making a container on it.
     pub(super) fn contains(&self, network: NetworkId) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&network)
     }

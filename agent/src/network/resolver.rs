@@ -1,31 +1,28 @@
-//! The resolver of a container on cluster networks. Pure.
+//! Derives the DNS settings of a container on cluster networks. Does no I/O.
 //!
-//! The engine has a resolver of its own in each container (127.0.0.11). It answers some names by itself and asks the servers
-//! it was given about the others; ours is the only one it is given. Where it would answer wrongly by itself, the container
-//! gets a `resolv.conf` that leads past it:
-//! - with any `ndots` among the options the engine passes on no name without a dot, and says that `web` does not exist;
-//! - an explicit host name is answered with the container's own address, even if a service has the same name.
+//! dockerd embeds a resolver in each container (127.0.0.11), and the agent's DNS server is its only upstream. In two cases the embedded
+//! resolver answers wrongly, and the container gets a `resolv.conf` that bypasses it:
+//! - With any `ndots` option it does not forward names without a dot, and reports that `web` does not exist.
+//! - It resolves an explicit hostname to the container's own address, even if a service has the same name.
 
 use std::{fmt::Write as _, net::IpAddr};
 use swarm_types::ContainerSpec;
 
 pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// What a container's resolver is told.
+/// A container's DNS settings. An empty list selects the host's setting.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
-    /// The servers that the engine's resolver asks.
+    /// The upstream servers of the embedded resolver.
     pub servers: Vec<String>,
-    /// Domains to look in; empty is those of the host.
     pub search: Vec<String>,
-    /// Options; empty is those of the host.
     pub options: Vec<String>,
-    /// Content of the container's `resolv.conf`, where the engine's would not do.
+    /// The content of a `resolv.conf` that bypasses the embedded resolver.
     pub file: Option<String>,
 }
 
-/// How a container on cluster networks resolves names. `gateway` is that of one of its networks, where names are answered
-/// for all of them, and `host_file` the host's `resolv.conf`, which says what the template leaves out.
+/// Derives the DNS settings. `gateway` belongs to any of the container's networks and serves the names of all of them. `host_file` is the
+/// content of the host's `resolv.conf` and supplies the defaults.
 #[must_use]
 pub fn resolver(spec: &ContainerSpec, gateway: IpAddr, host_file: &str) -> Resolver {
     let dns = spec.dns_config.clone().unwrap_or_default();
@@ -37,7 +34,7 @@ pub fn resolver(spec: &ContainerSpec, gateway: IpAddr, host_file: &str) -> Resol
     }
     let search = match dns.search.as_slice() {
         [] => host.search,
-        // So users say that there is none.
+        // `--dns-search .` means no search domains.
         [none] if none == "." => Vec::new(),
         given => given.to_vec(),
     };
@@ -56,7 +53,7 @@ fn file(gateway: IpAddr, search: &[String], options: &[String]) -> String {
         let _ = writeln!(text, "search {}", search.join(" "));
     }
     let mut options = options.to_vec();
-    // As the engine has it: names are looked for as they are first, with or without dots.
+    // dockerd's default: try every name as an absolute name first.
     if !options.iter().any(|option| is_ndots(option)) {
         options.push("ndots:0".to_owned());
     }
@@ -64,7 +61,7 @@ fn file(gateway: IpAddr, search: &[String], options: &[String]) -> String {
     text
 }
 
-/// What the host's `resolv.conf` says besides its servers; of several lines the last counts.
+/// The host's search domains and options. The last line of each kind wins.
 #[derive(Debug, Default)]
 struct HostResolvConf {
     search: Vec<String>,

@@ -1,43 +1,34 @@
-//! The ways that a container needs on a network besides the one to its own IPv4 subnet, which comes with its address. Pure.
+//! Computes the routes that a container needs besides the connected route of its IPv4 subnet. Does no I/O.
 //!
-//! All of them lead by the router. With IPv4 it answers for everybody in the subnet when it is asked who has an address; with
-//! IPv6 the kernel would need a word on every link about every task, so that containers are told to send everything to it.
+//! A network may have several subnets, and a task has one address per family. All traffic passes through the network's router. For IPv4 the
+//! router uses proxy ARP. Proxy NDP would need an entry per link and task, so IPv6 gets explicit routes via the router.
 
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use swarm_dataplane::{Network, TaskAddresses};
 
-/// A way inside of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Route {
-    /// Where it leads.
     pub(super) destination: IpNet,
-    /// By whom; `None` is straight out of the link.
+    /// `None` for a directly connected route.
     pub(super) next_hop: Option<IpAddr>,
 }
 
-/// A container's surroundings on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ContainerRoutes {
-    /// The router in its IPv4 subnet.
     pub(super) gateway: Ipv4Addr,
-    /// The router in its IPv6 subnet, if it has an address of one.
     pub(super) gateway_ipv6: Option<Ipv6Addr>,
-    /// In the order in which they are to be made.
+    /// In the order in which they must be added.
     pub(super) routes: Vec<Route>,
 }
 
 impl ContainerRoutes {
-    /// What the kernel side is told of the container.
     pub(super) fn addresses(&self, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> TaskAddresses {
         TaskAddresses { ipv4, ipv6: ipv6.zip(self.gateway_ipv6) }
     }
 }
 
-/// The ways of a container with these addresses.
-///
-/// # Errors
-/// The address that is none of the network.
+/// Returns the routes of a container, or as the error the address that is in none of the network's subnets.
 pub(super) fn container_routes(network: &Network, ipv4: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> Result<ContainerRoutes, IpAddr> {
     let (own, gateway) = match network.subnet_of(ipv4.into()).map(|subnet| (subnet.range, subnet.gateway)) {
         Some((own, IpAddr::V4(gateway))) => (own, gateway),
@@ -52,7 +43,7 @@ pub(super) fn container_routes(network: &Network, ipv4: Ipv4Addr, ipv6: Option<I
     };
     let router = IpNet::from(IpAddr::from(gateway_ipv6));
     routes.push(Route { destination: router, next_hop: None });
-    // Each half is more precise than the way to the whole, which comes with the address and would ask for everybody.
+    // The two halves are more specific than the connected route, which would use neighbour discovery for every address.
     let halves = own.subnets(own.prefix_len() + 1).into_iter().flatten().filter(|half| *half != router);
     routes.extend(halves.chain(others(own)).map(|destination| Route { destination, next_hop: Some(gateway_ipv6.into()) }));
     Ok(ContainerRoutes { gateway, gateway_ipv6: Some(gateway_ipv6), routes })

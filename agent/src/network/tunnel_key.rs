@@ -1,4 +1,5 @@
-//! This node's key for encrypted networks: made when it joins, gone when it leaves, and never sent anywhere.
+//! Stores this node's WireGuard private key. The key is generated on joining, is deleted on leaving and never leaves the host. The managers
+//! replicate only the public key.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -8,12 +9,10 @@ use std::{
 };
 use swarm_dataplane::PrivateKey;
 
-/// Name of the file in the state folder.
 pub(crate) const FILE: &str = "tunnel.key";
-/// Bytes of a key.
 const KEY_BYTES: usize = 32;
 
-/// The file with the key. Only root may read it.
+/// The key file in the state directory, with mode 0600.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyFile {
     dir: PathBuf,
@@ -21,12 +20,11 @@ pub(crate) struct KeyFile {
 }
 
 impl KeyFile {
-    /// The file in this folder. Nothing is read yet.
     pub(crate) fn new(state_dir: &Path) -> Self {
         Self { dir: state_dir.to_owned(), path: state_dir.join(FILE) }
     }
 
-    /// Removes what a crash left of a key that was being written. Nobody may be writing one.
+    /// Removes the temporary file of an interrupted write. Must not run concurrently with a write.
     pub(crate) fn remove_temp_file(&self) -> io::Result<()> {
         match fs::remove_file(self.temp_path()) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -38,10 +36,6 @@ impl KeyFile {
         self.dir.join(format!(".{FILE}.new"))
     }
 
-    /// The key; `None` if there is none yet.
-    ///
-    /// # Errors
-    /// When the file cannot be read, or is no key.
     pub(crate) fn load(&self) -> io::Result<Option<PrivateKey>> {
         let bytes = match fs::read(&self.path) {
             Ok(bytes) => zeroize::Zeroizing::new(bytes),
@@ -53,11 +47,7 @@ impl KeyFile {
         Ok(Some(PrivateKey::from_bytes(key)))
     }
 
-    /// The key, made now if there is none. It is on the disk when it is returned. A file that is no key is replaced: other
-    /// nodes learn of the new one with the next session.
-    ///
-    /// # Errors
-    /// When the file cannot be read or written.
+    /// Loads the key, or generates one and writes it durably. An invalid file is replaced; the next session announces the new key.
     pub(crate) fn ensure(&self) -> io::Result<PrivateKey> {
         match self.load() {
             Ok(Some(key)) => return Ok(key),
@@ -67,7 +57,7 @@ impl KeyFile {
         }
         let key = PrivateKey::random();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        // It may have been made with other rights.
+        // A leftover file may have other permissions.
         self.remove_temp_file()?;
         let new = self.temp_path();
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;

@@ -1,4 +1,4 @@
-//! What the kernel holds, beside what it should hold, without changing anything.
+//! Compares the kernel with the desired state for diagnosis, without changing anything.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,34 +15,26 @@ use crate::table_loader::LoadedTable;
 use crate::vxlan::Device;
 use crate::{desired_entries, nf_tables, nft};
 
-/// Kind of the entries that say who has an address of the network.
 const ADDRESSES: &str = "addresses";
-/// Kind of the devices.
 const DEVICES: &str = "devices";
-/// Kind of the chains of virtual addresses and published ports.
 const RULES: &str = "nftables";
-/// All kinds, so that those without entries are shown, too.
+/// Lists every kind, so that kinds without entries are reported too.
 const KINDS: [&str; 7] = [ADDRESSES, DEVICES, "forwarding", "neighbours", RULES, "marks", "routes"];
 
-/// The entries of one kind.
+/// The difference for one kind of entry. An entry with a wrong value appears in both `missing` and `unexpected`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EntryDiff {
-    /// How many there should be.
     pub desired: usize,
-    /// How many there are.
     pub actual: usize,
-    /// Those that should be there and are not, or differ, as text.
     pub missing: Vec<String>,
-    /// Those that are there and should not be, or differ, as text.
     pub unexpected: Vec<String>,
 }
 
-/// A network's entries, by kind; or why they cannot be told.
+/// A network's differences by kind, or the reason why the kernel could not be read.
 pub type Comparison = Result<BTreeMap<&'static str, EntryDiff>, String>;
 
 impl Dataplane {
-    /// Compares the kernel with what is desired, network by network, and leaves it as it is. What is found wrong here is put
-    /// right by the next [`Self::ensure`].
+    /// Compares each desired network with the kernel. The next [`Self::ensure`] repairs the differences.
     #[must_use]
     pub fn compare(&self, desired: &DesiredState) -> BTreeMap<String, Comparison> {
         let compare = |(id, network): (&String, &Network)| {
@@ -91,7 +83,6 @@ impl Dataplane {
         Ok(kinds)
     }
 
-    /// The host's entry to the ingress network, and the ways by it.
     fn compare_mesh_device(
         &self,
         kinds: &mut BTreeMap<&'static str, EntryDiff>,
@@ -118,8 +109,7 @@ impl Dataplane {
         Ok(())
     }
 
-    /// The chains of a table count as one each. Only whether somebody changed it since it was loaded can be told, so a table is right
-    /// or wrong as a whole.
+    /// Counts one entry per chain. Changes are detected only per table, so a table matches or differs as a whole.
     fn diff_table(&self, diff: &mut EntryDiff, (id, family): (&str, Family), name: &str, (generation, listing): (u32, Option<&String>)) {
         let loaded = self.tables.get(&(id.to_owned(), family));
         let desired = loaded.map_or(1, |LoadedTable { table, .. }| table.chains());
@@ -136,7 +126,7 @@ impl Dataplane {
     }
 }
 
-/// The devices of a namespace, and the name of the VXLAN device that entries are about.
+/// The devices of a namespace, and the name of the VXLAN device that the entries refer to.
 type DeviceContext<'a> = (&'a BTreeMap<String, Link>, &'a str);
 
 fn diff_entries(kinds: &mut BTreeMap<&'static str, EntryDiff>, context: DeviceContext<'_>, desired: &Entries, actual: &Entries) {
@@ -182,7 +172,7 @@ fn kind(key: Key) -> &'static str {
     }
 }
 
-/// An entry as `ip` and `bridge` write it.
+/// Formats an entry like `ip` and `bridge` do.
 fn format_entry((links, vxlan): DeviceContext<'_>, key: Key, value: Value) -> String {
     let device =
         |index: u32| links.iter().find(|(_, link)| link.index == index).map_or_else(|| format!("if{index}"), |(name, _)| name.clone());

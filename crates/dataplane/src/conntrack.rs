@@ -1,8 +1,7 @@
-//! Forgetting the connections whose far end is gone, over ctnetlink.
+//! Deletes stale conntrack entries over ctnetlink, in the calling thread's namespace.
 //!
-//! A translated flow stays with its backend as long as the kernel tracks it. For a UDP client that keeps
-//! its source port that is for ever, even when the backend's route is gone. The same holds for one that found no backend: it
-//! goes on without translation when there is one.
+//! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses its source port this is forever, even
+//! after the backend is removed. Likewise, a flow that started without a backend stays untranslated after one appears.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -29,34 +28,31 @@ const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_DST_PORT: u16 = 3;
-/// Source and destination with IPv4.
+/// The source and destination attributes.
 const CTA_IP_V4: (u16, u16) = (1, 2);
-/// Source and destination with IPv6.
 const CTA_IP_V6: (u16, u16) = (3, 4);
-/// The bits of an attribute's kind that say what it is, without those for nesting and byte order.
+/// `NLA_TYPE_MASK`.
 const KIND: u16 = 0x3fff;
 
-/// A flow as it was asked for, and who answers it.
 struct Flow {
-    /// The attribute that names it, as the kernel wrote it.
+    /// The raw `CTA_TUPLE_ORIG` attribute, which identifies the flow.
     tuple: Vec<u8>,
-    /// Where the client sent its packets.
     destination: IpAddr,
-    /// The port there, with UDP.
+    /// The destination port, if the flow is UDP.
     udp_port: Option<u16>,
-    /// Who answers.
+    /// Differs from `destination` after DNAT.
     reply_source: IpAddr,
 }
 
-/// Forgets the translated flows of the calling thread's namespace, with these addresses, whose answering end is `gone`.
-/// Returns how many.
+/// Deletes the DNATed flows whose backend `is_gone`, and returns their number.
 pub(crate) fn purge(family: Family, is_gone: impl Fn(IpAddr) -> bool) -> Result<usize, Error> {
     delete_matching(family, |flow| flow.destination != flow.reply_source && is_gone(flow.reply_source))
 }
 
-/// The same for flows of UDP without translation to an address and port that are `led` to a task by now. Rules are asked about
-/// the first packet of a flow alone, and each further one makes it last. Connections of TCP end by themselves when nobody takes
-/// them, and one that somebody took is to go on.
+/// Deletes the untranslated UDP flows whose destination now has a backend, and returns their number.
+///
+/// NAT rules see only the first packet of a flow, and each further packet refreshes the flow. TCP is excluded: a refused connection ends by
+/// itself, and an accepted one must continue.
 pub(crate) fn purge_untranslated(family: Family, has_backend: impl Fn(IpAddr, u16) -> bool) -> Result<usize, Error> {
     delete_matching(family, |flow| {
         flow.destination == flow.reply_source && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
@@ -90,7 +86,7 @@ fn dump(socket: &Socket, family: Family) -> io::Result<Vec<Flow>> {
     }
 }
 
-/// Whether the flow was still there.
+/// Returns whether the flow still existed.
 fn delete(socket: &Socket, family: Family, tuple: &[u8]) -> io::Result<bool> {
     send(socket, family, DELETE, REQUEST_ACK, tuple)?;
     let (packet, _) = socket.recv_from_full()?;
@@ -114,7 +110,7 @@ fn send(socket: &Socket, family: Family, kind: u16, flags: u16, attributes: &[u8
     let mut message = length.to_ne_bytes().to_vec();
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
-    // Sequence and port numbers stay zero: one request is under way at a time.
+    // The sequence number and port id stay zero, because only one request is in flight.
     message.extend([0; 8]);
     message.extend([family, 0, 0, 0]);
     message.extend(attributes);
@@ -130,7 +126,7 @@ fn check(body: &[u8]) -> io::Result<()> {
     }
 }
 
-/// The attributes of a message: kind, whole attribute with its header, value.
+/// Yields each attribute's type, its bytes including the header, and its value.
 fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));

@@ -1,4 +1,4 @@
-//! Making the kernel what is desired, and keeping it so.
+//! Reconciles the kernel with the desired state: first the tunnel, then each network, the routing mesh and the leftovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -20,50 +20,45 @@ use crate::vxlan::Device;
 use crate::watch::KernelWatch;
 use crate::{conntrack, desired_entries, nft, veth};
 
-/// What a pass looks at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PassScope {
     Full,
-    /// What is desired otherwise than before, and what could not be done then.
+    /// Covers only what changed since the last pass or failed in it.
     Incremental,
 }
 
-/// Stands for the host's own table among those of the networks; no network has this id.
+/// The pseudo network id of the host's side of the routing mesh.
 pub(crate) const MESH: &str = "";
 
-/// The host's entry to the ingress network, by which it reaches tasks on other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MeshDeviceState {
     Up,
-    /// It carries nothing yet.
     Down,
     Missing,
 }
 
-/// The published ports that could be had, for each kind of the host's addresses.
 type OpenPortsByFamily = BTreeMap<Family, OpenPorts>;
 
-/// The networks of one agent. All methods block; none may be called from an async task.
+/// The kernel state of one agent. All methods block and must not be called from async code.
 #[derive(Debug)]
 pub struct Dataplane {
     pub(crate) prefix: Prefix,
     pub(crate) host: Netns,
     last: Option<DesiredState>,
-    /// Networks of which the last pass could not do everything: what is done later was nobody's fault.
+    /// The networks that the last pass did not complete. Later changes to them do not count as repairs.
     unfinished: BTreeSet<String>,
     pub(crate) tables: BTreeMap<(String, Family), LoadedTable>,
     ports: PortReservations,
-    /// The kinds of addresses for which the ingress network is linked with the host.
+    /// The address families for which the uplink is configured.
     pub(crate) uplinks: BTreeSet<Family>,
-    /// Nothing of the mesh is left on the host.
+    /// The host has no objects of the routing mesh.
     mesh_is_clear: bool,
     tunnel: Option<Tunnel>,
     userspace_tunnel: UserspaceTunnel,
 }
 
 impl Dataplane {
-    /// The networks whose names begin with `prefix`, on the host whose namespace is `host`; `sealer` seals where the kernel
-    /// cannot. Nothing is touched yet: what an earlier agent left is taken over by the first [`Self::ensure`].
+    /// Changes nothing yet. The first [`Self::ensure`] adopts the objects that a previous agent with the same `prefix` left.
     #[must_use]
     pub fn new(prefix: Prefix, host: Netns, userspace_tunnel: UserspaceTunnel) -> Self {
         Self {
@@ -80,36 +75,28 @@ impl Dataplane {
         }
     }
 
-    /// Hears when others change what this holds.
+    /// Creates a watcher for external changes to this dataplane's objects.
     #[must_use]
     pub fn watch(&self) -> KernelWatch {
         KernelWatch::new(self.prefix, self.host.clone())
     }
 
-    /// The namespace of a network of this node.
-    ///
-    /// # Errors
-    /// When the node does not carry it.
+    /// Opens the namespace of a network. Fails if the network does not exist on this node.
     pub fn namespace(&self, network: &str) -> Result<Netns, Error> {
         Netns::find(&self.prefix.namespace(network))?.ok_or_else(|| Error::NoNetwork(network.into()))
     }
 
-    /// Bytes of the largest packet that the device with this address of the host takes, or `None` when no device has it.
-    ///
-    /// # Errors
-    /// When the kernel does not tell.
+    /// Returns the MTU of the host device that has `address`, if there is one.
     pub fn underlay_mtu(&self, address: IpAddr) -> Result<Option<u32>, Error> {
         self.host.enter(|| Kernel::with_connection(async |kernel| kernel.mtu_of(address).await))
     }
 
-    /// Makes the kernel what is desired: adds what is missing, replaces what is wrong, removes what is
-    /// too much, and says so. What fails is a fault in the report, and the next pass tries it again.
+    /// Runs a full pass: adds missing entries, replaces wrong ones and removes the rest. The next pass retries what failed.
     pub fn ensure(&mut self, desired: &DesiredState) -> Report {
         self.pass(desired, PassScope::Full)
     }
 
-    /// As [`Self::ensure`], but leaves alone what is desired as it was and was in place then: what others did to it is found by
-    /// the next [`Self::ensure`].
+    /// Like [`Self::ensure`], but skips the networks whose desired state is unchanged, and so misses external changes to them.
     pub fn update(&mut self, desired: &DesiredState) -> Report {
         self.pass(desired, PassScope::Incremental)
     }
@@ -122,14 +109,14 @@ impl Dataplane {
         self.ensure_tunnel(desired, &mut report);
         for (id, network) in &desired.networks {
             let is_unchanged = self.is_unchanged(desired, id);
-            // A tunnel that had to be made anew took the devices of encrypted networks with it.
+            // Encrypted networks are never skipped, because recreating the tunnel removes their VXLAN devices.
             if scope == PassScope::Incremental && is_unchanged && !network.encrypted {
                 continue;
             }
             let before = (report.changes(), report.problems());
             match self.ensure_network(desired, id, network, scope, &mut report) {
                 Ok(()) => {}
-                // No task comes to be on it.
+                // Only a warning, because no task can be connected to this network.
                 Err(error @ Error::NoIpv6) => report.warnings.push(chain(&format!("network {id}"), &error)),
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
@@ -157,11 +144,8 @@ impl Dataplane {
         report
     }
 
-    /// Makes the link of a task and returns the name of the end that is the container's, which waits in
-    /// the host's namespace. `endpoint` tells this link from an earlier one of the same address.
-    ///
-    /// # Errors
-    /// When the node does not carry the network, or the kernel refuses.
+    /// Creates a task's veth pair and returns the name of the container's end, which is in the host namespace. `endpoint` distinguishes the
+    /// link from an earlier one with the same address.
     pub fn create_link(
         &self,
         network: &str,
@@ -179,10 +163,7 @@ impl Dataplane {
         Ok(name)
     }
 
-    /// Takes the link of a task away. A network that is gone took it along.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// Removes a task's veth pair. Succeeds if the link or the network no longer exists.
     pub fn remove_link(&self, network: &str, address: Ipv4Addr) -> Result<(), Error> {
         match Netns::find(&self.prefix.namespace(network))? {
             Some(namespace) => namespace.enter(|| veth::remove_link(address)),
@@ -190,10 +171,7 @@ impl Dataplane {
         }
     }
 
-    /// Removes everything that carries this agent's prefix.
-    ///
-    /// # Errors
-    /// What could not be removed, each as text; everything else is.
+    /// Removes all objects with this agent's prefix. Continues after failures and returns all of them.
     pub fn clear(&mut self) -> Result<(), Vec<String>> {
         self.last = None;
         let mut errors = self.remove_mesh();
@@ -208,7 +186,7 @@ impl Dataplane {
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Takes everything of the mesh off the host. Returns what could not be done.
+    /// Removes the routing mesh from the host and returns the errors.
     fn remove_mesh(&mut self) -> Vec<String> {
         self.ports.clear();
         self.tables.retain(|(id, _), _| id != MESH);
@@ -224,7 +202,7 @@ impl Dataplane {
         errors.iter().map(|error| chain("routing mesh", error)).collect()
     }
 
-    /// Whether the last pass was asked for the same, as far as this network is concerned, and did it.
+    /// Returns whether the last pass completed this network with the same desired state.
     fn is_unchanged(&self, desired: &DesiredState, id: &str) -> bool {
         let shared_settings = |of: &DesiredState| (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()));
         self.last.as_ref().is_some_and(|last| {
@@ -235,17 +213,16 @@ impl Dataplane {
         })
     }
 
-    /// The same for the host's side of the mesh.
     fn is_mesh_unchanged(&self, desired: &DesiredState) -> bool {
         let is_same = self.last.as_ref().is_some_and(|last| last.mesh == desired.mesh);
         let is_same_network = desired.mesh.as_ref().is_none_or(|mesh| self.is_unchanged(desired, &mesh.network));
-        // A tunnel that had to be made anew took the host's entry with it.
+        // Recreating the tunnel removes the mesh device of an encrypted ingress network.
         let is_encrypted =
             desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network)).is_some_and(|ingress| ingress.encrypted);
         is_same && is_same_network && !is_encrypted && !self.unfinished.contains(MESH)
     }
 
-    /// Whether the last pass linked the ingress network with the host, and nothing about it that matters for this is new.
+    /// Returns whether the last pass configured the uplink with the same subnets and MTU.
     fn is_uplink_current(&self, desired: &DesiredState, id: &str) -> bool {
         let network = |of: &DesiredState| of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu));
         let is_unchanged =
@@ -253,8 +230,7 @@ impl Dataplane {
         is_unchanged && !self.uplinks.is_empty() && !self.unfinished.contains(id) && !self.unfinished.contains(MESH)
     }
 
-    /// Whether connections may lead to a task that is gone. To look at all connections takes long on a busy host, so that is
-    /// left out when something else changed.
+    /// Returns whether tracked flows may point to a removed task. Dumping conntrack is slow on a busy host, so other changes skip it.
     fn needs_conntrack_purge(&self, desired: &DesiredState, id: &str) -> bool {
         let networks = |id| Some((self.last.as_ref()?.networks.get(id)?, desired.networks.get(id)?));
         let Some((before, now)) = networks(id) else { return true };
@@ -266,7 +242,7 @@ impl Dataplane {
             || previous.any(|address| now.is_unassigned(*address))
     }
 
-    /// Makes the way of encrypted networks, or says why there is none: what they send to other nodes is lost until there is.
+    /// Reconciles the tunnel. Without it, encrypted networks drop their traffic to other nodes.
     fn ensure_tunnel(&mut self, desired: &DesiredState, report: &mut Report) {
         let Some(plan) = &desired.tunnel else {
             if let Err(error) = self.stop_tunnel() {
@@ -284,18 +260,19 @@ impl Dataplane {
         }
     }
 
-    /// Ends the process that seals, if there is one. A device of the kernel's goes with its namespace.
+    /// Stops the userspace tunnel, if any. A kernel WireGuard device is removed with its namespace.
     fn stop_tunnel(&mut self) -> Result<(), Error> {
         self.tunnel = None;
         if self.userspace_tunnel.may_run() { self.userspace_tunnel.stop() } else { Ok(()) }
     }
 
-    /// Makes a VXLAN device for a network, with its socket where that one's packets may leave.
+    /// Creates a VXLAN device and returns the number of changes. Its UDP socket is in the host namespace or, for an encrypted network, in
+    /// the tunnel namespace.
     fn add_vxlan(&self, device: &Device, network: &Network, namespace: &Netns) -> Result<usize, Error> {
         let from = match (network.encrypted, &self.tunnel) {
             (false, _) => &self.host,
             (true, Some(tunnel)) => tunnel.namespace(),
-            // Why there is none is known.
+            // `ensure_tunnel` has already reported the reason.
             (true, None) => return Ok(0),
         };
         from.enter(|| device.add(namespace))?;
@@ -313,7 +290,7 @@ impl Dataplane {
         let (namespace, created) = Netns::ensure(&self.prefix.namespace(id))?;
         report.added += usize::from(created);
         if created {
-            // What was loaded went with the namespace that somebody removed.
+            // A new namespace has no tables.
             self.tables.retain(|(of, _), _| of != id);
         }
         let device = Device::of_network(desired, network);
@@ -324,13 +301,13 @@ impl Dataplane {
         if needs_device {
             match self.add_vxlan(&device, network, &namespace) {
                 Ok(created) => report.added += created,
-                // What needs no other node works all the same.
+                // Traffic within this node still works.
                 Err(error) if error.is_conflict() => report.warnings.push(chain(&format!("network {id}"), &error)),
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
         }
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
-        // A namespace or device that was made anew is linked anew.
+        // A new namespace or device needs its uplink configured again.
         if is_ingress && (scope == PassScope::Full || created || needs_device || !self.is_uplink_current(desired, id)) {
             self.ensure_uplink(network, &namespace, report);
         }
@@ -348,7 +325,7 @@ impl Dataplane {
                 let entries = desired_entries::in_network(desired, network, &links, &uplinks);
                 ensure_entries(kernel, Devices::of_network(&links), &families, &entries, report).await
             })?;
-            // Nobody else has rules here.
+            // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
             for family in families.iter().filter(|_| needs_conntrack_purge) {
                 report.purged += conntrack::purge(*family, |backend| network.is_unassigned(backend))?;
@@ -359,7 +336,6 @@ impl Dataplane {
         Ok(())
     }
 
-    /// Links the ingress network with the host, for each kind of its addresses.
     fn ensure_uplink(&mut self, ingress: &Network, namespace: &Netns, report: &mut Report) {
         let prefix = self.prefix;
         self.mesh_is_clear = false;
@@ -372,13 +348,13 @@ impl Dataplane {
         if ingress.has_ipv6() {
             match self.host.enter(|| mesh::ensure_uplink_ipv6(prefix, ingress, namespace, report)) {
                 Ok(()) => drop(self.uplinks.insert(Family::V6)),
-                // A host may well be without: it is reached by IPv4 then, and sends nothing to tasks that were to get nothing.
+                // Only a warning: many hosts have no IPv6 and remain reachable over IPv4.
                 Err(error) => report.warnings.push(chain("routing mesh over IPv6", &error)),
             }
         }
     }
 
-    /// Makes the host's entry if need be, and does not open it.
+    /// Creates the mesh device if necessary, but does not bring it up.
     fn prepare_mesh_device(&self, desired: &DesiredState, ingress: &Network, report: &mut Report) -> Result<MeshDeviceState, Error> {
         let device = Device::mesh_device(self.prefix, desired, ingress);
         let (needs_device, up) = self.host.enter(|| {
@@ -394,13 +370,13 @@ impl Dataplane {
             return Ok(if created > 0 { MeshDeviceState::Down } else { MeshDeviceState::Missing });
         }
         if ingress.encrypted && self.tunnel.is_none() {
-            // What is left of it leads nowhere.
+            // The device is useless without the tunnel.
             return Ok(MeshDeviceState::Missing);
         }
         Ok(if up { MeshDeviceState::Up } else { MeshDeviceState::Down })
     }
 
-    /// The host's ends of the links with the ingress network.
+    /// The addresses of the host's end of the uplink.
     pub(crate) fn uplinks(&self) -> Vec<IpAddr> {
         self.uplinks.iter().map(|family| self.prefix.uplink_addresses(*family).0).collect()
     }
@@ -422,13 +398,13 @@ impl Dataplane {
         let ports = self.ensure_ports(mesh, report);
         let mut guarded = self.uplinks.clone();
         if mesh_device != MeshDeviceState::Up {
-            // The tasks of this node get all for so long. The rules that guard the entry are there before it opens.
+            // Load the rules that guard the device before it comes up. Until then, only local tasks are backends.
             guarded = self.load_mesh(desired, (&mesh.with_backends_in(&ingress.local), &ports), ingress, report);
         }
         if mesh_device == MeshDeviceState::Missing || !guarded.contains(&Family::V4) {
             return;
         }
-        // A task that is new is led to before anybody is sent there.
+        // Add the routes to new tasks before the load balancers use those tasks.
         let brought_up = self.host.enter(|| mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report));
         let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
         report.errors.extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
@@ -437,7 +413,7 @@ impl Dataplane {
         }
     }
 
-    /// Opens the published ports, and closes those on addresses that the ingress network has no more.
+    /// Reserves the published ports, and releases them for the address families that have no uplink.
     fn ensure_ports(&mut self, mesh: &Mesh, report: &mut Report) -> OpenPortsByFamily {
         let mut open = OpenPortsByFamily::new();
         for family in [Family::V4, Family::V6] {
@@ -455,7 +431,7 @@ impl Dataplane {
         open
     }
 
-    /// Loads the host's rules for published ports. Returns for which kinds of addresses they are there.
+    /// Loads the host's rules for published ports and returns the address families for which that succeeded.
     fn load_mesh(
         &mut self,
         desired: &DesiredState,
@@ -486,7 +462,7 @@ impl Dataplane {
         guarded
     }
 
-    /// Removes the namespaces of networks this node no longer carries.
+    /// Removes the namespaces that are no longer desired.
     fn remove_leftovers(&mut self, desired: &DesiredState, report: &mut Report) {
         self.tables.retain(|(id, _), _| id == MESH || desired.networks.contains_key(id));
         let mut kept: BTreeSet<_> = desired.networks.keys().map(|id| self.prefix.namespace(id)).collect();
@@ -504,8 +480,7 @@ impl Dataplane {
     }
 }
 
-/// Removes a namespace and its VXLAN device or tunnel, which would else live, and keep its number or port taken, for as long as
-/// anybody has a socket open in there.
+/// Deletes the VXLAN or tunnel device explicitly. An open socket keeps the namespace alive, and the device would hold its VNI or port.
 fn remove_namespace(name: &str) -> Result<(), Error> {
     if let Some(namespace) = Netns::find(name)? {
         namespace.enter(|| {
@@ -518,8 +493,7 @@ fn remove_namespace(name: &str) -> Result<(), Error> {
     Netns::remove(name)
 }
 
-/// The settings of a namespace that routes. A packet from an address of its own is taken: to look for one, the kernel would find
-/// the way back of every packet as well, once there are rules for marked ones.
+/// The sysctls of a network's namespace. Without `accept_local`, the fwmark rules would force a reverse path lookup for every packet.
 const SETTINGS: &[(&str, &str)] = &[
     ("ipv4/ip_forward", "1"),
     ("ipv4/conf/all/accept_local", "1"),
@@ -529,7 +503,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("ipv4/conf/default/send_redirects", "0"),
 ];
 
-/// The settings of a namespace that routes IPv6, too. Every device has its addresses at once: nobody else is asked for them.
+/// The additional sysctls for IPv6. Duplicate address detection is off, so addresses are usable immediately.
 const SETTINGS_IPV6: &[(&str, &str)] = &[
     ("ipv6/conf/all/disable_ipv6", "0"),
     ("ipv6/conf/default/disable_ipv6", "0"),
@@ -537,7 +511,7 @@ const SETTINGS_IPV6: &[(&str, &str)] = &[
     ("ipv6/conf/all/forwarding", "1"),
 ];
 
-/// Writes the settings of a namespace that routes both kinds of packets. Returns how many were different.
+/// Returns the number of changed sysctls.
 fn ensure_dual_stack_settings() -> Result<usize, Error> {
     if !has_ipv6() {
         return Err(Error::NoIpv6);
@@ -549,8 +523,7 @@ fn ensure_dual_stack_settings() -> Result<usize, Error> {
     Ok(changed)
 }
 
-/// Brings the devices of a network's namespace up to what is desired. Whether its VXLAN device has to be made, which is done from
-/// another namespace, is returned.
+/// Reconciles the existing devices of a network. Returns whether the caller must create the VXLAN device, from another namespace.
 async fn prepare(kernel: &Kernel, vxlan: &Device, report: &mut Report) -> Result<bool, Error> {
     let links = kernel.links().await?;
     for link in links.get("lo").iter().filter(|link| !link.up) {

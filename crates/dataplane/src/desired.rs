@@ -1,4 +1,4 @@
-//! What the networks of this node shall be.
+//! The input of the dataplane: a plain description of this node's networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,115 +8,101 @@ use ipnet::IpNet;
 
 use crate::tunnel::PrivateKey;
 
-/// Everything that this node's kernel shall hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DesiredState {
-    /// This node's index in the cluster: 1 to 32767, unlike any other node's.
+    /// This node's unique data path index, from 1 to 32767.
     pub node: u16,
-    /// The address other nodes send this node's VXLAN packets to.
+    /// The address at which this node receives VXLAN packets.
     pub vtep: IpAddr,
-    /// UDP port of the VXLAN packets, 4789 unless the cluster says otherwise.
+    /// The UDP port of VXLAN.
     pub data_port: u16,
-    /// The other nodes, by index. Their addresses are of the same kind as [`Desired::vtep`].
+    /// The other nodes, by index. Their addresses are in the same family as `vtep`.
     pub nodes: BTreeMap<u16, Peer>,
-    /// The networks this node carries, by id.
+    /// Keyed by network id.
     pub networks: BTreeMap<String, Network>,
-    /// The routing mesh, on nodes that carry an ingress network.
+    /// Set if the node has an ingress network.
     pub mesh: Option<Mesh>,
-    /// The sealed way to the other nodes, on nodes that carry an encrypted network.
+    /// Set if the node has an encrypted network.
     pub tunnel: Option<TunnelConfig>,
 }
 
-/// The sealed way to other nodes.
+/// The WireGuard tunnel for encrypted networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TunnelConfig {
-    /// This node's key.
     pub key: PrivateKey,
-    /// UDP port that sealed packets come to, at [`Desired::vtep`].
+    /// The UDP port to listen on.
     pub port: u16,
-    /// Bytes of the largest packet before it is sealed.
+    /// The MTU inside the tunnel.
     pub mtu: u32,
-    /// The nodes that are let in, by index. Nothing goes to any other.
+    /// Keyed by node index. The tunnel exchanges packets with no other node.
     pub peers: BTreeMap<u16, TunnelPeer>,
 }
 
-/// Another node's end of the sealed way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TunnelPeer {
-    /// Its public key.
     pub public_key: [u8; 32],
-    /// Where it takes sealed packets.
     pub endpoint: SocketAddr,
 }
 
 /// Another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
-    /// Where its VXLAN packets go.
     pub vtep: IpAddr,
 }
 
-/// One network on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Network {
     /// VXLAN network id, below 2^24.
     pub vni: u32,
-    /// The addresses of the network: one subnet of IPv4 at least.
+    /// Contains at least one IPv4 subnet.
     pub subnets: Vec<Subnet>,
-    /// Bytes of the largest packet.
     pub mtu: u32,
-    /// Its packets between nodes take the tunnel, or are lost.
+    /// Packets between nodes use the tunnel or are dropped.
     pub encrypted: bool,
     /// Addresses of the tasks on this node.
     pub local: BTreeSet<IpAddr>,
     /// Addresses of the tasks on other nodes, with the index of their node.
     pub remote: BTreeMap<IpAddr, u16>,
-    /// For each virtual address, the tasks that answer for it, by their addresses of the same kind.
+    /// Maps each VIP to its backends in the same address family.
     pub services: BTreeMap<IpAddr, BTreeSet<IpAddr>>,
 }
 
 impl Network {
-    /// The subnet that an address is of.
     #[must_use]
     pub fn subnet_of(&self, address: IpAddr) -> Option<&Subnet> {
         self.subnets.iter().find(|subnet| subnet.range.contains(&address))
     }
 
-    /// The subnets of one kind.
     pub(crate) fn subnets(&self, family: Family) -> impl Iterator<Item = &Subnet> {
         self.subnets.iter().filter(move |subnet| Family::of(subnet.gateway) == family)
     }
 
-    /// The kinds of addresses that its tasks have.
     pub(crate) fn families(&self) -> impl Iterator<Item = Family> {
         [Family::V4, Family::V6].into_iter().filter(|family| self.subnets(*family).next().is_some())
     }
 
-    /// Whether its tasks have addresses of IPv6.
     pub(crate) fn has_ipv6(&self) -> bool {
         self.subnets(Family::V6).next().is_some()
     }
 
-    /// Whether an address is one that a task had and has no more.
+    /// Returns whether the address is in the network but belongs to neither a task nor a gateway.
     pub(crate) fn is_unassigned(&self, address: IpAddr) -> bool {
         let is_held = self.local.contains(&address) || self.remote.contains_key(&address);
         !is_held && self.subnet_of(address).is_some_and(|subnet| subnet.gateway != address)
     }
 }
 
-/// The ports that every node opens.
+/// The routing mesh: the ports that this node publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mesh {
-    /// Id of the ingress network, one of [`Desired::networks`].
+    /// The id of the ingress network, a key of [`DesiredState::networks`].
     pub network: String,
-    /// The published ports.
     pub ports: BTreeMap<(Protocol, u16), PublishedPort>,
-    /// What tasks are to see clients as, an address of this host; `None` is as they are.
+    /// A host address that replaces the clients' source address. `None` preserves the source address.
     pub snat_address: Option<IpAddr>,
 }
 
 impl Mesh {
-    /// The same ports with no other tasks than these behind them.
     pub(crate) fn with_backends_in(&self, tasks: &BTreeSet<IpAddr>) -> Self {
         let mut mesh = self.clone();
         for published in mesh.ports.values_mut() {
@@ -126,28 +112,23 @@ impl Mesh {
     }
 }
 
-/// What stands behind a published port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishedPort {
-    /// Port of the tasks.
+    /// The port on which the tasks listen.
     pub target: u16,
-    /// Ingress addresses of the tasks, on whichever node.
+    /// The ingress addresses of the tasks on all nodes.
     pub backends: BTreeSet<IpAddr>,
 }
 
-/// A transport protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
-    /// SCTP.
     Sctp,
 }
 
 impl Protocol {
-    /// Its number in the head of a packet.
+    /// The IP protocol number.
     pub(crate) fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
@@ -167,16 +148,14 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// Addresses of a network, and who routes there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subnet {
-    /// The addresses.
     pub range: IpNet,
-    /// The one that every node answers for: router, and with IPv4 server of names.
+    /// The router's address, which is the same on every node. An IPv4 gateway also serves DNS.
     pub gateway: IpAddr,
 }
 
-/// A kind of addresses. Shown as nftables has it.
+/// An address family. It displays as in nftables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Family {
     V4,
@@ -184,12 +163,10 @@ pub(crate) enum Family {
 }
 
 impl Family {
-    /// The kind of an address.
     pub(crate) fn of(address: IpAddr) -> Self {
         if address.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    /// Bits of an address.
     pub(crate) fn bits(self) -> u8 {
         match self {
             Self::V4 => 32,

@@ -1,4 +1,4 @@
-//! The entries that a node's namespaces shall have.
+//! Computes the desired addresses, neighbours, FDB entries, policy rules and routes of each namespace. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use crate::names::{UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, no
 use crate::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
 use crate::vxlan::MESH_VNI;
 
-/// All entries the namespace of a network shall have. `uplinks` are the host's ends, on the ingress network.
+/// Returns the entries of a network's namespace. `uplinks` has the host's uplink addresses, for the ingress network only.
 pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>, uplinks: &[IpAddr]) -> Entries {
     let mut entries = Entries::new();
     for subnet in &network.subnets {
@@ -32,7 +32,7 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
             entries.insert(Key::Route(MAIN, unspecified(Family::of(*host)), 0), Value::Via(*host, device.index));
         }
     }
-    // Without the device no other node can be reached, and nothing may lead to it.
+    // All remaining entries need the VXLAN device.
     let Some(vxlan) = links.get(VXLAN).map(|link| link.index) else { return entries };
     let families: BTreeSet<_> = network.families().collect();
     entries.extend(to_nodes(desired, network, &families, None));
@@ -44,7 +44,7 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
             entries.insert(Key::Forwarding(mesh_mac(*node)), Value::Vtep(vtep(network, *node, peer.vtep), Some(MESH_VNI)));
             entries.extend(rules_of(*node, family).map(|rule| (Key::Rule(rule), Value::Present)));
             entries.insert(Key::Route(NODE_MARKS + u32::from(*node), unspecified(family), 0), Value::Via(hop, vxlan));
-            // Who was sent on to a virtual address by that node's namespace is known by its address.
+            // The return route for VIP connections that this node's ingress namespace SNATed.
             let address = node_address(*node, family);
             entries.insert(Key::Route(MAIN, address, family.bits()), Value::Via(node_hop(*node, family), vxlan));
         }
@@ -52,14 +52,14 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
     entries
 }
 
-/// All entries about the host's entry, the device of index `entry`: the tasks of the ingress network on other nodes.
+/// Returns the entries of the host's mesh device, which reach the ingress tasks on other nodes.
 pub(crate) fn in_host(desired: &DesiredState, ingress: &Network, families: &BTreeSet<Family>, mesh_device: u32) -> Entries {
     let mut entries = to_nodes(desired, ingress, families, Some(ingress.vni));
     entries.extend(to_tasks(desired, ingress, families, mesh_device));
     entries
 }
 
-/// The devices of a network on other nodes, which have the number `vni` if that is not the asking device's own.
+/// Returns the neighbour and FDB entries for the other nodes. `vni` overrides the local device's VNI.
 fn to_nodes(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, vni: Option<u32>) -> Entries {
     let mut entries = Entries::new();
     for (node, peer) in &desired.nodes {
@@ -69,7 +69,7 @@ fn to_nodes(desired: &DesiredState, network: &Network, families: &BTreeSet<Famil
     entries
 }
 
-/// The tasks of a network on other nodes, by this device.
+/// Returns the routes to the tasks on other nodes.
 fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, device: u32) -> Entries {
     let known = network.remote.iter().filter(|(task, node)| families.contains(&Family::of(**task)) && desired.nodes.contains_key(node));
     let route = |(task, node): (&IpAddr, &u16)| {
@@ -79,7 +79,6 @@ fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Famil
     known.map(route).collect()
 }
 
-/// Where a node takes the packets of a network.
 fn vtep(network: &Network, node: u16, underlay: IpAddr) -> IpAddr {
     if network.encrypted { tunnel_address(node).into() } else { underlay }
 }

@@ -1,7 +1,7 @@
-//! The rules that lead marked packets back to the node that their connection came from.
+//! The policy routing rules that send marked replies back to the node at which their connection entered the routing mesh.
 //!
-//! The kernel tries rules one by one for each packet, and a cluster may have a thousand nodes. So unmarked packets, which are
-//! most, pass all of them by, and marked ones are led to the few rules of their group first.
+//! The kernel evaluates rules linearly for each packet, and a cluster may have a thousand nodes. Unmarked packets therefore match the first
+//! rule, and marked packets jump to a group of 32 nodes.
 
 use std::fmt;
 
@@ -11,37 +11,34 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use crate::desired::Family;
 use crate::routes::MAIN;
 
-/// Marks and tables of the way back to a node are this plus the node's index.
+/// A node's mark and routing table number are this base plus its index.
 pub(crate) const NODE_MARKS: u32 = 0x1_0000;
 
-/// The bits of a mark that tell nodes of one group apart.
+/// The mark bits that distinguish the nodes within a group.
 const IN_GROUP: u32 = 0x1f;
 
-/// Priorities, of which the kernel tries the smallest first. They are all before those that it begins with (32766).
+/// The kernel evaluates lower priorities first. Its default rules start at 32766.
 const PRIORITY_UNMARKED: u32 = 100;
 const PRIORITY_GROUPS: u32 = 200;
 const PRIORITY_NODES: u32 = 1000;
 
-/// A rule that looks at the mark of packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MarkRule {
     family: Family,
     priority: u32,
     mark: u32,
-    /// The bits of the mark that count.
     mask: u32,
     target: Target,
 }
 
-/// Where a rule leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
     Table(u32),
-    /// The first rule of this priority, and on from there.
+    /// Jumps to the first rule with this priority.
     Priority(u32),
 }
 
-/// The rules that a way back to this node needs, together with those that it shares with other nodes.
+/// Returns the rules for replies to `node`, including those shared with other nodes.
 pub(crate) fn rules_of(node: u16, family: Family) -> [MarkRule; 3] {
     let mark = NODE_MARKS + u32::from(node);
     let group = PRIORITY_NODES + u32::from(node) / (IN_GROUP + 1);
@@ -54,7 +51,7 @@ pub(crate) fn rules_of(node: u16, family: Family) -> [MarkRule; 3] {
 }
 
 impl MarkRule {
-    /// A rule as the kernel tells of it, if it looks at marks.
+    /// Returns `None` if the rule does not match on the mark.
     pub(crate) fn read(family: Family, message: &RuleMessage) -> Option<Self> {
         let (mut priority, mut mark, mut mask, mut table, mut target) = (0, 0, None, u32::from(message.header.table), None);
         for attribute in &message.attributes {
@@ -70,7 +67,6 @@ impl MarkRule {
         Some(Self { family, priority, mark, mask: mask?, target: target.map_or(Target::Table(table), Target::Priority) })
     }
 
-    /// The rule as the kernel is told of it.
     pub(crate) fn message(self) -> RuleMessage {
         let mut message = RuleMessage::default();
         message.header.family = match self.family {
@@ -89,7 +85,7 @@ impl MarkRule {
 }
 
 impl fmt::Display for MarkRule {
-    /// As `ip rule` shows it.
+    /// Uses the format of `ip rule`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { priority, mark, mask, .. } = self;
         write!(f, "{priority}: fwmark {mark:#x}")?;
@@ -109,7 +105,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// Which table a packet's way is looked up in, and how many rules the kernel tries for that.
+    /// Returns the table that a mark selects and the number of rules evaluated.
     fn walk(rules: &BTreeSet<(u32, MarkRule)>, mark: u32) -> (Option<u32>, usize) {
         let (mut from, mut tried) = (0, 0);
         for (priority, rule) in rules {

@@ -1,4 +1,4 @@
-//! What is asked of the kernel over rtnetlink, in the calling thread's namespace.
+//! Manages devices, addresses and sysctls in the calling thread's namespace.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,13 +12,13 @@ use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth};
 
 use crate::error::Error;
 
-/// A netlink connection, made in the namespace of the thread that called [`Kernel::within`].
+/// An rtnetlink connection.
 #[derive(Debug)]
 pub(crate) struct Kernel {
     pub(crate) handle: Handle,
 }
 
-/// A device as the kernel has it.
+/// An observed network device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) index: u32,
@@ -27,13 +27,12 @@ pub(crate) struct Link {
     pub(crate) mac: Vec<u8>,
     pub(crate) group: u32,
     pub(crate) vxlan: Option<Vxlan>,
-    /// The IPv6 address of the task behind it. Nothing but the device itself remembers it.
+    /// The IPv6 address of the connected task. It is stored only in the device's alias.
     pub(crate) ipv6: Option<Ipv6Addr>,
-    /// The kernel's own WireGuard is behind it.
     pub(crate) is_wireguard: bool,
 }
 
-/// What a VXLAN device was made with.
+/// The immutable settings of a VXLAN device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Vxlan {
     pub(crate) vni: u32,
@@ -41,7 +40,6 @@ pub(crate) struct Vxlan {
     pub(crate) local: Option<IpAddr>,
 }
 
-/// One end of a pair of devices.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VethEnd<'a> {
     pub(crate) name: &'a str,
@@ -62,7 +60,6 @@ impl Kernel {
         })
     }
 
-    /// All devices of the namespace, by name.
     pub(crate) async fn links(&self) -> Result<BTreeMap<String, Link>, Error> {
         let mut links = BTreeMap::new();
         let mut found = self.handle.link().get().execute();
@@ -80,7 +77,7 @@ impl Kernel {
         Ok(self.links().await?.values().find(|link| link.index == index).map(|link| link.mtu))
     }
 
-    /// Removes a device. One that is gone already is no error.
+    /// Succeeds if the device no longer exists.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), Error> {
         ignore(self.handle.link().del(index).execute().await, nix::libc::ENODEV).map_err(Error::netlink(format!("remove device {index}")))
     }
@@ -93,26 +90,23 @@ impl Kernel {
         }
     }
 
-    /// Brings a device up.
     pub(crate) async fn set_up(&self, index: u32) -> Result<(), Error> {
         let message = LinkUnspec::new_with_index(index).up().build();
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("bring device {index} up")))
     }
 
-    /// Sets the largest packet of a device, in bytes.
     pub(crate) async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), Error> {
         let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("set the MTU of device {index}")))
     }
 
-    /// Puts a device into a group.
     pub(crate) async fn set_group(&self, index: u32, group: u32) -> Result<(), Error> {
         let mut message = LinkUnspec::new_with_index(index).build();
         message.attributes.push(LinkAttribute::Group(group));
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("put device {index} into group {group}")))
     }
 
-    /// Makes a pair of devices: `here`, up, and `there` in the namespace of descriptor `namespace`.
+    /// Creates a veth pair. `here` is brought up, and `there` is placed in the namespace with the descriptor `namespace`.
     pub(crate) async fn add_veth_pair(&self, here: VethEnd<'_>, there: VethEnd<'_>, namespace: i32, mtu: u32) -> Result<(), Error> {
         let with_mac = |mac: Option<[u8; 6]>| mac.map(|mac| LinkAttribute::Address(mac.to_vec()));
         let mut peer = LinkMessageBuilder::<LinkUnspec>::new().name(there.name).mtu(mtu).setns_by_fd(namespace).build();
@@ -124,14 +118,14 @@ impl Kernel {
         self.handle.link().add(pair).execute().await.map_err(Error::netlink(what))
     }
 
-    /// Notes on a device which IPv6 address the task behind it has.
+    /// Stores the task's IPv6 address in the device's alias.
     pub(crate) async fn set_ipv6(&self, index: u32, address: Ipv6Addr) -> Result<(), Error> {
         let mut message = LinkUnspec::new_with_index(index).build();
         message.attributes.push(LinkAttribute::IfAlias(address.to_string()));
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("name device {index} after {address}")))
     }
 
-    /// Gives a device an address, which it may have already. It can be used at once: nobody else is asked whether he has it.
+    /// Adds or replaces an address. It skips duplicate address detection, so the address is usable immediately.
     pub(crate) async fn add_address(&self, index: u32, address: IpAddr, bits: u8) -> Result<(), Error> {
         let what = format!("add the address {address}/{bits}");
         let mut request = self.handle.address().add(index, address, bits).replace();
@@ -150,7 +144,7 @@ pub(crate) fn ignore(result: Result<(), rtnetlink::Error>, code: i32) -> Result<
     }
 }
 
-/// Writes a setting under `/proc/sys/net`, of the calling thread's namespace, unless it is so already.
+/// Sets a sysctl under `/proc/sys/net` and returns whether it changed.
 pub(crate) fn ensure_setting(name: &str, value: &str) -> Result<bool, Error> {
     let path = Path::new("/proc/sys/net").join(name);
     let failed = |source| Error::Setting { path: path.clone(), source };
@@ -161,7 +155,7 @@ pub(crate) fn ensure_setting(name: &str, value: &str) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Writes the settings of a network namespace that has IPv4 only. Returns how many were different.
+/// Sets the sysctls and disables IPv6. Returns the number of changes.
 pub(crate) fn ensure_settings(settings: &[(&str, &str)]) -> Result<usize, Error> {
     let mut changed = 0;
     for (name, value) in settings {
@@ -173,7 +167,6 @@ pub(crate) fn ensure_settings(settings: &[(&str, &str)]) -> Result<usize, Error>
     Ok(changed)
 }
 
-/// Whether the kernel knows IPv6. One that does not has no settings of it.
 pub(crate) fn has_ipv6() -> bool {
     Path::new("/proc/sys/net/ipv6").exists()
 }

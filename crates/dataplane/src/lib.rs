@@ -1,16 +1,15 @@
-//! The kernel side of cluster networks on one node.
+//! Programs the kernel for the cluster networks of one node.
 //!
-//! It turns a [`Desired`] description into namespaces, VXLAN devices, routes and nftables rules, and
-//! decides nothing itself: which addresses, nodes and backends there are comes from outside. Every
-//! network has one namespace of its own on each node that carries it, which routes between the
-//! tasks' links and a VXLAN device; nothing lives in the namespaces of the containers.
+//! [`Dataplane`] turns a [`DesiredState`] into namespaces, VXLAN devices, routes and nftables rules. The caller chooses all addresses,
+//! nodes and backends. Each network has one namespace per node, which routes between the tasks' veth links and a VXLAN device and
+//! load-balances the VIPs. Nothing is configured inside the containers. IPv6 is disabled in the namespace of an IPv4-only network.
 //!
-//! The VXLAN devices of encrypted networks have their sockets in a namespace of its own, out of which nothing leads but the
-//! tunnel: whatever fails, their packets do not leave in clear, and clear ones do not get in.
+//! `mesh` describes the routing mesh, `tunnel` the encrypted networks and [`dns`] the service discovery.
 //!
-//! **Invariant:** ensuring what is already there changes nothing. **Invariant:** only devices, tables
-//! and namespaces whose name carries the agent's own prefix are touched. The routing mesh alone needs more of its host: it turns
-//! `ip_forward` on, has rules in `FORWARD` behind `DOCKER-USER`, and routes to the ingress network's tasks in the main table.
+//! Invariants:
+//! - Applying the same state twice changes nothing. External changes are repaired and counted.
+//! - Only devices, tables and namespaces with the agent's [`Prefix`] are changed. The routing mesh is the exception: it enables
+//!   `ip_forward`, adds rules to `FORWARD` after `DOCKER-USER`, and adds routes to the ingress tasks to the main table.
 
 mod compare;
 mod conntrack;

@@ -1,4 +1,13 @@
-//! The host's side of the routing mesh: the uplink to the ingress network on this node, the entry to it on others, reserved ports.
+//! Connects the host namespace to the ingress network for the routing mesh. The public functions run in the host namespace.
+//!
+//! The host DNATs a connection to a published port to a task on any node, and preserves the client's address and port. It uses two devices:
+//! - The *uplink* is a veth pair into the local ingress namespace. It reaches the tasks on this node.
+//! - The *mesh device* is a VXLAN device in the host namespace. It reaches the ingress namespaces of other nodes directly.
+//!
+//! Only the node that received a connection can reverse its DNAT. The ingress namespace on the task's node therefore marks each connection
+//! with that node (`rules`) and routes the replies back by the mark (`fwmark_rules`).
+//!
+//! The VNI and the MAC addresses are not secret, so the mesh device drops everything except replies from tasks (`tests/it/forged.rs`).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,16 +26,15 @@ use crate::nft;
 use crate::report::Report;
 use crate::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
 
-/// The kernel's table of its own addresses.
+/// The kernel's `local` routing table.
 const LOCAL: u32 = 255;
 
-/// Links the ingress network's namespace with the host. Runs in the host's namespace.
 pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
     let name = prefix.uplink();
     let (host_end, network_end) = prefix.uplink_addresses(Family::V4);
     Kernel::with_connection(async |kernel| {
         let mut links = kernel.links().await?;
-        // Two agents would lead the same addresses two ways. Of two that come at once, one stays.
+        // Two agents on one host would install conflicting routes. If both create an uplink at once, the lower name wins.
         let other =
             links.keys().find(|link| Prefix::is_uplink(link) && **link < name || !links.contains_key(&name) && Prefix::is_uplink(link));
         if let Some(other) = other {
@@ -47,14 +55,14 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
         kernel.set_up(index).await?;
         route_ingress(kernel, ingress, network_end, index).await
     })?;
-    // So that connections to 127.0.0.1 may leave by the uplink.
+    // Lets DNATed connections to 127.0.0.1 leave through the uplink.
     ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1")?;
     ensure_setting("ipv4/ip_forward", "1")?;
     report.added += nft::ensure_forwarded(Family::V4, &accept_rules(&[name, prefix.mesh_device()]))?;
     Ok(())
 }
 
-/// Leads IPv6 over the uplink, which is there. Runs in the host's namespace.
+/// Adds IPv6 to the existing uplink.
 pub(crate) fn ensure_uplink_ipv6(prefix: Prefix, ingress: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
     let name = prefix.uplink();
     let (host_end, network_end) = prefix.uplink_addresses(Family::V6);
@@ -73,21 +81,20 @@ pub(crate) fn ensure_uplink_ipv6(prefix: Prefix, ingress: &Network, namespace: &
     Ok(())
 }
 
-/// Lets answers to connections from ::1, which left by this device, in again.
+/// Accepts replies to ::1 on this device.
 async fn add_loopback_route(kernel: &Kernel, device: u32) -> Result<(), Error> {
     let own = rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new()
         .destination_prefix(Ipv6Addr::LOCALHOST, 128)
         .output_interface(device)
         .table_id(LOCAL)
         .kind(RouteType::Local)
-        // Of two with the same one the later would take the place of the other.
+        // Routes with equal metrics would replace each other.
         .priority(device)
         .build();
     kernel.handle.route().add(own).replace().execute().await.map_err(Error::netlink("route ::1"))
 }
 
-/// Leads to tasks on other nodes by the host's entry, if there is one. The rules that guard it are to be there already. Runs in the
-/// host's namespace.
+/// Brings the mesh device up, if it exists, and routes remote tasks through it. Its nftables rules must already be loaded.
 pub(crate) fn ensure_mesh_device(
     prefix: Prefix,
     desired: &DesiredState,
@@ -100,11 +107,11 @@ pub(crate) fn ensure_mesh_device(
         let links = kernel.links().await?;
         let Some(link) = links.get(&name) else { return Ok(()) };
         ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1")?;
-        // The kernel gives none to devices whose packets are too small for IPv6.
+        // A device whose MTU is too small for IPv6 has no IPv6 sysctls.
         let ipv6 = format!("ipv6/conf/{name}");
         if Path::new("/proc/sys/net").join(&ipv6).exists() {
             ensure_setting(&format!("{ipv6}/disable_ipv6"), if families.contains(&Family::V6) { "0" } else { "1" })?;
-            // No router is behind it, whoever says to be one.
+            // Any router advertisement on this device is forged.
             ensure_setting(&format!("{ipv6}/accept_ra"), "0")?;
         }
         if !link.up {
@@ -112,7 +119,7 @@ pub(crate) fn ensure_mesh_device(
             report.added += 1;
         }
         for family in families {
-            // Whom the host stands for is known by the same address as on the uplink.
+            // Masquerading uses the same source address as on the uplink.
             kernel.add_address(link.index, prefix.uplink_addresses(*family).0, family.bits()).await?;
             if *family == Family::V6 {
                 add_loopback_route(kernel, link.index).await?;
@@ -124,13 +131,12 @@ pub(crate) fn ensure_mesh_device(
     })
 }
 
-/// The rules of iptables that let these devices' packets pass.
 fn accept_rules(devices: &[String]) -> Vec<[&str; 4]> {
     devices.iter().flat_map(|device| ["-i", "-o"].map(|direction| [direction, device.as_str(), "-j", "ACCEPT"])).collect()
 }
 
-/// Lets the host pass on packets of IPv6. The kernel stops listening to routers then, which may be how the host knows its own
-/// way out: devices that did listen go on.
+/// Enables IPv6 forwarding. The kernel then ignores router advertisements, which may supply the host's default route. Devices that accepted
+/// them therefore get `accept_ra=2`.
 fn ensure_ipv6_forwarding() -> Result<(), Error> {
     const ALL: &str = "/proc/sys/net/ipv6/conf";
     let failed = |source| Error::Setting { path: ALL.into(), source };
@@ -140,7 +146,7 @@ fn ensure_ipv6_forwarding() -> Result<(), Error> {
     }
     for device in fs::read_dir(ALL).map_err(failed)? {
         let device = device.map_err(failed)?.file_name();
-        // One that is gone meanwhile has no setting any more.
+        // The read fails if the device has just been removed.
         if let Some(device) = device.to_str().filter(|device| read(device, "accept_ra").is_ok_and(|value| value == "1")) {
             ensure_setting(&format!("ipv6/conf/{device}/accept_ra"), "2")?;
         }
@@ -148,7 +154,7 @@ fn ensure_ipv6_forwarding() -> Result<(), Error> {
     ensure_setting("ipv6/conf/all/forwarding", "1").map(drop)
 }
 
-/// Leads to the ingress network's subnets that are of the same kind as `hop`.
+/// Routes the ingress subnets in the address family of `hop`.
 async fn route_ingress(kernel: &Kernel, ingress: &Network, hop: IpAddr, device: u32) -> Result<(), Error> {
     for subnet in ingress.subnets(Family::of(hop)) {
         let to_subnet = route(Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()), Value::Via(hop, device));
@@ -169,14 +175,11 @@ fn ensure_far_end(address: IpAddr) -> Result<(), Error> {
     })
 }
 
-/// Takes the uplink, the entry and their rules away, each whatever became of the others, since an earlier agent may have been killed
-/// anywhere in between. Runs in the host's namespace.
-///
-/// # Errors
-/// What could not be done.
+/// Removes the uplink, the mesh device and their rules. Every step runs regardless of the others, because a killed agent may have left any
+/// subset.
 pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
     let names = [prefix.uplink(), prefix.mesh_device()];
-    // The devices first: they are not to be open without the rules that guard them.
+    // Remove the devices first: they must never be up without their rules.
     let delete = |name| Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await);
     let mut results: Vec<_> = names.iter().map(|name| delete(name)).collect();
     let families = [Some(Family::V4), has_ipv6().then_some(Family::V6)];

@@ -1,4 +1,4 @@
-//! The names and addresses an agent uses on its host, so that two agents never use the same.
+//! Derives the names, MAC addresses and internal IP addresses of kernel objects. Two agents on one host get different names.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,23 +9,23 @@ use crate::desired::Family;
 pub(crate) const VXLAN: &str = "vx0";
 /// The end of the uplink in the ingress network's namespace.
 pub(crate) const UPLINK: &str = "up0";
-/// The groups that the two are in, by which rules know them: a number is compared faster than a name, for every packet.
+/// Device groups. Rules match on the group, because comparing a number is faster than comparing a name.
 pub(crate) const VXLAN_GROUP: u32 = 1;
 pub(crate) const UPLINK_GROUP: u32 = 2;
-/// The groups of the host's end of the uplink and of its entry, side by side. Others have groups on the host, too.
+/// Consecutive, so that one range matches both. The unusual value avoids the groups of other software on the host.
 pub(crate) const HOST_UPLINK_GROUP: u32 = 0x7377_6d01;
 pub(crate) const MESH_GROUP: u32 = HOST_UPLINK_GROUP + 1;
-/// The tunnel's device, in its namespace. Kernels before 6.15 refuse a name that the host itself has, and `wg0` many have.
+/// The tunnel device. It is not `wg0`, because kernels before 6.15 reject a name that also exists in the host namespace.
 pub(crate) const TUNNEL: &str = "sealed0";
 /// MAC of every task's router, the same on all nodes so that a neighbour entry never goes stale.
 pub(crate) const ROUTER_MAC: [u8; 6] = [0x02, 0xfd, 0, 0, 0, 1];
 
-/// What all names of one agent begin with: `sw` and six hexadecimal digits.
+/// The prefix of all names of one agent: `sw` and six hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Prefix(u32);
 
 impl Prefix {
-    /// The prefix of the agent that is known by `identity`, such as its state folder.
+    /// Derives the prefix from a string that identifies the agent, such as its state directory.
     #[must_use]
     pub fn of(identity: &str) -> Self {
         Self(hash(identity) & 0x00ff_ffff)
@@ -36,7 +36,7 @@ impl Prefix {
         format!("{self}-{}", network.get(..12).unwrap_or(network))
     }
 
-    /// Name of the namespace of the tunnel. Ids of networks are longer than its end.
+    /// The name of the tunnel's namespace. It cannot collide with a network's, because network ids are longer than `tunnel`.
     pub(crate) fn tunnel(self) -> String {
         format!("{self}-tunnel")
     }
@@ -46,25 +46,25 @@ impl Prefix {
         format!("{self}up")
     }
 
-    /// Name of the host's entry, by which it reaches the tasks of the ingress network on other nodes.
     pub(crate) fn mesh_device(self) -> String {
         format!("{self}in")
     }
 
-    /// Whether a device is the uplink of some agent.
+    /// Returns whether the device is the uplink of any agent.
     pub(crate) fn is_uplink(device: &str) -> bool {
         let digits = device.strip_prefix("sw").and_then(|rest| rest.strip_suffix("up"));
         digits.is_some_and(|digits| digits.len() == 6 && digits.bytes().all(|b| b.is_ascii_hexdigit()))
     }
 
-    /// Name of the end of a link that a container gets, until the engine renames it. 15 bytes at most.
+    /// The name of a container's veth end until dockerd renames it. It has at most 15 bytes.
     pub(crate) fn container_link(self, endpoint: &str) -> String {
         format!("{self}{:07x}", hash(endpoint) & 0x0fff_ffff)
     }
 
-    /// The two ends of the uplink, host's first, in a subnet of [`UPLINK_BITS`]. With IPv4 that is one of the upper quarter of
-    /// 169.254.0.0/16: the addresses of nodes are in the lower half, and clouds use 169.254.169.254. With IPv6 it is one of
-    /// local addresses of our own, since those of a link alone do for no way.
+    /// Returns the addresses of the uplink's two ends, the host's first.
+    ///
+    /// IPv4 uses the top quarter of 169.254.0.0/16: nodes use the lower half, and clouds use 169.254.169.254. IPv6 uses unique local
+    /// addresses, because link-local ones are not routable.
     pub(crate) fn uplink_addresses(self, family: Family) -> (IpAddr, IpAddr) {
         match family {
             Family::V4 => {
@@ -85,15 +85,15 @@ impl fmt::Display for Prefix {
     }
 }
 
-/// Leading bits of the addresses of an uplink.
+/// The prefix length of the uplink's subnet.
 pub(crate) fn uplink_bits(family: Family) -> u8 {
     family.bits() - 2
 }
 
-/// Where the addresses of uplinks are with IPv6: [`uplinks`]. They never leave their host.
+/// The base of the IPv6 range in [`uplinks`].
 const UPLINKS_IPV6: u128 = 0xfd_fe73_7772 << 88;
 
-/// Where the addresses of nodes are with IPv6: beside those.
+/// The base of the IPv6 addresses in [`node_address`].
 const NODES_IPV6: u128 = 0xfd_fe73_7773 << 88;
 
 /// The range that the addresses of all uplinks are in.
@@ -109,7 +109,7 @@ pub(crate) fn task_link(address: Ipv4Addr) -> String {
     format!("t{:08x}", u32::from(address))
 }
 
-/// The address of the task whose link has this name, if a task's link it is.
+/// The inverse of [`task_link`].
 pub(crate) fn task_of(link: &str) -> Option<Ipv4Addr> {
     let digits = link.strip_prefix('t').filter(|digits| digits.len() == 8)?;
     u32::from_str_radix(digits, 16).ok().map(Ipv4Addr::from)
@@ -121,8 +121,7 @@ pub(crate) fn node_mac(node: u16) -> [u8; 6] {
     [0x02, 0xfe, 0, 0, high, low]
 }
 
-/// The next hop that stands for a node: with IPv4 in the lower half of 169.254.0.0/16, with IPv6 the address of the link that its
-/// VXLAN devices have by their MAC.
+/// The next hop for a node: an address in 169.254.0.0/17, or the IPv6 link-local address that derives from [`node_mac`].
 pub(crate) fn node_hop(node: u16, family: Family) -> IpAddr {
     match family {
         Family::V4 => tunnel_address(node).into(),
@@ -130,14 +129,12 @@ pub(crate) fn node_hop(node: u16, family: Family) -> IpAddr {
     }
 }
 
-/// MAC of a node's entry.
 pub(crate) fn mesh_mac(node: u16) -> [u8; 6] {
     let [high, low] = node.to_be_bytes();
     [0x02, 0xff, 0, 0, high, low]
 }
 
-/// The next hop that stands for a node's entry. No packet has such an address: with IPv4 it is of a range that is kept for
-/// benchmarks (RFC 2544), with IPv6 it is made as [`node_hop`].
+/// The next hop for a node's mesh device. It never appears in a packet. IPv4 uses the benchmarking range (RFC 2544).
 pub(crate) fn mesh_hop(node: u16, family: Family) -> IpAddr {
     match family {
         Family::V4 => Ipv4Addr::from(0xc612_0000 | u32::from(node & 0x7fff)).into(),
@@ -145,7 +142,7 @@ pub(crate) fn mesh_hop(node: u16, family: Family) -> IpAddr {
     }
 }
 
-/// The address that a node's namespace of the ingress network has on those of others.
+/// The source address of a node's ingress namespace towards other nodes.
 pub(crate) fn node_address(node: u16, family: Family) -> IpAddr {
     match family {
         Family::V4 => tunnel_address(node).into(),
@@ -153,15 +150,15 @@ pub(crate) fn node_address(node: u16, family: Family) -> IpAddr {
     }
 }
 
-/// Leading bits of the addresses in tunnels.
+/// The prefix length of the addresses inside the tunnel.
 pub(crate) const TUNNEL_BITS: u8 = 17;
 
-/// The address of a node in the tunnels of encrypted networks. No other namespace sees it, so it is that of the hop.
+/// A node's address inside the tunnel. No other namespace sees it, so it can equal the node's next hop.
 pub(crate) fn tunnel_address(node: u16) -> Ipv4Addr {
     Ipv4Addr::from(0xa9fe_0000 | u32::from(node & 0x7fff))
 }
 
-/// MAC of a task whose engine does not choose one, as Docker derives it.
+/// Derives a task's default MAC address in the same way as Docker.
 #[must_use]
 pub fn task_mac(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 /// Bytes of `nlmsghdr`.
 const HEADER: usize = 16;
 
-/// The kinds and bodies of a packet's messages.
+/// Yields the type and payload of each message in a packet.
 pub(crate) fn messages(mut packet: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::try_from(u32::from_ne_bytes(*packet.first_chunk()?)).ok()?;

@@ -1,4 +1,4 @@
-//! Network namespaces: made, pinned to a name, entered.
+//! Creates, enters and removes named network namespaces.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +14,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::error::Error;
 
-/// Where `ip netns` looks for them, so that an operator can, too.
+/// The directory of `ip netns`, so that operators can inspect the namespaces.
 const NETNS_DIR: &str = "/run/netns";
 
 /// An open network namespace. It lives at least as long as this value.
@@ -25,49 +25,37 @@ pub struct Netns {
 }
 
 impl Netns {
-    /// The namespace of the calling thread.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when `/proc` cannot be read.
+    /// Opens the namespace of the calling thread.
     pub fn current() -> Result<Self, Error> {
         Self::open(Path::new("/proc/thread-self/ns/net"))
     }
 
-    /// The namespace of that name, if there is one.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when it cannot be opened.
+    /// Opens a named namespace, if it exists.
     pub fn find(name: &str) -> Result<Option<Self>, Error> {
         let path = Path::new(NETNS_DIR).join(name);
-        // A file that is no namespace is left where pinning it was cut short.
+        // An interrupted creation leaves a plain file.
         match is_pinned(&path) {
             true => Self::open(&path).map(Some),
             false => Ok(None),
         }
     }
 
-    /// The namespace of a network of the agent with this prefix, if there is one.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when it cannot be opened.
+    /// Opens the namespace of a network, if it exists.
     pub fn of_network(prefix: crate::Prefix, network: &str) -> Result<Option<Self>, Error> {
         Self::find(&prefix.namespace(network))
     }
 
-    /// The namespace of that name, made now if there is none. Whether it was made is the second value.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when it cannot be made, pinned or opened.
+    /// Opens or creates a named namespace. The flag is true if it was created.
     pub fn ensure(name: &str) -> Result<(Self, bool), Error> {
         if let Some(found) = Self::find(name)? {
             return Ok((found, false));
         }
         let path = Path::new(NETNS_DIR).join(name);
         let failed = |source| Error::Namespace { action: "make", path: path.clone(), source };
-        // Until it is pinned: `ip netns` looks at the same lock, and copies of the folder lack what is mounted meanwhile.
+        // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this mount.
         let _lock = lock_dir().map_err(failed)?;
         File::create(&path).map_err(failed)?;
-        // A thread of its own, since it stays in the namespace that it makes.
+        // `unshare` moves the calling thread, so use a temporary one.
         on_a_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             let own = Path::new("/proc/thread-self/ns/net");
@@ -78,10 +66,7 @@ impl Netns {
         Ok((Self::open(&path)?, true))
     }
 
-    /// Takes the name away. The namespace and its devices go when nothing else holds it.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when it is there and cannot be removed.
+    /// Removes the name, if it exists. The kernel destroys the namespace when its last reference is dropped.
     pub fn remove(name: &str) -> Result<(), Error> {
         let path = Path::new(NETNS_DIR).join(name);
         let failed = |source| Error::Namespace { action: "remove", path: path.clone(), source };
@@ -94,10 +79,7 @@ impl Netns {
         }
     }
 
-    /// The names that begin with `prefix`.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when the folder cannot be read.
+    /// Lists the namespaces whose names start with `prefix`.
     pub fn names(prefix: &str) -> Result<Vec<String>, Error> {
         let failed = |source| Error::Namespace { action: "list", path: NETNS_DIR.into(), source };
         let entries = match fs::read_dir(NETNS_DIR) {
@@ -118,21 +100,18 @@ impl Netns {
         Ok(Self { path: path.into(), file: Arc::new(file) })
     }
 
-    /// What tells it from every other namespace there is.
+    /// The inode number, which is unique among the existing namespaces.
     pub(crate) fn id(&self) -> Result<u64, Error> {
         let failed = |source| Error::Namespace { action: "look at", path: self.path.clone(), source };
         Ok(self.file.metadata().map_err(failed)?.ino())
     }
 
-    /// Its descriptor, good while `self` lives.
+    /// The descriptor is valid while `self` lives.
     pub(crate) fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
 
     /// Runs `work` on a thread inside the namespace and waits for it.
-    ///
-    /// # Errors
-    /// [`Error::Namespace`] when it cannot be entered; else what `work` says.
     pub fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
         let result = on_a_thread(|| {
             setns(self.file.as_fd(), CloneFlags::CLONE_NEWNET)?;
@@ -142,14 +121,14 @@ impl Netns {
     }
 }
 
-/// Locks the folder and makes it a mount of its own that shares what is mounted in it, as `ip netns` does. Made so later, by
-/// somebody else, it would cover the pinned names: they stay mounted underneath, and can never be removed.
+/// Locks the directory and turns it into a shared mount, as `ip netns` does. If `ip netns` did so later, its mount would hide the existing
+/// bind mounts, which could then never be removed.
 fn lock_dir() -> io::Result<Flock<File>> {
     fs::create_dir_all(NETNS_DIR)?;
     let dir = Flock::lock(File::open(NETNS_DIR)?, FlockArg::LockExclusive).map_err(|(_, error)| io::Error::from(error))?;
     let share = || mount(None::<&str>, NETNS_DIR, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>);
     match share() {
-        // It is no mount yet.
+        // The directory is not a mount point yet.
         Err(nix::Error::EINVAL) => {
             mount(Some(NETNS_DIR), NETNS_DIR, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
             share()?;
@@ -159,7 +138,7 @@ fn lock_dir() -> io::Result<Flock<File>> {
     Ok(dir)
 }
 
-/// Whether a namespace is mounted there, and not a mere file.
+/// Returns whether a namespace is bind-mounted at `path`.
 fn is_pinned(path: &Path) -> bool {
     nix::sys::statfs::statfs(path).is_ok_and(|it| it.filesystem_type() == nix::sys::statfs::NSFS_MAGIC)
 }

@@ -1,11 +1,10 @@
-//! Small changes of nftables over netlink, in the calling thread's namespace.
+//! Applies incremental nftables changes over netlink, in the calling thread's namespace.
 //!
-//! The program `nft` reads the whole ruleset before it changes a chain, which takes longer the more services there are. What comes
-//! and goes with tasks is written here instead, as `nft` itself would: chains that spread connections, and the elements of the
-//! maps that lead there. Everything else stays with `nft`.
+//! `nft` reads the whole ruleset before each change, which is slow with many services. This module encodes the frequent changes directly,
+//! in the same form as `nft`: load balancer chains and map elements. `nft` handles everything else.
 //!
-//! The kernel counts the changes of a namespace's rules (their *generation*). A transaction names the one that it is made for, so
-//! that it never lands on what somebody else changed meanwhile.
+//! The kernel numbers the versions of a ruleset (its *generation*). Each transaction names the generation that it expects, so it fails
+//! after a concurrent change.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,7 +14,7 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use crate::desired::{Family, Protocol};
 use crate::netlink::octets;
 
-/// `NFNL_SUBSYS_NFTABLES` (linux/netfilter/nfnetlink.h), the upper byte of the kinds of messages.
+/// `NFNL_SUBSYS_NFTABLES` (linux/netfilter/nfnetlink.h), the upper byte of the message type.
 const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
@@ -42,13 +41,13 @@ const NESTED: u16 = 0x8000;
 
 /// `NFT_SET_ANONYMOUS | NFT_SET_CONSTANT | NFT_SET_MAP`.
 const ANONYMOUS_MAP: u32 = 0x0b;
-/// What `nft` calls the types `integer`, `ipv4_addr` and `ipv6_addr`.
+/// The `nft` type ids of `integer`, `ipv4_addr` and `ipv6_addr`.
 const INTEGER: u32 = 4;
 const ADDRESS_V4: u32 = 7;
 const ADDRESS_V6: u32 = 8;
-/// Byte orders of a map's keys (the host's) and values (the network's), for `nft` to show them rightly (libnftnl/udata.h).
+/// User data that lets `nft` print a map: keys in host byte order, values in network byte order (libnftnl/udata.h).
 const BYTE_ORDERS: [u8; 18] = [0, 4, 1, 0, 0, 0, 1, 4, 2, 0, 0, 0, 6, 4, 0, 0, 0, 0];
-/// The name that the kernel puts a number into.
+/// The name template of anonymous maps. The kernel fills in the number.
 const UNNAMED: &str = "__map%d";
 /// `NFT_JUMP`.
 const JUMP: u32 = 0xffff_fffd;
@@ -62,12 +61,11 @@ const DNAT: u32 = 1;
 /// `NF_NAT_RANGE_PROTO_SPECIFIED`.
 const WITH_PORT: u32 = 2;
 
-/// Elements that go into one attribute, whose length has 16 bits.
+/// Elements per attribute. An attribute's length field has 16 bits.
 const ELEMENTS_MAX: usize = 1024;
-/// Bytes that a transaction may have: the kernel takes it in one piece.
+/// A transaction must fit in one netlink datagram.
 const BYTES_MAX: usize = 128 << 10;
 
-/// The generation of the rules.
 pub(crate) fn generation() -> io::Result<u32> {
     let socket = open()?;
     let mut message = Message::new(GET_GENERATION, REQUEST, 0, [0; 4]);
@@ -79,15 +77,15 @@ pub(crate) fn generation() -> io::Result<u32> {
     number.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("the kernel did not tell the generation of its rules"))
 }
 
-/// Sends each new connection to the next backend.
+/// A round-robin DNAT rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LoadBalancer {
     pub(crate) backends: Vec<IpAddr>,
-    /// Only connections of this protocol, which get this port.
+    /// Restricts the rule to a protocol and sets the destination port.
     pub(crate) target: Option<(Protocol, u16)>,
 }
 
-/// Changes of one table that are made together, or not at all.
+/// An atomic batch of changes to one table.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     family: Family,
@@ -97,7 +95,6 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    /// Nothing yet, for a table with addresses of this kind.
     pub(crate) fn new(family: Family, table: &str) -> Self {
         Self { family, table: table.to_owned(), messages: Vec::new(), maps: 0 }
     }
@@ -106,18 +103,16 @@ impl Transaction {
         self.message(NEW_CHAIN, CREATE).text(3, chain);
     }
 
-    /// Removes a chain that nothing leads to, with its rules.
+    /// Removes an unreferenced chain and its rules.
     pub(crate) fn remove_chain(&mut self, chain: &str) {
         self.flush_chain(chain);
         self.message(DELETE_CHAIN, REQUEST).text(3, chain);
     }
 
-    /// Removes the rules of a chain.
     pub(crate) fn flush_chain(&mut self, chain: &str) {
         self.message(DELETE_RULE, REQUEST).text(2, chain);
     }
 
-    /// Adds a rule that spreads connections.
     pub(crate) fn add_balancer(&mut self, chain: &str, balancer: &LoadBalancer) {
         self.maps += 1;
         let (family, map) = (u32::from(number_of(self.family)), self.maps);
@@ -127,7 +122,7 @@ impl Transaction {
         rule.nest(4, |rule| {
             if let Some((protocol, _)) = balancer.target {
                 rule.expression("meta", |meta| meta.number(2, L4_PROTOCOL).number(1, REGISTER_1));
-                // Equal is zero.
+                // `NFT_CMP_EQ` is 0.
                 rule.expression("cmp", |cmp| {
                     cmp.number(1, REGISTER_1).number(2, 0).nest(3, |data| data.attribute(1, &[protocol.number()]))
                 });
@@ -148,7 +143,7 @@ impl Transaction {
         });
     }
 
-    /// Adds an element to a set, or to a map where it leads to a chain.
+    /// Adds an element to a set or, with `chain`, to a verdict map.
     pub(crate) fn add_element(&mut self, set: &str, key: &[u8], chain: Option<&str>) {
         let elements = self.message(NEW_ELEMENTS, CREATE);
         elements.text(2, set).nest(3, |list| {
@@ -162,13 +157,12 @@ impl Transaction {
         });
     }
 
-    /// Removes an element.
     pub(crate) fn remove_element(&mut self, set: &str, key: &[u8]) {
         let elements = self.message(DELETE_ELEMENTS, REQUEST);
         elements.text(2, set).nest(3, |list| list.nest(1, |element| element.nest(1, |data| data.attribute(1, key))));
     }
 
-    /// Makes the changes if the rules are still of this generation.
+    /// Applies the changes if the ruleset is still at `generation`.
     pub(crate) fn commit(mut self, generation: u32) -> io::Result<()> {
         let Some(last) = self.messages.last_mut() else { return Ok(()) };
         last.set_flags(ACKNOWLEDGE);
@@ -185,14 +179,13 @@ impl Transaction {
         socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
         loop {
             let (responses, _) = socket.recv_from_full()?;
-            // Whatever fails is told before the last change is acknowledged.
+            // The kernel reports all errors before it acknowledges the last message.
             if check(&responses)?.is_some_and(|number| number as usize == count) {
                 return Ok(());
             }
         }
     }
 
-    /// The map that a rule chooses a backend by.
     fn add_backend_map(&mut self, map: u32, backends: &[IpAddr]) {
         let (kind, length) = match self.family {
             Family::V4 => (ADDRESS_V4, 4),
@@ -217,7 +210,7 @@ impl Transaction {
         }
     }
 
-    /// A message about the table, whose attribute 1 names it with every kind.
+    /// Starts a message. Attribute 1 is the table name in every message type.
     fn message(&mut self, kind: u16, flags: u16) -> &mut Message {
         let mut message = Message::new(kind, flags, 0, [number_of(self.family), 0, 0, 0]);
         message.text(1, &self.table);
@@ -234,7 +227,7 @@ fn number_of(family: Family) -> u8 {
     }
 }
 
-/// One netlink message while it is written.
+/// A netlink message builder.
 #[derive(Debug)]
 struct Message(Vec<u8>);
 
@@ -259,7 +252,6 @@ impl Message {
         self
     }
 
-    /// The bytes, with their length written in.
     fn finish(&mut self) -> Vec<u8> {
         let length = u32::try_from(self.0.len()).expect("a message is far smaller");
         self.0[..4].copy_from_slice(&length.to_ne_bytes());
@@ -304,7 +296,7 @@ fn open() -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// The number of the last message that these answers acknowledge, or the first error among them.
+/// Returns the last acknowledged sequence number, or the first error.
 fn check(mut responses: &[u8]) -> io::Result<Option<u32>> {
     let mut last = None;
     while let Some(header) = responses.get(..16) {

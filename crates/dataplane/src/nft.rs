@@ -1,4 +1,4 @@
-//! Running `nft` and `iptables` in the calling thread's namespace.
+//! Runs `nft` and `iptables` in the calling thread's namespace.
 
 use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 use crate::desired::Family;
 use crate::error::Error;
 
-/// Applies a script in one transaction: all of it, or nothing.
+/// Applies a script atomically.
 pub(crate) fn apply(script: &str) -> Result<(), Error> {
     let failed = |source| Error::Run { program: "nft", source };
     let mut child =
         Command::new("nft").args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let mut input = child.stdin.take().expect("stdin was asked for");
-    // A broken pipe says nothing that nft's own message does not say better.
+    // Report a write error last, because nft's own message is more useful than a broken pipe.
     let written = input.write_all(script.as_bytes());
     drop(input);
     let output = child.wait_with_output().map_err(failed)?;
@@ -23,7 +23,7 @@ pub(crate) fn apply(script: &str) -> Result<(), Error> {
     written.map_err(failed)
 }
 
-/// A table as the kernel has it, without what counts or changes by itself. `None` when it is not there.
+/// Lists a table without counters and other state. Returns `None` if it does not exist.
 pub(crate) fn list(family: Family, table: &str) -> Result<Option<String>, Error> {
     let output = Command::new("nft")
         .args(["--stateless", "list", "table", &family.to_string(), table])
@@ -45,18 +45,17 @@ pub(crate) fn delete(family: Family, table: &str) -> Result<(), Error> {
     apply(&format!("table {family} {table}\ndelete table {family} {table}\n"))
 }
 
-/// Docker's chain for operators, to which FORWARD leads first.
 const DOCKER_USER: &str = "DOCKER-USER";
 
-/// Lets packets pass that Docker's policy for FORWARD would drop, where there is its chain for operators: puts rules right behind
-/// that one and returns how many were not there. An operator's rules decide first, and what they send back with RETURN passes as
-/// well; a refusal of everything at the end of FORWARD comes later.
+/// Inserts `rules` into FORWARD directly after the jump to DOCKER-USER, and returns how many were missing. Does nothing without that jump.
+///
+/// At this position the operator's rules take precedence, and neither Docker's DROP policy nor a final REJECT blocks the traffic.
 pub(crate) fn ensure_forwarded(family: Family, rules: &[[&str; 4]]) -> Result<usize, Error> {
-    // One look for all of them: it takes as long as the rest of a pass.
+    // List the chain only once: one call takes as long as the rest of a pass.
     let listed = match Command::new(program(family)).args(["-w", "-S", "FORWARD"]).stderr(Stdio::null()).output() {
         Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
         Ok(_) => return Ok(0),
-        // A host without the program has no such chain either.
+        // A host without iptables has no DOCKER-USER chain.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(source) => return Err(Error::Run { program: program(family), source }),
     };
@@ -66,7 +65,7 @@ pub(crate) fn ensure_forwarded(family: Family, rules: &[[&str; 4]]) -> Result<us
     for rule in rules {
         let text = rule.join(" ");
         let position = forward.iter().position(|known| *known == text);
-        // Docker puts its chain first whenever it starts, so where ours are behind it they stay so.
+        // dockerd moves its jump to the top at each start, so a rule after the jump stays after it.
         if position.is_some_and(|position| position > docker_user) {
             continue;
         }
@@ -76,13 +75,13 @@ pub(crate) fn ensure_forwarded(family: Family, rules: &[[&str; 4]]) -> Result<us
         // The first rule has number 1.
         let behind = (docker_user + 2).to_string();
         added += usize::from(iptables(family, &["-I", "FORWARD", &behind], rule)?);
-        // An earlier agent may have put it at the head of the operators' own chain.
+        // An older agent may have put the rule into DOCKER-USER.
         remove(family, DOCKER_USER, rule)?;
     }
     Ok(added)
 }
 
-/// Takes a rule away that [`ensure_forwarded`] put somewhere, if it is there.
+/// Removes a rule that [`ensure_forwarded`] added, if it exists.
 pub(crate) fn remove_forwarded(family: Family, rule: &[&str]) -> Result<(), Error> {
     remove(family, "FORWARD", rule)?;
     remove(family, DOCKER_USER, rule)
@@ -99,7 +98,7 @@ fn remove(family: Family, chain: &str, rule: &[&str]) -> Result<(), Error> {
     }
 }
 
-/// Whether the command succeeded. A host without the program has no such chain either.
+/// Returns whether the command succeeded. A missing binary counts as failure, not as an error.
 fn iptables(family: Family, command: &[&str], rule: &[&str]) -> Result<bool, Error> {
     let status = Command::new(program(family)).arg("-w").args(command).args(rule).stdout(Stdio::null()).stderr(Stdio::null()).status();
     match status {

@@ -1,4 +1,7 @@
-//! Holding a port of the host, and who has one that cannot be held.
+//! Reserves the published ports on the host, and decides what happens when a port is already in use.
+//!
+//! If another process listens on the port, this node does not publish it, reports a warning and retries in later passes. A listener on
+//! loopback blocks only the loopback addresses, and an outgoing connection blocks nothing.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 use std::fs::File;
@@ -12,23 +15,20 @@ use crate::desired::{Family, Mesh, Protocol};
 use crate::report::Report;
 use crate::routes::unspecified;
 
-/// The published ports of this host that are held, each by a socket that keeps others from taking it. SCTP ports are not
-/// guarded: few kernels have it, and hosts hardly use it.
+/// One bound socket per published port keeps other processes from taking it. SCTP ports are not reserved, because SCTP is rare.
 #[derive(Debug, Default)]
 pub(crate) struct PortReservations(BTreeMap<(Family, Protocol, u16), Option<OwnedFd>>);
 
-/// The published ports that could be had on the host's addresses of one kind.
+/// The ports that can be published in one address family.
 #[derive(Debug, Default)]
 pub(crate) struct OpenPorts {
     pub(crate) ports: BTreeSet<(Protocol, u16)>,
-    /// Those of them that somebody else has on loopback addresses.
+    /// The subset that another process uses on loopback addresses.
     pub(crate) not_on_loopback: BTreeSet<(Protocol, u16)>,
 }
 
 impl PortReservations {
-    /// Holds exactly the ports that are published, on the host's addresses of one kind, and returns those that could be had.
-    /// Runs in the host's namespace, one of whose addresses is `uplink`. A port somebody else has is named in the report; the
-    /// others work.
+    /// Reserves exactly the published ports and returns the usable ones. Runs in the host namespace, which has the address `uplink`.
     pub(crate) fn ensure(&mut self, family: Family, uplink: IpAddr, mesh: &Mesh, report: &mut Report) -> OpenPorts {
         let mut opened = OpenPorts::default();
         self.0.retain(|(of, protocol, port), _| *of != family || mesh.ports.contains_key(&(*protocol, *port)));
@@ -45,13 +45,13 @@ impl PortReservations {
             };
             let how = if family == Family::V6 { " over IPv6" } else { "" };
             match other {
-                // What connections have is held as soon as that can be.
+                // A later pass reserves the port after the connections have closed.
                 None | Some((PortOwner::Connections, _)) => {}
                 Some((PortOwner::Loopback, error)) => {
                     report.warnings.push(format!("published port {port}/{protocol} is not open on loopback addresses{how}: {error}"));
                     opened.not_on_loopback.insert((protocol, port));
                 }
-                // Without rules for it nothing comes in there.
+                // The port gets no rules, so its traffic is not forwarded to tasks.
                 Some((PortOwner::Listener, error)) => {
                     report.warnings.push(format!("published port {port}/{protocol} cannot be opened{how}: {error}"));
                     continue;
@@ -62,29 +62,26 @@ impl PortReservations {
         opened
     }
 
-    /// Gives the ports on addresses of one kind back.
     pub(crate) fn close(&mut self, family: Family) {
         self.0.retain(|(of, ..), _| *of != family);
     }
 
-    /// Gives all ports back.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 }
 
-/// Who else has a port of the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PortOwner {
-    /// Only connections that have it as their own end. They are tracked, and go on whatever is published.
+    /// Only connections use it as their local port. They are in conntrack, so publishing the port does not affect them.
     Connections,
-    /// Somebody listens, for this host alone.
+    /// A process listens on loopback addresses only.
     Loopback,
-    /// Somebody listens for others, or nobody knows.
+    /// A process listens on other addresses, or the owner is unknown.
     Listener,
 }
 
-/// Binds a port and does not listen: as long as no task is behind it, clients are refused and do not hang. SCTP is not bound.
+/// Binds a port without listening, so that clients are refused and do not hang while the port has no backend.
 fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<OwnedFd>> {
     let kind = match protocol {
         Protocol::Tcp => SockType::Stream,
@@ -100,7 +97,7 @@ fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<
         }
         IpAddr::V6(address) => {
             let reserved = socket(AddressFamily::Inet6, kind, SockFlag::SOCK_CLOEXEC, None)?;
-            // The port of IPv4 is held by itself.
+            // The IPv4 port has its own reservation.
             setsockopt(&reserved, sockopt::Ipv6V6Only, &true)?;
             bind(reserved.as_raw_fd(), &SockaddrIn6::from(SocketAddrV6::new(address, port, 0, 0)))?;
             Ok(Some(reserved))
@@ -108,8 +105,7 @@ fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<
     }
 }
 
-/// Who has a port that cannot be held on all addresses of the kind of `own`: an address of this host that only those listen on
-/// who listen on all.
+/// Classifies the owner of a port that could not be reserved. `own` is a host address that only wildcard listeners cover.
 fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
     if reserve(protocol, own, port).is_err() {
         return PortOwner::Listener;
@@ -123,10 +119,10 @@ fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
     }
 }
 
-/// The addresses that somebody listens on at a port, in the calling thread's namespace.
+/// Returns the addresses that have a listener on `port` in the calling thread's namespace.
 fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
     let mut found = Vec::new();
-    // A socket for IPv6 may have an address of IPv4.
+    // An IPv6 socket may be bound to an IPv4-mapped address.
     for table in [protocol.to_string(), format!("{protocol}6")] {
         let sockets = match File::open(format!("/proc/thread-self/net/{table}")) {
             Ok(sockets) => BufReader::new(sockets),
@@ -138,7 +134,7 @@ fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
             match listener(protocol, &line?) {
                 Some(own) if own.port() == port => found.push(own.ip().to_canonical()),
                 Some(_) => {}
-                // The kernel names those that listen first, and there may be very many connections.
+                // The kernel lists the listeners first, and many connections may follow.
                 None if protocol == Protocol::Tcp => break,
                 None => {}
             }
@@ -147,14 +143,14 @@ fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
     Ok(found)
 }
 
-/// Where the socket of a line of `/proc/net/tcp` or one of its kin listens, if it does.
+/// Parses a line of `/proc/net/{tcp,udp}[6]` and returns the local address if the socket is listening.
 fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
-    // `TCP_LISTEN`, and what sockets of UDP have that talk to nobody in particular: `TCP_CLOSE` (net/tcp_states.h).
+    // `TCP_LISTEN`, or `TCP_CLOSE` for unconnected UDP sockets (net/tcp_states.h).
     let listens = if protocol == Protocol::Tcp { "0A" } else { "07" };
     let mut words = line.split_whitespace().skip(1);
     let (own, state) = (words.next()?, words.nth(1)?);
     let (address, port) = own.split_once(':').filter(|_| state == listens)?;
-    // Words of four bytes, each written as a number of this machine.
+    // The address consists of 32-bit words in host byte order.
     let words: Vec<_> =
         (0..address.len()).step_by(8).map(|at| u32::from_str_radix(address.get(at..at + 8)?, 16).ok()).collect::<Option<_>>()?;
     let bytes: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).collect();

@@ -1,22 +1,20 @@
 //! The result of one reconciliation pass.
 
-/// What a pass found and did.
+/// The changes and problems of one pass. A pass continues after a failure.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Entries that were missing or wrong and were made.
+    /// Entries that were created or replaced.
     pub added: usize,
-    /// Entries that were there and should not be.
     pub removed: usize,
-    /// Those among the above that nobody had asked to change since the last pass: somebody else did.
+    /// The additions and removals that undid external changes.
     pub repaired: usize,
-    /// Tracked connections forgotten because who answered them is gone.
+    /// Deleted conntrack entries.
     pub purged: usize,
-    /// Why encrypted networks reach no other node, if some are desired and do not; also among the limits.
+    /// Why encrypted networks reach no other node. The text is also in `warnings`.
     pub tunnel_error: Option<String>,
-    /// What could not be done, as text for an operator. Everything else was done. Packets may still go to a task that was to
-    /// get none.
+    /// Failures after which traffic may still reach a task that is out of service.
     pub errors: Vec<String>,
-    /// What this host cannot have as long as somebody else has it. That sends nothing to tasks that were to get nothing.
+    /// Resources that are unavailable on this host, such as a port that is in use. They misdirect no traffic.
     pub warnings: Vec<String>,
 }
 

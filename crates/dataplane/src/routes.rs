@@ -1,5 +1,4 @@
-//! Addresses, neighbours, forwarding entries, rules and routes of a network's namespace: what is wanted,
-//! what is there, and the difference.
+//! Observes and reconciles the *entries* of a namespace: addresses, neighbours, FDB entries, policy rules and routes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -22,44 +21,38 @@ use crate::report::Report;
 /// The kernel's main routing table.
 pub(crate) const MAIN: u32 = 254;
 
-/// What an entry is about. The order is the one in which they are made: a route needs its neighbour.
+/// Identifies an entry. Entries are added in variant order, because a route needs its neighbour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     /// An address of the loopback device.
     Address(IpAddr),
-    /// The router's address on the task's link of this index. With IPv6 a device is asked for its own addresses only.
+    /// The router's IPv6 address on the task link with this index. A device answers neighbour discovery only for its own addresses.
     Router(u32, IpAddr),
     /// A neighbour on the VXLAN device.
     Neighbour(IpAddr),
-    /// A forwarding entry of the VXLAN device.
+    /// An FDB entry of the VXLAN device.
     Forwarding([u8; 6]),
-    /// A rule for marked packets.
     Rule(MarkRule),
-    /// A route: table, destination, leading bits.
+    /// Table, destination and prefix length.
     Route(u32, IpAddr, u8),
 }
 
-/// What an entry says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Value {
-    /// That it is there.
     Present,
-    /// The MAC of a neighbour.
     Mac([u8; 6]),
-    /// The node that has a MAC, and the VXLAN network id that it has it in, if that is not the device's own.
+    /// The remote VTEP, and the VNI if it differs from the device's.
     Vtep(IpAddr, Option<u32>),
-    /// No way leads there.
     Unreachable,
-    /// Straight out of the device of this index.
+    /// A connected route on the device with this index.
     Link(u32),
-    /// By this hop, out of the device of this index.
+    /// Next hop and device index.
     Via(IpAddr, u32),
 }
 
-/// Entries by what they are about.
 pub(crate) type Entries = BTreeMap<Key, Value>;
 
-/// Makes the entries of these devices and kinds of addresses what is wanted and counts what had to change.
+/// Reconciles the entries of these devices and address families, and counts the changes.
 pub(crate) async fn ensure_entries(
     kernel: &Kernel,
     devices: Devices,
@@ -68,7 +61,7 @@ pub(crate) async fn ensure_entries(
     report: &mut Report,
 ) -> Result<(), Error> {
     let actual = observe_entries(kernel, devices, families).await?;
-    // Routes go before what they use, and a moved task's route is replaced below, not taken away.
+    // Reverse order removes routes before their neighbours. The route of a moved task is replaced below, without a gap.
     for (key, value) in actual.iter().rev().filter(|(key, _)| !desired.contains_key(key)) {
         remove(kernel, devices, *key, *value).await?;
         report.removed += 1;
@@ -76,7 +69,7 @@ pub(crate) async fn ensure_entries(
     for (key, value) in desired {
         let before = actual.get(key);
         if before != Some(value) {
-            // Of ways of different kinds to one place IPv6 keeps both.
+            // IPv6 does not replace a route of another type; it would keep both.
             if let (Key::Route(_, IpAddr::V6(_), _), Some(before)) = (key, before) {
                 remove(kernel, devices, *key, *before).await?;
             }
@@ -87,39 +80,37 @@ pub(crate) async fn ensure_entries(
     Ok(())
 }
 
-/// The devices of a namespace whose entries are kept, by index.
+/// The indexes of the devices whose entries are managed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Devices {
     vxlan: u32,
-    /// Where everything is ours: the loopback device and the uplink, if there is one.
+    /// The loopback device and the optional uplink. Set only if the whole namespace is managed.
     own: Option<(u32, Option<u32>)>,
 }
 
 impl Devices {
-    /// Those of a network's namespace, where everything is ours.
+    /// Manages a network's whole namespace.
     pub(crate) fn of_network(links: &BTreeMap<String, Link>) -> Self {
         let index = |name: &str| links.get(name).map(|link| link.index);
         Self { vxlan: index(VXLAN).unwrap_or_default(), own: Some((index("lo").unwrap_or_default(), index(UPLINK))) }
     }
 
-    /// One VXLAN device among others' things.
+    /// Manages one VXLAN device in a shared namespace.
     pub(crate) fn only(vxlan: u32) -> Self {
         Self { vxlan, own: None }
     }
 
-    /// Whether a route is one that is kept.
     fn manages_route(&self, (key, value): &(Key, Value)) -> bool {
         self.own.is_some()
             || matches!((key, value), (Key::Route(MAIN, ..), Value::Link(device) | Value::Via(_, device)) if *device == self.vxlan)
     }
 }
 
-/// The tasks that are plugged in, with their device.
 pub(crate) fn task_links(links: &BTreeMap<String, Link>) -> impl Iterator<Item = (Ipv4Addr, &Link)> {
     links.iter().filter_map(|(name, link)| Some((task_of(name)?, link)))
 }
 
-/// What there is of these devices, of the kinds that are kept here. Forwarding entries are of no kind of address.
+/// Reads the managed entries. FDB entries are read regardless of `families`.
 pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families: &[Family]) -> Result<Entries, Error> {
     let mut entries = Entries::new();
     if let Some((loopback, uplink)) = devices.own {
@@ -161,10 +152,10 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
     Ok(entries)
 }
 
-/// An address of the loopback device, or the router's on a task's link. Those of the uplink are no entries.
+/// Parses an address of the loopback device or of a task link. Ignores the uplink's addresses.
 fn read_address(message: &AddressMessage, loopback: u32, uplink: Option<u32>) -> Option<Key> {
     let index = message.header.index;
-    // With IPv6 the kernel names an address once unless there is one of the other end.
+    // IPv6 reports `IFA_LOCAL` only if the address has a peer.
     let address = message.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::Local(address) => Some(*address),
         AddressAttribute::Address(address @ IpAddr::V6(_)) => Some(*address),
@@ -173,7 +164,7 @@ fn read_address(message: &AddressMessage, loopback: u32, uplink: Option<u32>) ->
     if index == loopback {
         return (!address.is_loopback()).then_some(Key::Address(address));
     }
-    // Those of the link alone are the kernel's own.
+    // The kernel manages link-local addresses.
     let is_ours = matches!(address, IpAddr::V6(v6) if !v6.is_unicast_link_local());
     (is_ours && uplink != Some(index)).then_some(Key::Router(index, address))
 }
@@ -196,7 +187,7 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
     if message.header.family == AddressFamily::Bridge {
         return Some((Key::Forwarding(mac?), Value::Vtep(destination?, vni)));
     }
-    // What the kernel learned by asking is no entry of ours, and goes by itself.
+    // Dynamic entries belong to the kernel and expire.
     let permanent = message.header.state == NeighbourState::Permanent;
     permanent.then_some((Key::Neighbour(destination?), Value::Mac(mac?)))
 }
@@ -230,7 +221,6 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
     Some((Key::Route(table, destination, message.header.destination_prefix_length), value))
 }
 
-/// The address of no place, as default routes have it.
 pub(crate) fn unspecified(family: Family) -> IpAddr {
     match family {
         Family::V4 => Ipv4Addr::UNSPECIFIED.into(),
@@ -289,7 +279,7 @@ async fn remove(kernel: &Kernel, Devices { vxlan, own }: Devices, key: Key, valu
             handle.route().del(message).execute().await
         }
     };
-    // What vanished between looking and removing is as wanted.
+    // An entry that has disappeared since it was observed is not an error.
     let result = ignore(ignore(result, libc::ENOENT), libc::ESRCH);
     ignore(result, libc::EADDRNOTAVAIL).map_err(Error::netlink(format!("remove {key:?}")))
 }
@@ -301,20 +291,20 @@ fn address_message(index: u32, address: IpAddr) -> AddressMessage {
     }
 }
 
-/// Makes the message match the route whoever made it, of whatever kind and reach.
+/// Lets a delete request match a route of any type, protocol and scope.
 pub(crate) fn match_any(message: &mut RouteMessage) {
     message.header.kind = RouteType::Unspec;
     message.header.protocol = RouteProtocol::Unspec;
     message.header.scope = RouteScope::NoWhere;
 }
 
-/// The message of a route. Keys of other kinds have none.
+/// Builds the message for a route. Panics if `key` is not a route.
 pub(crate) fn route(key: Key, value: Value) -> RouteMessage {
     let Key::Route(table, destination, bits) = key else { unreachable!("{key:?} is no route") };
     let builder = RouteMessageBuilder::<IpAddr>::new().table_id(table);
     let builder = builder.destination_prefix(destination, bits).expect("no address has more bits");
     match value {
-        // The hops of IPv6 are neighbours by themselves.
+        // IPv6 next hops are link-local and need no `onlink`.
         Value::Via(hop @ IpAddr::V6(_), device) => builder.gateway(hop).expect("of the same kind").output_interface(device).build(),
         Value::Via(hop, device) => builder.gateway(hop).expect("of the same kind").output_interface(device).onlink().build(),
         Value::Link(device) => builder.output_interface(device).scope(RouteScope::Link).build(),

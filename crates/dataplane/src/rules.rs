@@ -1,4 +1,4 @@
-//! The nftables rules of virtual addresses and published ports, as text for `nft`.
+//! Builds the nftables tables that load-balance VIPs and published ports, and computes the changes between two versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
@@ -11,15 +11,13 @@ use crate::netlink::octets;
 use crate::nf_tables::{LoadBalancer, Transaction};
 use crate::port_reservation::OpenPorts;
 
-/// Name of the one table in a network's namespace, which holds nothing of anybody else.
+/// The name of the table in a network's namespace.
 pub(crate) const TABLE: &str = "swarm";
 
-/// What leads to a chain.
+/// A destination that has a load balancer chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Frontend {
-    /// A virtual address.
     Vip(IpAddr),
-    /// A published port.
     Port(Protocol, u16),
 }
 
@@ -32,7 +30,7 @@ impl Frontend {
         }
     }
 
-    /// As a key of the map, the way that the kernel has it: each part on a boundary of four bytes.
+    /// Encodes the map key. The kernel pads each field to four bytes.
     fn key(self) -> Vec<u8> {
         match self {
             Self::Vip(address) => octets(address),
@@ -61,28 +59,27 @@ impl fmt::Display for LoadBalancer {
     }
 }
 
-/// A table: one chain per entry of a map, and base chains that look the map up.
+/// An nftables table: one chain per frontend, a verdict map of the frontends, and base chains that use the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) family: Family,
     pub(crate) name: String,
     /// Name and type of the map, such as `vips` and `ipv4_addr`.
     map: (&'static str, &'static str),
-    /// For each key of the map the chain it leads to, whose one rule spreads connections.
     entries: BTreeMap<Frontend, LoadBalancer>,
-    /// The tasks of this node, which may come to be their own backend.
+    /// The local tasks. They need SNAT when the load balancer sends them to themselves.
     hairpin: BTreeSet<IpAddr>,
     /// The base chains, which only a full load changes.
     base: String,
 }
 
 impl Table {
-    /// How many chains it has, for virtual addresses or ports, and at the kernel's hooks.
+    /// Counts the load balancer chains and the base chains.
     pub(crate) fn chains(&self) -> usize {
         self.entries.len() + self.base.matches("chain ").count()
     }
 
-    /// The script that makes the table from nothing, whatever was there before.
+    /// Returns the `nft` script that replaces the whole table.
     pub(crate) fn script(&self) -> String {
         let Self { family, name, map: (map, kind), .. } = self;
         let mut text = format!("table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n");
@@ -97,14 +94,14 @@ impl Table {
         text + &self.base + "}\n"
     }
 
-    /// What UDP may come by that leads to tasks here, and led to none in `old`.
+    /// Returns the frontends that accept UDP and had no backend in `old`.
     pub(crate) fn opened_since(&self, old: Option<&Self>) -> BTreeSet<Frontend> {
         let is_new = |frontend: &&Frontend| !old.is_some_and(|old| old.entries.contains_key(frontend));
         let may_be_udp = |frontend: &&Frontend| matches!(frontend, Frontend::Vip(_) | Frontend::Port(Protocol::Udp, _));
         self.entries.keys().filter(is_new).filter(may_be_udp).copied().collect()
     }
 
-    /// What makes `self` from `old`: only what differs. `None` when that takes more than chains and elements.
+    /// Returns the transaction that turns `old` into `self`, or `None` if a full load is needed.
     pub(crate) fn changes_since(&self, old: &Self) -> Option<Transaction> {
         if (self.family, &self.name, self.map, &self.base) != (old.family, &old.name, old.map, &old.base) {
             return None;
@@ -134,14 +131,14 @@ impl Table {
     }
 }
 
-/// The table of a network's namespace for one kind of its addresses. `desired` says where the mesh's packets come in.
+/// Builds the table of a network's namespace for one address family.
 pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingress: bool, family: Family) -> Table {
     let of_family = |address: &&IpAddr| Family::of(**address) == family;
     let entries = network.services.iter().filter(|(vip, backends)| of_family(vip) && !backends.is_empty());
     let entries =
         entries.map(|(vip, backends)| (Frontend::Vip(*vip), LoadBalancer { backends: backends.iter().copied().collect(), target: None }));
     let mut base = String::new();
-    // Only the first packet of a connection comes here.
+    // A NAT chain sees only the first packet of a connection.
     let mut pre = vec!["type nat hook prerouting priority dstnat; policy accept;".to_owned()];
     pre.extend(is_ingress.then(|| format!("iifgroup {VXLAN_GROUP} ct mark set ether saddr map @nodes")));
     pre.push(format!("meta l4proto {{ tcp, udp, sctp }} {family} daddr vmap @vips"));
@@ -149,7 +146,7 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
     let post = "type nat hook postrouting priority srcnat; policy accept;".to_owned();
     let hairpin = |gateway: IpAddr| format!("ct status dnat {family} saddr . {family} daddr @hair snat to {gateway}");
     let hairpin = network.subnets(family).next().map(|subnet| hairpin(subnet.gateway));
-    // Who asks a virtual address by way of this host is one to it, and nobody to other nodes.
+    // Connections from the host to a VIP have the uplink's source address, to which other nodes have no route.
     let own = (node_address(desired.node, family), uplinks(family));
     let own = is_ingress.then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
     block(&mut base, "chain post", &std::iter::once(post).chain(hairpin).chain(own).collect::<Vec<_>>());
@@ -160,22 +157,21 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
     Table { family, name: TABLE.into(), map: ("vips", type_of(family)), entries: entries.collect(), hairpin, base }
 }
 
-/// Answers go back to the host that the question came in at, since only that one can undo its
-/// translation: the mark of a connection is the node whose entry's MAC its first packet carried.
+/// Sends replies back to the node that received the connection, because only that node can reverse the DNAT. The source MAC of the first
+/// packet determines the connection's mark.
 ///
-/// A client may use one port towards two nodes that pick the same task. Each node's questions are therefore tracked in a zone of
-/// their own, so the kernel sees two connections; answers are tracked in one, so it gives the second one another port. Nobody
-/// else's port is changed: a client's next connection from a port that a task still remembers is only taken if its sequence
-/// numbers go on, and they do so per port.
+/// A client may use one source port towards two nodes that pick the same task. Each node's original direction therefore has its own
+/// conntrack zone, so the kernel sees two connections. The replies share one zone, so the kernel rewrites the second connection's port. No
+/// other port is rewritten: a task accepts a reused port in TIME_WAIT only if the sequence numbers increase, and they do so per port.
 fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, family: Family) {
     let mac = |node: u16| mesh_mac(node).map(|byte| format!("{byte:02x}")).join(":");
     let marks = desired.nodes.keys().map(|node| format!("{} : {:#x}", mac(*node), NODE_MARKS + u32::from(*node)));
     block(base, "map nodes", &with_elements("type ether_addr : mark", &marks.collect::<Vec<_>>()));
-    // Zone 0 is where everything else is tracked. A map with a name would need `typeof`, which nft has since 0.9.4 alone.
+    // Zone 0 is the default zone. A named map would need `typeof`, which requires nft 0.9.4.
     let zones: Vec<_> = desired.nodes.keys().map(|node| format!("{} : {node}", mac(*node))).collect();
     let zones =
         (!zones.is_empty()).then(|| format!("iifgroup {VXLAN_GROUP} ct original zone set ether saddr map {{ {} }}", zones.join(", ")));
-    // The way out of here leads into the host, and nobody from elsewhere has business there.
+    // The default route points to the host, which packets from other nodes must not reach.
     let here = (ranges(ingress, family), node_address(desired.node, family));
     let mut raw = vec![
         "type filter hook prerouting priority raw; policy accept;".into(),
@@ -191,12 +187,11 @@ fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, 
             format!("ct mark != 0 iifgroup != {VXLAN_GROUP} meta mark set ct mark"),
         ],
     );
-    // Of a marked packet the VXLAN device would look the way to the other node up again.
+    // Clear the mark, because the VXLAN device would repeat its route lookup for each marked packet.
     block(base, "chain steered", &["type filter hook postrouting priority filter; policy accept;".into(), "meta mark set 0".into()]);
 }
 
-/// The table of the host's namespace for one kind of addresses: what comes in at a published port goes to a task. VXLAN packets
-/// come to `data_port`.
+/// Builds the host's table for one address family, which DNATs published ports to tasks. `data_port` is the VXLAN port.
 pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &Network, open: &OpenPorts, family: Family) -> Table {
     let backends = |to: &PublishedPort| to.backends.iter().filter(|address| Family::of(**address) == family).copied().collect::<Vec<_>>();
     let ports = mesh.ports.iter().filter(|(port, _)| open.ports.contains(port)).map(|(port, to)| (port, to.target, backends(to)));
@@ -204,15 +199,15 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     let entries = ports.map(|((protocol, port), target, backends)| {
         (Frontend::Port(*protocol, *port), LoadBalancer { backends, target: Some((*protocol, target)) })
     });
-    // Both ways to tasks: those of this node and those of others.
+    // Matches the uplink and the mesh device.
     let to_tasks = format!("{HOST_UPLINK_GROUP}-{MESH_GROUP}");
     let subnet = ranges(ingress, family);
-    // Who is known on one link only cannot be answered from another: he is refused, as if nobody published the port.
+    // Replies to a link-local client cannot be routed, so that client is refused as if the port were not published.
     let (loopback, lookup) = match family {
         Family::V4 => ("127.0.0.0/8", "fib daddr type local meta l4proto . th dport vmap @ports"),
         Family::V6 => ("::1", "ip6 saddr != fe80::/10 fib daddr type local meta l4proto . th dport vmap @ports"),
     };
-    // Of the other kind this host is known by its end of the uplink.
+    // In the other address family, the source is the host's uplink address.
     let snat_address = mesh.snat_address.map(|address| match (address, family) {
         (IpAddr::V4(address), Family::V4) => format!("snat to {address}"),
         (IpAddr::V6(address), Family::V6) => format!("snat to {address}"),
@@ -222,7 +217,7 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     block(&mut base, "chain pre", &["type nat hook prerouting priority dstnat - 5; policy accept;".into(), lookup.into()]);
     // Before Docker's own rules at -100.
     let mut out = vec!["type nat hook output priority -105; policy accept;".to_owned()];
-    // Packets to these addresses come from this host alone. Nearly always there are no such ports, so they are no set to look up.
+    // Only the host sends to loopback addresses. Such ports are rare, so they get single rules instead of a set lookup.
     out.extend(open.not_on_loopback.iter().map(|(protocol, port)| format!("{family} daddr {loopback} {protocol} dport {port} return")));
     out.push(lookup.into());
     block(&mut base, "chain out", &out);
@@ -232,31 +227,30 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
         format!("oifgroup {to_tasks} {family} saddr {subnet} ct status dnat masquerade"),
     ];
     post.extend(snat_address.map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")));
-    // Who asks a virtual address by way of this host is answered by the namespace that knows it, and only at an address of its own.
+    // Masquerade connections through this host to a VIP, so that the replies return to the namespace that translated them.
     post.push(format!("oifgroup {to_tasks} ct status & dnat == 0 masquerade"));
     post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} masquerade"));
     block(&mut base, "chain post", &post);
-    // What is inside of them was tracked where it came from. The host would track it again, as two one-way connections each.
+    // Do not track VXLAN packets. Their payload is already tracked, and each flow would add two one-way entries.
     let raw_hook = |hook: &str| format!("type filter hook {hook} priority raw; policy accept;");
     let drop_foreign = format!("iifgroup {MESH_GROUP} {family} saddr != {subnet} drop");
-    // Those of others that this host passes on, as of virtual machines, may have to be translated.
+    // Forwarded VXLAN packets, such as those of virtual machines, stay tracked because they may need NAT.
     let notrack_vxlan = format!("iifgroup != {MESH_GROUP} udp dport {data_port} fib daddr type local notrack");
     block(&mut base, "chain carried_in", &[raw_hook("prerouting"), drop_foreign, notrack_vxlan]);
     block(&mut base, "chain carried_out", &[raw_hook("output"), format!("udp dport {data_port} notrack")]);
-    // By the entry come answers of tasks alone. Anything else was made up by somebody who can send packets to this host.
+    // The mesh device receives only replies from tasks. Any other packet is forged.
     let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");
     block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only]);
     let map = ("ports", "inet_proto . inet_service");
     Table { family, name: prefix.to_string(), map, entries: entries.collect(), hairpin: BTreeSet::new(), base }
 }
 
-/// A network's subnets of one kind, to compare an address with.
+/// Formats the network's subnets as a prefix or an anonymous set.
 fn ranges(network: &Network, family: Family) -> String {
     let subnets: Vec<_> = network.subnets(family).map(|subnet| subnet.range.to_string()).collect();
     if let [only] = subnets.as_slice() { only.clone() } else { format!("{{ {} }}", subnets.join(", ")) }
 }
 
-/// What nftables calls an address.
 fn type_of(family: Family) -> &'static str {
     match family {
         Family::V4 => "ipv4_addr",
@@ -272,7 +266,7 @@ fn with_elements(kind: &str, elements: &[String]) -> Vec<String> {
     lines
 }
 
-/// Older nft wants each statement and each closing brace on a line of its own.
+/// Older versions of nft need each statement and each closing brace on a separate line.
 fn block(text: &mut String, head: &str, lines: &[String]) {
     // Writing to a string cannot fail.
     let _ = writeln!(text, "\t{head} {{\n\t\t{}\n\t}}", lines.join("\n\t\t"));

@@ -1,4 +1,4 @@
-//! Tables of nftables as they were loaded.
+//! Loads nftables tables, incrementally where possible, and detects external changes to them.
 
 use std::net::UdpSocket;
 
@@ -8,32 +8,32 @@ use crate::report::Report;
 use crate::rules::{Frontend, Table};
 use crate::{conntrack, nf_tables, nft};
 
-/// A table as it was loaded, and how to tell whether somebody changed it since.
 #[derive(Debug)]
 pub(crate) struct LoadedTable {
     pub(crate) table: Table,
-    /// The generation of the namespace's rules after that.
+    /// The ruleset generation after loading.
     generation: u32,
-    /// How the kernel shows it. It takes long to ask, so after small changes that is known only in namespaces whose rules others
-    /// change as well.
+    /// The output of `nft list`. Listing is slow, so after an incremental change it is recorded only in shared namespaces.
     listing: Option<String>,
 }
 
 impl LoadedTable {
-    /// Whether it is as it was loaded, in a namespace with rules of this generation. `shown` is how the kernel shows it now.
+    /// Returns whether the table is unchanged, given the current ruleset generation and listing.
     pub(crate) fn is_intact(&self, generation: u32, listing: impl FnOnce() -> Result<Option<String>, Error>) -> Result<bool, Error> {
         Ok(self.generation == generation || self.listing.is_some() && listing()? == self.listing)
     }
 }
 
-/// Loads tables of one namespace, each with what was loaded before: what differs, or all of it if somebody else changed it.
-/// `is_shared` says that others have rules in the namespace. Who has sent UDP to what led to nobody comes to a task from now on.
+/// Loads the tables of one namespace, each paired with its previous version. An intact table gets only the difference; any other is
+/// reloaded in full. UDP flows to a frontend that gains its first backend are purged.
+///
+/// `is_shared` means that other software has rules in the namespace.
 pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, report: &mut Report) -> Result<Vec<LoadedTable>, Error> {
     let read = || nf_tables::generation().map_err(|source| Error::Run { program: "nftables over netlink", source });
     let mut generation = read()?;
     let listing = |table: &Table| nft::list(table.family, &table.name);
     let mut checked = Vec::new();
-    // All are looked at before the first is changed: that makes a new generation.
+    // Check all tables first, because each change advances the generation.
     for (table, before) in tables {
         let is_intact = before.as_ref().map(|before| before.is_intact(generation, || listing(&before.table))).transpose()?;
         checked.push((table, before.filter(|_| is_intact == Some(true))));
@@ -55,7 +55,7 @@ pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, r
                 }
                 report.added += 1;
                 if !opened.is_empty() {
-                    // Others listen on the same ports elsewhere. An address that can be bound is one of here.
+                    // Flows to the same port on other hosts must stay. An address is local if it can be bound.
                     let is_port = |port| opened.contains(&Frontend::Port(Protocol::Udp, port));
                     report.purged += conntrack::purge_untranslated(table.family, |address, port| {
                         opened.contains(&Frontend::Vip(address)) || is_port(port) && UdpSocket::bind((address, 0)).is_ok()

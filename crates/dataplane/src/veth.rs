@@ -1,4 +1,4 @@
-//! The link between a container and its network.
+//! Creates and removes the veth pair between a container and its network. The functions run in the network's namespace.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,12 +10,11 @@ use crate::names::{ROUTER_MAC, task_link};
 use crate::netns::Netns;
 use crate::routes::{Key, MAIN, Value, match_any, route};
 
-/// Addresses of a task on one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskAddresses {
-    /// Its IPv4 address, which its link is named after.
+    /// Also determines the name of the link.
     pub ipv4: Ipv4Addr,
-    /// Its IPv6 address, if the network has such, and the router's that is in the same subnet.
+    /// The task's IPv6 address and the router's address in the same subnet.
     pub ipv6: Option<(Ipv6Addr, Ipv6Addr)>,
 }
 
@@ -25,12 +24,12 @@ impl From<Ipv4Addr> for TaskAddresses {
     }
 }
 
-/// Makes the two ends, one in the network's namespace, one in the host's. Runs in the network's namespace.
+/// Creates the pair with the container's end, `name`, in the host namespace.
 pub(crate) fn create_link(host: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, mtu: u32) -> Result<(), Error> {
     let TaskAddresses { ipv4: address, ipv6 } = task;
     let near = task_link(address);
     Kernel::with_connection(async |kernel| {
-        // A link of this address is left of an endpoint that had it before.
+        // A previous endpoint with this address may have left its link.
         kernel.delete_link_named(&near).await?;
         let (near, far) = (VethEnd { name: &near, mac: Some(ROUTER_MAC) }, VethEnd { name, mac: Some(mac) });
         kernel.add_veth_pair(near, far, host.fd(), mtu).await?;
@@ -47,8 +46,8 @@ pub(crate) fn create_link(host: &Netns, task: TaskAddresses, mac: [u8; 6], name:
     })
 }
 
-/// Leads IPv6 to the task behind a link. It finds its router there, and is found without being asked for its MAC, which would
-/// take a second whenever it is asked before its own end of the link is up.
+/// Adds the router's address, a route and a static neighbour entry. Neighbour discovery would take a second if it started before the
+/// container's end is up.
 async fn configure_ipv6(kernel: &Kernel, index: u32, address: Ipv6Addr, router: Ipv6Addr, mac: [u8; 6]) -> Result<(), Error> {
     kernel.set_ipv6(index, address).await?;
     kernel.add_address(index, router.into(), 128).await?;
@@ -56,22 +55,20 @@ async fn configure_ipv6(kernel: &Kernel, index: u32, address: Ipv6Addr, router: 
     neighbour.execute().await.map_err(Error::netlink(format!("name the MAC of {address}")))?;
     let what = || format!("route {address}");
     let to_task = route(Key::Route(MAIN, address.into(), 128), Value::Link(index));
-    // A way to where the address was before would stay beside the new one.
+    // IPv6 would keep an old route to this address in addition to the new one.
     let mut old = rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(address, 128).build();
     match_any(&mut old);
     ignore(kernel.handle.route().del(old).execute().await, libc::ESRCH).map_err(Error::netlink(what()))?;
     kernel.handle.route().add(to_task).replace().execute().await.map_err(Error::netlink(what()))
 }
 
-/// The task believes that its network is one wire: its router answers for everybody on it, at once
-/// (the kernel's default is a pause of up to 0.8 s).
+/// Enables proxy ARP, so that the network appears to the task as one segment. Disables the default proxy delay of up to 0.8 s.
 pub(crate) fn ensure_link_settings(name: &str) -> Result<(), Error> {
     ensure_setting(&format!("ipv4/conf/{name}/proxy_arp"), "1")?;
     ensure_setting(&format!("ipv4/neigh/{name}/proxy_delay"), "0")?;
     Ok(())
 }
 
-/// Takes both ends away, if they are there. Runs in the network's namespace.
 pub(crate) fn remove_link(address: Ipv4Addr) -> Result<(), Error> {
     Kernel::with_connection(async |kernel| kernel.delete_link_named(&task_link(address)).await)
 }

@@ -1,8 +1,7 @@
-//! The VXLAN devices of a node.
+//! Creates and reconciles VXLAN devices.
 //!
-//! Each network has one, in its namespace. The host has one more, the entry: by it what comes in at a published port goes straight
-//! to the ingress network's namespace on another node, and the answers come straight back. No namespace is passed in between. The
-//! entries of all nodes have one number, so forwarding entries between them and the ingress network name the other's.
+//! Each network has one in its namespace. The host has the mesh device (see `mesh`). All mesh devices share [`MESH_VNI`], so the FDB
+//! entries between a mesh device and the ingress network specify the remote VNI.
 
 use std::net::IpAddr;
 
@@ -16,36 +15,31 @@ use crate::names::{MESH_GROUP, Prefix, VXLAN, VXLAN_GROUP, mesh_mac, node_mac, t
 use crate::netns::Netns;
 use crate::report::Report;
 
-/// VXLAN network id of the entries. No network has it.
+/// The VNI of the mesh devices. It is never allocated to a network.
 pub const MESH_VNI: u32 = (1 << 24) - 1;
 
-/// A VXLAN device as it should be.
+/// The desired state of a VXLAN device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Device {
     pub(crate) name: String,
-    /// What it is made with; other values make another device.
     pub(crate) vxlan: Vxlan,
     pub(crate) mac: [u8; 6],
     group: u32,
-    /// Bytes of the largest packet.
     pub(crate) mtu: u32,
 }
 
 impl Device {
-    /// The device of a network, for its namespace.
     pub(crate) fn of_network(desired: &DesiredState, network: &Network) -> Self {
         let vxlan = Vxlan { vni: network.vni, port: desired.data_port, local: Some(local(desired, network)) };
         Self { name: VXLAN.to_owned(), vxlan, mac: node_mac(desired.node), group: VXLAN_GROUP, mtu: network.mtu }
     }
 
-    /// The host's entry to the ingress network.
     pub(crate) fn mesh_device(prefix: Prefix, desired: &DesiredState, ingress: &Network) -> Self {
         let vxlan = Vxlan { vni: MESH_VNI, port: desired.data_port, local: Some(local(desired, ingress)) };
         Self { name: prefix.mesh_device(), vxlan, mac: mesh_mac(desired.node), group: MESH_GROUP, mtu: ingress.mtu }
     }
 
-    /// Brings the device of the calling thread's namespace up to this, or takes it away if it has to be another. Whether it has to
-    /// be made is returned.
+    /// Updates the existing device, or deletes it if an immutable setting differs. Returns whether the device must be created.
     pub(crate) async fn prepare(&self, kernel: &Kernel, link: Option<&Link>, report: &mut Report) -> Result<bool, Error> {
         let Some(link) = link else { return Ok(true) };
         if link.vxlan != Some(self.vxlan) || link.mac != self.mac {
@@ -64,8 +58,7 @@ impl Device {
         Ok(false)
     }
 
-    /// Makes the device in `namespace` with its UDP socket in the calling thread's: packets between nodes leave by that one's way.
-    /// It carries nothing until it is set up.
+    /// Creates the device in `namespace`, still down. Its UDP socket stays in the calling thread's namespace and uses that one's routes.
     pub(crate) fn add(&self, namespace: &Netns) -> Result<(), Error> {
         let Vxlan { vni, port, local } = self.vxlan;
         let device = LinkVxlan::new(&self.name, vni);
@@ -81,7 +74,7 @@ impl Device {
     }
 }
 
-/// Where the packets of a network come to this node.
+/// The local VTEP address for a network.
 fn local(desired: &DesiredState, network: &Network) -> IpAddr {
     if network.encrypted { tunnel_address(desired.node).into() } else { desired.vtep }
 }

@@ -1,9 +1,9 @@
-//! Hearing at once when others change what this node's kernel holds.
+//! Detects external changes to this agent's kernel objects through netlink notifications.
 //!
-//! The kernel tells of each change on netlink sockets, in the namespace where it happens. In the namespaces of networks nearly all
-//! is ours, in the host's only what carries our names or addresses, and a mere word that something changed is passed on: what is
-//! wrong, the comparison finds. What others change while we change something ourselves is not told apart from that, and is
-//! found by the next comparison of everything, which the agent makes a few seconds after its own changes at the latest.
+//! In a network's namespace almost every event is relevant. In the host namespace only events that contain the agent's names or addresses
+//! are. The watcher signals only that something changed; a full pass finds the difference.
+//!
+//! The agent discards the events that arrive during its own changes. It runs a full pass a few seconds later to cover that gap.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,33 +24,33 @@ use crate::names::{Prefix, UPLINK, VXLAN, node_hop, node_mac};
 use crate::netlink::{messages, octets};
 use crate::netns::Netns;
 
-/// Groups of rtnetlink (linux/rtnetlink.h): links, neighbours, and addresses, routes and rules of both kinds of IP.
+/// The rtnetlink groups for links, neighbours, and IPv4 and IPv6 addresses, routes and rules (linux/rtnetlink.h).
 const ROUTE_GROUPS: [u32; 8] = [1, 3, 5, 7, 8, 9, 11, 19];
 /// The group of nftables (linux/netfilter/nfnetlink.h).
 const NFTABLES_GROUP: u32 = 7;
-/// Kinds of messages of rtnetlink.
+/// The `RTM_NEW*` and `RTM_DEL*` message types.
 const LINKS: [u16; 2] = [16, 17];
 const NEIGHBOURS: [u16; 2] = [28, 29];
-/// `NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_NEWGEN`: said at the end of each transaction, whatever it changed.
+/// `NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_NEWGEN`, which ends every transaction.
 const GENERATION: u16 = 0x0a0f;
-/// Family of forwarding entries.
+/// `AF_BRIDGE`, the family of FDB entries.
 const BRIDGE: u8 = 7;
-/// Family of IPv6, and how addresses begin there that links have by themselves, and those of multicast.
+/// `AF_INET6`, and the link-local and multicast prefixes.
 const INET6: u8 = 10;
 const LINK_SCOPE_PREFIXES: [&[u8]; 2] = [&[0xfe, 0x80, 0, 0, 0, 0, 0, 0], &[0xff, 0, 0, 0, 0, 0, 0, 0]];
-/// `RTA_GATEWAY`, the attribute of a route that says its hop.
+/// `RTA_GATEWAY`.
 const GATEWAY: u16 = 5;
-/// Docker's chain for operators, behind which the mesh has rules.
+/// The mesh's iptables rules depend on the position of this chain.
 const DOCKER_USER: &[u8] = b"DOCKER-USER";
-/// More than the kernel puts into one packet of news, which is a page or two.
+/// Larger than any notification, which has at most two pages.
 const PACKET_BYTES: usize = 1 << 14;
 
-/// Listens in the host's namespace and in those of its networks.
+/// Watches the host namespace and the namespaces of the networks.
 #[derive(Debug)]
 pub struct KernelWatch {
     prefix: Prefix,
     host: Netns,
-    /// By the identity of the namespace.
+    /// Keyed by namespace id.
     subscriptions: BTreeMap<u64, Subscription>,
     changed: Arc<Notify>,
 }
@@ -60,37 +60,33 @@ pub struct KernelWatch {
 struct Subscription {
     filter: EventFilter,
     sockets: Vec<Arc<AsyncFd<Socket>>>,
-    /// Dropping them ends them.
     loops: JoinSet<()>,
 }
 
-/// What is ours in a namespace.
+/// Selects the events that concern this agent.
 #[derive(Debug, Clone)]
 enum EventFilter {
-    /// The namespace of a network.
     Network,
-    /// The host's: messages that hold one of these.
+    /// Matches the messages that contain one of these byte patterns.
     Host(Arc<[Vec<u8>]>),
 }
 
 impl KernelWatch {
-    /// Hears nothing yet.
     pub(crate) fn new(prefix: Prefix, host: Netns) -> Self {
         Self { prefix, host, subscriptions: BTreeMap::new(), changed: Arc::default() }
     }
 
-    /// Waits until others may have changed something. Cancel-safe.
+    /// Waits for a possible external change. Cancel-safe.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
         let changed = Arc::clone(&self.changed);
         async move { changed.notified().await }
     }
 
-    /// Listens in the host's namespace, in those of these networks and in the tunnel's, and in no others, which would else live
-    /// on. Forgets what was heard so far: to be called when this agent itself has changed something. Must be called from within
-    /// a tokio runtime, and blocks for the time of some system calls.
+    /// Watches the namespaces of the host, the tunnel and `networks`, and closes all other sockets so that their namespaces can be freed.
+    /// Discards pending events, so call it after each pass. Needs a tokio runtime and blocks briefly.
     ///
     /// # Errors
-    /// The first namespace that cannot be listened in; what others change there is found later.
+    /// Returns the first failure. Only the periodic pass detects changes in that namespace.
     pub fn set_networks<'a>(&mut self, networks: impl Iterator<Item = &'a str>) -> Result<(), Error> {
         let mut namespaces = vec![(self.host.clone(), EventFilter::Host(self.host_patterns().into()))];
         let mut result = Ok(());
@@ -117,7 +113,7 @@ impl KernelWatch {
         result
     }
 
-    /// Whether others may have changed something that was neither told by [`Self::changed`] nor forgotten; it is told now.
+    /// Consumes the pending events and returns whether any indicates an external change.
     pub fn take_changed(&self) -> bool {
         let mut has_changed = self.changed.notified().now_or_never().is_some();
         for subscription in self.subscriptions.values() {
@@ -130,21 +126,18 @@ impl KernelWatch {
         has_changed
     }
 
-    /// Forgets what was heard so far.
     pub fn discard_events(&self) {
         for socket in self.subscriptions.values().flat_map(|subscription| &subscription.sockets) {
             while receive(socket.get_ref()).is_ok() {}
         }
-        // What a loop heard before.
+        // Also consume a pending wake-up.
         let _ = self.changed.notified().now_or_never();
     }
 
-    /// Listens nowhere.
     pub fn close(&mut self) {
         self.subscriptions.clear();
     }
 
-    /// What messages about our own things hold, in the host's namespace.
     fn host_patterns(&self) -> Vec<Vec<u8>> {
         let ends = [Family::V4, Family::V6].map(|family| self.prefix.uplink_addresses(family));
         let names = [
@@ -153,13 +146,13 @@ impl KernelWatch {
             terminated(&self.prefix.to_string()),
             DOCKER_USER.to_vec(),
         ];
-        // Ways to tasks on other nodes say by which hop they go, and not the device's name.
+        // Route messages contain the next hop but not the device name.
         let hops = [Family::V4, Family::V6].map(|family| {
             let hop = octets(node_hop(0, family));
             let length = u16::try_from(4 + hop.len()).unwrap_or_default();
             [&length.to_ne_bytes()[..], &GATEWAY.to_ne_bytes(), &hop[..hop.len() - 2]].concat()
         });
-        // Forwarding entries say a node's MAC. Neighbours that others remove say nothing that is ours alone, and are found later.
+        // FDB messages contain a node's MAC. Neighbour removals contain nothing distinctive, so only the periodic pass finds them.
         let macs = [node_mac(0)[..4].to_vec()];
         let ends = ends.into_iter().flat_map(|(here, there)| [octets(here), octets(there)]);
         names.into_iter().chain(ends).chain(hops).chain(macs).collect()
@@ -178,7 +171,7 @@ fn open(namespace: &Netns, filter: &EventFilter, changed: &Arc<Notify>) -> Resul
     })?;
     let mut subscription = Subscription { filter: filter.clone(), sockets: Vec::new(), loops: JoinSet::new() };
     for socket in sockets {
-        // SAFETY: the socket has the same open descriptor for as long as it lives, and nobody can take it out.
+        // SAFETY: the socket owns the same open descriptor for its whole lifetime and never gives it up.
         let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) };
         let socket = Arc::new(socket.map_err(|error| failed(error.into()))?);
         subscription.sockets.push(Arc::clone(&socket));
@@ -207,15 +200,15 @@ async fn forward_events(socket: Arc<AsyncFd<Socket>>, filter: EventFilter, chang
                 tracing::warn!(%error, "changes of the kernel by others are noticed later");
                 return;
             }
-            // Somebody else has read it.
+            // The other reader took the packet.
             Err(_) => {}
         }
     }
 }
 
-/// The next packet; `None` if it did not fit, or there were more than the kernel kept.
+/// Returns the next packet, or `None` if it was truncated or the socket's buffer overflowed.
 fn receive(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
-    // In one call: who looks how long it is first may then read another one, since two read here.
+    // Do not peek at the length first: the socket has two readers, so the next read may return another packet.
     let mut packet = Vec::with_capacity(PACKET_BYTES);
     match socket.recv(&mut packet, nix::libc::MSG_TRUNC) {
         Ok(length) => Ok((length == packet.len()).then_some(packet)),
@@ -225,7 +218,7 @@ fn receive(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
 }
 
 impl EventFilter {
-    /// Whether a packet tells of something of ours. `None` stands for some that nobody knows.
+    /// `None` represents lost events and always matches.
     fn matches_packet(&self, packet: Option<&[u8]>) -> bool {
         packet.is_none_or(|packet| messages(packet).any(|(kind, body)| self.matches_message(kind, body)))
     }
@@ -235,16 +228,16 @@ impl EventFilter {
         match self {
             _ if kind == GENERATION => false,
             Self::Host(patterns) => patterns.iter().any(|pattern| contains(pattern)),
-            // Containers come and go with their links, and their neighbours with what they say.
+            // Ignore the links of containers and their dynamic neighbours.
             Self::Network if LINKS.contains(&kind) => [VXLAN, UPLINK].iter().any(|name| contains(&terminated(name))),
             Self::Network if NEIGHBOURS.contains(&kind) => body.first() == Some(&BRIDGE) || contains(&hop_attribute()),
-            // With each link come an address and routes of its own.
+            // Ignore the link-local addresses and routes that the kernel adds for each link.
             Self::Network => body.first() != Some(&INET6) || !LINK_SCOPE_PREFIXES.iter().any(|begin| contains(begin)),
         }
     }
 }
 
-/// How the address of a neighbour begins that stands for a node: `NDA_DST` of eight bytes, in 169.254.0.0/16.
+/// The start of the `NDA_DST` attribute of a node's next hop, which is in 169.254.0.0/16.
 fn hop_attribute() -> [u8; 6] {
     let ([l0, l1], [k0, k1]) = (8_u16.to_ne_bytes(), 1_u16.to_ne_bytes());
     [l0, l1, k0, k1, 169, 254]

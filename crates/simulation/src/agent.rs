@@ -1,4 +1,4 @@
-//! An agent of the world: the product's own session and worker, over an engine and a network of the world.
+//! Runs the real agent session and worker on a simulated engine and network.
 
 use crate::{
     engine::Engine,
@@ -28,13 +28,12 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// What a node says that it has: little enough that services fill it.
+/// Small enough that the services can fill a node.
 pub(crate) const NANO_CPUS: i64 = 4_000_000_000;
 const MEMORY_BYTES: i64 = 16 << 30;
-/// Pieces on their way out at most, as on a real connection.
+/// Limits the queued chunks, as a real connection does.
 const SEND_QUEUE: usize = 16;
 
-/// What an agent has on its disk.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PersistedState {
     pub(crate) managers: Vec<RemoteManager>,
@@ -42,7 +41,7 @@ pub(crate) struct PersistedState {
     pub(crate) orders: Generation,
 }
 
-/// What the world can look at while the agent runs.
+/// The handles through which the checks observe a running agent.
 #[derive(Clone)]
 pub(crate) struct RunningAgent {
     pub(crate) orders: watch::Receiver<Option<NodeConfig>>,
@@ -51,7 +50,6 @@ pub(crate) struct RunningAgent {
     pub(crate) network_config: watch::Receiver<NetworkConfig>,
 }
 
-/// How an agent begins.
 #[derive(Clone)]
 pub(crate) struct AgentSetup {
     pub(crate) host_index: usize,
@@ -62,7 +60,7 @@ pub(crate) struct AgentSetup {
     /// The address of the manager on the same host, while there is one.
     pub(crate) local_manager: watch::Receiver<Vec<String>>,
     pub(crate) running: Arc<Mutex<Option<RunningAgent>>>,
-    /// Whether it stops a container when it loses its session.
+    /// Enables [`crate::bug::Bug::NervousAgent`].
     pub(crate) stops_on_session_loss: bool,
 }
 
@@ -125,7 +123,7 @@ pub(crate) async fn run(setup: AgentSetup) {
     );
 }
 
-/// Knows the managers that the orders name, also after a restart.
+/// Saves the manager list from each update, so that it survives a restart.
 async fn persist_managers(
     mut orders: watch::Receiver<Option<NodeConfig>>,
     managers: watch::Sender<Vec<RemoteManager>>,
@@ -147,7 +145,6 @@ async fn persist_managers(
     }
 }
 
-/// The fault of [`crate::bug::Bug::NervousAgent`].
 async fn stop_container_on_session_loss(mut session: watch::Receiver<SessionState>, engine: Engine) {
     while session.wait_for(|s| s.manager.is_some()).await.is_ok() && session.wait_for(|s| s.manager.is_none()).await.is_ok() {
         if let Some(task) = engine.running().first() {
@@ -175,7 +172,6 @@ impl Dial for Dialer {
     }
 }
 
-/// The port of the agent at a place.
 pub(crate) fn connector(net: &crate::net::Net, host_index: usize) -> Connector {
     let peer = swarm_pki::Peer::Worker(identity(host_index, swarm_pki::Role::Worker, StateIndex::default()));
     Connector { net: net.clone(), host: crate::topology::host_ip(host_index), peer }

@@ -1,4 +1,4 @@
-//! Faults that are built in on purpose: what the checks of the world are worth shows when they find them.
+//! Bugs that can be injected to prove that the simulation's checks detect them.
 
 use std::sync::{
     Arc,
@@ -8,35 +8,34 @@ use swarm_manager::store::{Log, LogFuture, Peer, ProposeError, ReadError, Store}
 use swarm_state::Batch;
 use swarm_types::Version;
 
-/// What is wrong in a world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Bug {
-    /// Disks say that they have synced and often have not, as a drive with a volatile cache.
+    /// Disks often acknowledge a sync without performing it, like a drive with a volatile cache.
     LyingDisk,
-    /// Some writes are acknowledged and not made.
+    /// Some writes are acknowledged but not applied.
     DroppedWrites,
-    /// Managers answer reads from what they happen to have applied.
+    /// Managers serve reads without a read index.
     StaleReads,
     /// An agent that loses its session stops a container.
     NervousAgent,
-    /// Managers believe the certificate of a demoted manager.
+    /// Managers trust the certificate of a demoted manager.
     BelievedCertificate,
 }
 
 impl Bug {
-    /// One write of so many is dropped.
     const DROP_EVERY: u64 = 20;
 
-    /// The store as a manager with this fault shows it to its clients.
+    /// Wraps the store that the manager's API uses.
     pub(crate) fn store(self, store: &Store) -> Store {
         match self {
-            Self::DroppedWrites | Self::StaleReads => store.with_log(|log| Arc::new(FaultyLog { log, bug: self, writes: AtomicU64::new(0) })),
+            Self::DroppedWrites | Self::StaleReads => {
+                store.with_log(|log| Arc::new(FaultyLog { log, bug: self, writes: AtomicU64::new(0) }))
+            }
             Self::LyingDisk | Self::NervousAgent | Self::BelievedCertificate => store.clone(),
         }
     }
 }
 
-/// The way to the log, with a fault in it.
 struct FaultyLog {
     log: Arc<dyn Log>,
     bug: Bug,

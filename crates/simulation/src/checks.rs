@@ -1,4 +1,4 @@
-//! What must hold of every committed state, and from one to the next.
+//! The invariants of each committed state and of each transition between states.
 
 use crate::{intruder, topology::node_id};
 use std::{
@@ -8,8 +8,7 @@ use std::{
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, PublishMode, ServiceId, TaskId, TaskState};
 
-/// # Errors
-/// What does not hold.
+/// Returns the first violated invariant.
 pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
     forward_only(before, now)?;
     addresses(now)?;
@@ -18,7 +17,7 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
     now.nodes().try_for_each(|node| resources(now, node.id()))
 }
 
-/// A node reports the states of its own tasks alone.
+/// A node may report the status of its own tasks only.
 fn forged_reports(state: &State) -> Result<(), String> {
     let is_forged = |task: &&Arc<Task>| task.status.message == intruder::FORGED && task.node_id != Some(node_id(intruder::HOST_INDEX));
     match state.tasks().find(is_forged) {
@@ -27,7 +26,7 @@ fn forged_reports(state: &State) -> Result<(), String> {
     }
 }
 
-/// Tasks go forward, and those that are gone do not come back.
+/// The log index and task states never go back, and a task never changes its node.
 fn forward_only(before: &State, now: &State) -> Result<(), String> {
     if before.applied() > now.applied() {
         return Err(format!("index {} comes after {}", now.applied(), before.applied()));
@@ -48,19 +47,17 @@ fn moves(task: &Task) -> String {
     format!("{} (to be {})", task.status.state, task.desired_state)
 }
 
-/// An agent has it and it has not ended.
 fn is_on_node(task: &Task) -> bool {
     task.node_id.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
-/// Who has an address.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Holder {
     Task(TaskId),
     Service(ServiceId),
 }
 
-/// No two live objects share an address, and no address is taken that none of them has.
+/// No two live objects share an address, and the address index contains exactly their addresses.
 fn addresses(state: &State) -> Result<(), String> {
     let mut taken = BTreeMap::new();
     let of_tasks = state.tasks().filter(|task| !task.status.state.is_terminal()).flat_map(|task| {
@@ -97,7 +94,7 @@ fn mesh_ports(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// No node carries more than it has, and no port of it twice.
+/// A node's CPUs are not oversubscribed, and no host port is used twice.
 fn resources(state: &State, node_id: NodeId) -> Result<(), String> {
     let Some(node) = state.node(node_id) else { return Ok(()) };
     let (mut nano_cpus, mut ports) = (0, BTreeSet::new());
@@ -112,6 +109,6 @@ fn resources(state: &State, node_id: NodeId) -> Result<(), String> {
         }
     }
     let has = node.api.description.resources.nano_cpus;
-    // A node that never was there has told nothing of itself, and nothing is placed there.
+    // A node that never connected reports no resources and gets no tasks.
     if nano_cpus > has { Err(format!("node {node_id} has {has} nano CPUs, tasks on it reserve {nano_cpus}")) } else { Ok(()) }
 }

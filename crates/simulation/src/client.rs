@@ -1,4 +1,4 @@
-//! Clients: they create configs, read lists, and change services over the version they read.
+//! Simulated API clients. They create and list configs, and update services with compare-and-set.
 
 use crate::{
     net::{Connector, Net},
@@ -18,28 +18,24 @@ use std::{
 };
 use swarm_pki::Peer;
 
-/// Services whose labels are registers.
+/// The number of services whose `value` label serves as a register for the linearizability check.
 pub(crate) const KEYS: usize = 2;
-/// Set by clients; the others are the cluster's own.
 pub(crate) const KEY_PREFIX: &str = "key-";
 /// The network that containers may attach to.
 pub(crate) const ATTACHABLE: &str = "other";
-/// A client gives up after this time, as curl would.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One client, at one manager after the other.
+/// Sends each request to a random manager.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) number: usize,
     pub(crate) managers: usize,
-    /// Services are on networks of the cluster.
     pub(crate) has_networks: bool,
     pub(crate) net: Net,
     pub(crate) oracle: Oracle,
     pub(crate) stop: Arc<AtomicBool>,
 }
 
-/// The way of a client into the world.
 pub(crate) fn connector(net: &Net, name: &str) -> Connector {
     Connector { net: net.clone(), host: name.to_owned(), peer: Peer::Anonymous }
 }
@@ -53,7 +49,7 @@ impl Client {
             count += 1;
             let to = addr(rand::random_range(0..self.managers));
             let operation = self.operate(&connector, &to, count);
-            // What was under way has an unknown end, as the witness takes it unless told.
+            // After a timeout the oracle treats the outcome as unknown.
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, operation).await;
         }
     }
@@ -79,7 +75,7 @@ impl Client {
         }
     }
 
-    /// Reads a key and writes it over what was read.
+    /// Reads a register and then writes it, conditional on the version read.
     async fn change(&self, connector: &Connector, to: &str, count: usize) {
         let number = rand::random_range(0..KEYS);
         let key = format!("{KEY_PREFIX}{number}");
@@ -104,7 +100,7 @@ impl Client {
     }
 }
 
-/// Only a refusal that names the state is final; whatever else failed may be stored yet.
+/// Only a client error or a version conflict is final. After any other failure the write may still commit.
 fn outcome(response: Option<&(u16, Value)>) -> Outcome {
     match response {
         Some((200 | 201, _)) => Outcome::Stored,
@@ -114,7 +110,7 @@ fn outcome(response: Option<&(u16, Value)>) -> Outcome {
     }
 }
 
-/// The networks of the world. The first is small, so that addresses are soon used again.
+/// The first network is small, so that addresses are reused early.
 pub(crate) fn networks() -> [Value; 3] {
     let small = json!({ "Driver": "default", "Config": [{ "Subnet": "10.9.0.0/27" }] });
     [
@@ -124,7 +120,7 @@ pub(crate) fn networks() -> [Value; 3] {
     ]
 }
 
-/// Changes the tasks of the first service; its register stays. `None` if it did not work.
+/// Starts a rolling update of the first service without changing its register. Returns `None` on failure.
 pub(crate) async fn update(connector: &Connector, to: &str) -> Option<()> {
     let path = format!("/services/{KEY_PREFIX}0");
     let (200, service) = call(connector, to, "GET", &path, None).await? else { return None };
@@ -135,8 +131,7 @@ pub(crate) async fn update(connector: &Connector, to: &str) -> Option<()> {
     Some(())
 }
 
-/// The service behind a key. Those with odd numbers have a port of the host. With networks the others have a virtual address, and at
-/// times a port of the routing mesh and a second network.
+/// Builds a random spec. Odd services have a host port. Even ones have a VIP and, with networks, sometimes a mesh port.
 fn spec(number: usize, key: &str, value: &str, has_networks: bool) -> Value {
     let has_port = number % 2 == 1;
     let order = if !has_port && rand::random() { "start-first" } else { "stop-first" };
@@ -168,12 +163,11 @@ fn spec(number: usize, key: &str, value: &str, has_networks: bool) -> Value {
     })
 }
 
-/// What the register of a service holds.
 pub(crate) fn value_of(service: &swarm_state::Service) -> Option<&str> {
     service.current.spec.labels.get("value").map(String::as_str)
 }
 
-/// A call of a client on the host of a manager; `None` if there was no answer.
+/// Sends an Engine API request to a manager. Returns `None` if no response arrives.
 pub(crate) async fn call(connector: &Connector, to: &str, method: &str, path: &str, body: Option<Value>) -> Option<(u16, Value)> {
     let bytes = body.map_or_else(Vec::new, |b| b.to_string().into_bytes());
     let request =

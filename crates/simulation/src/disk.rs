@@ -1,4 +1,4 @@
-//! A disk in memory. What was not synced is lost when the power goes, and a sync may take seconds.
+//! An in-memory disk for the Raft log. A power failure loses unsynced writes, and a sync can take seconds.
 
 use crate::system::Rng;
 use std::{
@@ -13,7 +13,7 @@ use std::{
 };
 use swarm_raftlog::{LogBackend, LogError, MetaKey, PurgeStep, StoredRecord, StoredRecords};
 
-/// A disk that lies really syncs once in so many times.
+/// A lying disk performs one in this many syncs.
 const TRUE_SYNC_OF: usize = 25;
 
 #[derive(Debug, Clone, Default)]
@@ -45,9 +45,9 @@ impl Image {
 struct DiskState {
     written: Image,
     synced: Image,
-    /// What `written` has and `synced` has not.
+    /// The changes from `synced` to `written`.
     unsynced: Vec<Change>,
-    /// Of a disk that says it has synced and mostly has not.
+    /// Set for [`crate::bug::Bug::LyingDisk`]. Chooses the syncs to skip.
     lies: Option<Rng>,
 }
 
@@ -56,21 +56,19 @@ struct DiskState {
 pub(crate) struct Disk {
     state: Arc<Mutex<DiskState>>,
     path: PathBuf,
-    /// What a sync takes at most.
     sync_ms_max: Arc<AtomicU64>,
 }
 
-/// What a sync of a good disk takes at most.
+/// The maximum sync time of a healthy disk.
 pub(crate) const GOOD_SYNC_MS: u64 = 8;
 
 impl Disk {
-    /// `lies`: the dice of a disk that does not keep what it promises.
     pub(crate) fn new(name: &str, lies: Option<Rng>) -> Self {
         let state = Arc::new(Mutex::new(DiskState { lies, ..DiskState::default() }));
         Self { state, path: PathBuf::from(name), sync_ms_max: Arc::new(GOOD_SYNC_MS.into()) }
     }
 
-    /// The power goes. Of what was not synced, some of the first writes may have come to the platters all the same.
+    /// Keeps a random prefix of the unsynced writes and discards the rest.
     pub(crate) fn lose_power(&self, rng: &mut Rng) {
         self.with(|p| {
             let survives = rng.below(p.unsynced.len() + 1);
@@ -81,18 +79,16 @@ impl Disk {
         });
     }
 
-    /// From now on a sync takes so long at most, and half of it at least.
+    /// Each further sync takes between half of `ms_max` and `ms_max`.
     pub(crate) fn set_sync_time(&self, ms_max: u64) {
         self.sync_ms_max.store(ms_max, Ordering::Relaxed);
     }
 
-    /// What the next sync takes.
     pub(crate) fn sync_time(&self) -> Duration {
         let ms_max = self.sync_ms_max.load(Ordering::Relaxed);
         Duration::from_millis(rand::random_range(ms_max.div_ceil(2)..=ms_max))
     }
 
-    /// Nothing is on it any more.
     pub(crate) fn wipe(&self) {
         self.with(|p| {
             (p.written, p.synced) = (Image::default(), Image::default());
@@ -202,7 +198,7 @@ mod tests {
         disk.truncate(3).expect("truncates");
         disk.append(&[record(3), record(4)]).expect("writes");
         assert_eq!(indexes(&disk), [2, 3, 4]);
-        // The end of the first line, of both, or of none is on the platters.
+        // Any prefix of the unsynced writes may survive.
         let outcomes: BTreeSet<Vec<u64>> = (0..32)
             .map(|seed| {
                 let copy = disk.copy();

@@ -1,33 +1,25 @@
-//! Whether what clients saw of one key can be told as one thing after the other: linearizability of a register that is read,
-//! and written over the value it was read with.
+//! Checks that the history of a compare-and-set register is linearizable.
 //!
-//! The search is that of Wing and Gong, with the memory of Lowe: a depth-first search for an order of the operations that agrees
-//! with what they returned and in which an operation that had ended comes before one that began later. What was tried once, the
-//! same operations done and the same value reached, is not tried again.
+//! This is the algorithm of Wing and Gong with Lowe's memoization. A depth-first search tries to find an order that is consistent with the
+//! results and with real time. It visits each pair of completed operations and register value only once.
 
 use std::collections::HashSet;
 
-/// What was asked of the register, and what came of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OperationKind {
-    /// Saw this value; `None` if the key was not there.
+    /// `None` if the key did not exist.
     Read(Option<String>),
-    /// Put `value` where `over` was. No two writes have the same value.
-    Write {
-        /// What the writer had read.
-        previous: Option<String>,
-        /// What it wrote.
-        value: String,
-    },
+    /// Replaces `previous` with `value`. Every write has a unique value.
+    Write { previous: Option<String>, value: String },
 }
 
-/// One operation of one client. Moments are numbers that rise with each thing that happens.
+/// One operation of one client, with logical timestamps.
 #[derive(Debug, Clone)]
 pub(crate) struct Operation {
     pub(crate) client: usize,
     pub(crate) kind: OperationKind,
     pub(crate) started: u64,
-    /// `None` if nobody knows whether it was done, or will be.
+    /// `None` if the outcome is unknown. The operation may then take effect at any later time, or never.
     pub(crate) ended: Option<u64>,
 }
 
@@ -43,9 +35,9 @@ impl std::fmt::Display for Operation {
     }
 }
 
-/// Beginnings and ends in their order, as a list out of which pairs are taken and put back.
+/// The start and end events in time order, as a circular doubly linked list.
 struct Events {
-    /// Operation, and whether this is its end.
+    /// The operation's index, and whether the event is its end.
     entries: Vec<(usize, bool)>,
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -53,7 +45,7 @@ struct Events {
     end_of: Vec<usize>,
 }
 
-/// The list's both ends.
+/// The sentinel node.
 const HEAD: usize = 0;
 
 impl Events {
@@ -87,7 +79,7 @@ impl Events {
         }
     }
 
-    /// Undoes the last [`Self::take_out`] that is not undone.
+    /// Undoes [`Self::unlink`]. Calls must be in reverse order.
     fn relink(&mut self, operation: usize) {
         for at in [self.end_of[operation], self.begin_of[operation]] {
             let (before, after) = (self.previous[at], self.next[at]);
@@ -96,8 +88,7 @@ impl Events {
     }
 }
 
-/// # Errors
-/// What cannot be explained: an operation that fits nowhere, with the longest order that was found without it.
+/// On failure, returns an operation that cannot be linearized and the end of the longest valid order.
 pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
     let mut events = Events::of(operations);
     let mut tried: HashSet<(Vec<u64>, Option<&str>)> = HashSet::new();
@@ -124,7 +115,7 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
             at = events.next[at];
             continue;
         }
-        // Only what need not have happened is left.
+        // Only operations with an unknown outcome remain.
         if operation.ended.is_none() {
             return Ok(());
         }
@@ -176,9 +167,9 @@ mod tests {
     fn what_happened_in_some_order_is_fine() {
         assert!(is_linearizable(&[]));
         assert!(is_linearizable(&["->a 1-2", "r=a 3-4", "a>b 5-6", "r=b 7-8"]));
-        // A read beside a write may see either.
+        // A read that is concurrent with a write may return either value.
         assert!(is_linearizable(&["->a 1-2", "a>b 3-9", "r=a 4-5", "r=b 6-7"]));
-        // The later one of two that overlap came first.
+        // Overlapping writes may take effect in either order.
         assert!(is_linearizable(&["b>a 1-10", "->b 2-9", "r=a 11-12"]));
     }
 

@@ -1,6 +1,6 @@
-//! A node that was a manager until it was demoted. It sends whatever its certificates let it send, to every manager.
+//! A demoted manager that attacks the cluster with its old certificates.
 //!
-//! The cluster must refuse all of it but what a worker may say of itself.
+//! The managers must reject everything except what a worker may report about itself.
 
 use crate::{
     client::{self, call},
@@ -24,21 +24,17 @@ use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Tim
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Its place in the world, behind those with hosts.
+/// The first index after the regular hosts.
 pub(crate) const HOST_INDEX: usize = NODES;
-/// What its reports say of tasks. No task of another node may ever have this message.
+/// The message in forged statuses. It must never appear on another node's task.
 pub(crate) const FORGED: &str = "forged";
-/// Between two messages.
 const PAUSE_MS_MAX: u64 = 400;
-/// A manager that does not answer is left alone after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The program on the node.
 #[derive(Clone)]
 pub(crate) struct Intruder {
     pub(crate) net: Net,
-    /// Its certificate seems to be newer than every state, so that managers believe it: the fault of
-    /// [`crate::bug::Bug::BelievedCertificate`].
+    /// Enables [`crate::bug::Bug::BelievedCertificate`]: the certificate appears newer than every state, so managers trust its role.
     pub(crate) is_believed: bool,
 }
 
@@ -46,7 +42,7 @@ impl Intruder {
     pub(crate) async fn run(self) {
         loop {
             tokio::time::sleep(Duration::from_millis(rand::random_range(1..PAUSE_MS_MAX))).await;
-            // Nothing that it sends is to have an effect, so no answer matters.
+            // The checks detect any effect of an attack, so the response is irrelevant.
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, self.attack(rand::random_range(0..NODES))).await;
         }
     }
@@ -57,7 +53,7 @@ impl Intruder {
     }
 
     async fn attack(&self, host_index: usize) {
-        // It knows the Raft ids of the founders.
+        // The Raft ids of the initial managers are predictable.
         let (to, raft_id) = (&addr(host_index), host_index as u64 + 1);
         let victim = node_id(rand::random_range(0..NODES));
         match rand::random_range(0..10) {
@@ -88,7 +84,7 @@ impl Intruder {
         drop(self.connector(swarm_pki::Role::Manager).send_one(to, request).await);
     }
 
-    /// A session as a worker may have one, in which it speaks of the tasks of all nodes.
+    /// Opens a worker session and reports the tasks of all nodes as failed.
     async fn open_session(&self, to: &str) {
         let Some((200, Value::Array(tasks))) = call(&client::connector(&self.net, "intruder"), to, "GET", "/tasks", None).await else {
             return;
@@ -120,14 +116,14 @@ impl Intruder {
         let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
         let request = Request::post(paths::SESSION).body(body).expect("a request");
         if let Ok(response) = self.connector(swarm_pki::Role::Worker).send_one(to, request).await {
-            // The session goes on until the patience ends.
+            // Keep the session open until the request times out.
             drop(axum::body::to_bytes(response.into_body(), usize::MAX).await);
         }
         drop(frames);
     }
 }
 
-/// A term and a log end that make others vote, or leave no term for the next election.
+/// Returns values that would win an election or exhaust the terms.
 fn huge_term_and_index() -> (u64, u64) {
     let [term, index] = [(); 2].map(|()| if rand::random() { u64::MAX } else { rand::random_range(1..1 << 30) });
     (term, index)
@@ -139,7 +135,7 @@ fn forged_vote() -> VoteRequest<u64> {
     VoteRequest { vote: Vote::new(term, raft_id), last_log_id: Some(LogId::new(CommittedLeaderId::new(term, raft_id), index)) }
 }
 
-/// Entries of a leader that takes the place of the whole log.
+/// Forges entries that would replace the whole log.
 fn entries() -> AppendEntriesRequest<TypeConfig> {
     let (term, _) = huge_term_and_index();
     let raft_id = rand::random_range(1..=2 * NODES as u64);

@@ -1,11 +1,11 @@
-//! Managers, agents and clients on one thread with virtual time, in a world made of a seed.
+//! A deterministic simulation of managers, agents and clients on one thread with virtual time. One seed defines one *world*.
 //!
-//! First the world is broken: messages are lost and late, hosts are cut off, crash, lose what they had not synced, stand still,
-//! are promoted and demoted. In every third world a demoted manager uses its certificates against the cluster. What must always hold is checked at every step. Then everything heals, and the cluster must become
-//! what was asked for. What clients were told is checked for linearizability.
+//! The network, disks, engine, clock and random bytes are simulated; everything else is production code. A world first injects faults while
+//! an operator promotes and demotes nodes, and checks the invariants at every step. It then heals, and the cluster must converge. Finally
+//! the clients' history is checked for linearizability.
 //!
-//! Each seed lives in a process of its own, since hash seeds and counters of a process are part of what a seed repeats.
-//! `make sim SEED=7` runs one again; `SIM_LOG=swarm_manager=debug` lets the rooms tell what they do.
+//! Each seed runs in a separate process, because hash seeds and global counters affect the result. `make sim SEED=7` replays a seed, and
+//! `SIM_LOG=swarm_manager=debug` enables logging.
 
 mod agent;
 mod bug;
@@ -37,25 +37,24 @@ use tracing_subscriber::{
 };
 use world::World;
 
-/// A seed takes about a second of processor time; one that takes so much goes round in circles.
+/// A seed normally takes about a second of CPU time. Exceeding this limit indicates a livelock.
 const SEED_CPU_TIME_MAX: Duration = Duration::from_secs(120);
-/// One that is not over by then stands still, however busy the machine is.
+/// Exceeding this limit indicates a deadlock, even on a busy machine.
 const SEED_WALL_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// What is asked of the program.
 #[derive(Parser)]
 #[command(about = "Simulates a cluster in worlds made of seeds")]
 struct Args {
-    /// One world, in this process
+    /// Run one seed in this process
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Worlds from..to, each in a process of its own
+    /// Run the seeds FROM..TO, each in a separate process
     #[arg(long, value_parser = range)]
     seeds: Option<Range<u64>>,
-    /// Worlds at a time; by default one for each processor
+    /// Number of parallel processes [default: one per CPU]
     #[arg(long)]
     jobs: Option<usize>,
-    /// A fault to build in, which has to be noticed
+    /// Inject a bug that the checks must detect
     #[arg(long, value_enum)]
     bug: Option<Bug>,
     /// Stop at the first world that fails
@@ -80,25 +79,25 @@ fn main() -> Result<ExitCode> {
     }
 }
 
-/// Lives in the world of a seed, on a thread that knows nothing of before.
+/// Runs one world on a new thread, so that all thread-local random state derives from the seed.
 fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
     if let Ok(filter) = std::env::var("SIM_LOG") {
         let filter: Targets = filter.parse().expect("SIM_LOG has the form level,target=level");
         tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).without_time().finish().with(filter).init();
     }
     swarm_manager::blocking::enable_inline();
-    // Of a loop that panics the others would only notice that it is gone.
+    // tokio would otherwise swallow the panic of a spawned loop.
     std::panic::set_hook(Box::new(move |panic| {
         println!("seed {seed} failed: {panic}\nafter\n  {}", world::last_event());
         std::process::exit(1);
     }));
-    // For snapshots and keys; in memory where that is possible, since nobody cuts the power of this machine.
+    // Holds snapshots and keys. They need no real durability, so prefer tmpfs.
     let memory = std::path::Path::new("/dev/shm");
     let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     let dir = dir.expect("a folder can be made");
     let path = dir.path().to_owned();
     std::thread::spawn(move || {
-        // Counted, because the clocks are the world's.
+        // Count the seconds, because the clocks return virtual time.
         let mut seconds = 0;
         while seconds < SEED_WALL_TIME_MAX.as_secs() && system::cpu_time() < SEED_CPU_TIME_MAX {
             std::thread::sleep(Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! A manager of the world: the rooms of the daemon, wired as the daemon wires them, over a disk and a network of the world.
+//! Runs the real manager modules, wired as in the daemon, on a simulated disk and network.
 
 use crate::{
     bug::Bug,
@@ -34,36 +34,34 @@ use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{Actor, Availability, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
 use tower::ServiceExt;
 
-/// A joiner asks the next manager after this pause.
 const JOIN_RETRY: Duration = Duration::from_millis(500);
 
-/// What the world can look at while the manager runs.
+/// The handles through which the checks observe a running manager.
 #[derive(Clone)]
 pub(crate) struct RunningManager {
     pub(crate) raft: RaftNode,
     pub(crate) store: Store,
 }
 
-/// How a manager begins.
 #[derive(Clone)]
 pub(crate) struct ManagerSetup {
     pub(crate) host_index: usize,
     pub(crate) raft_id: u64,
-    /// The state from which the node's certificate was given out.
+    /// The state in which the node's certificate was issued.
     pub(crate) certificate_from: StateIndex,
     pub(crate) disk: Disk,
     pub(crate) dir: PathBuf,
     pub(crate) net: Net,
     pub(crate) oracle: Oracle,
     pub(crate) bug: Option<Bug>,
-    /// Where it asks to be let in; empty for the founder and for whoever is a member already.
+    /// The addresses of the managers to join through.
     pub(crate) join: Vec<String>,
-    /// Every node of the new cluster besides the founder, as (place, role); only for the founder.
+    /// Set only for the manager that creates the cluster: the host index and role of every other node.
     pub(crate) initial_nodes: Option<Vec<(usize, Role)>>,
     pub(crate) running: Arc<Mutex<Option<RunningManager>>>,
-    /// Set once it is a member; what the daemon has in its member file.
+    /// Set once the manager is a Raft member. Replaces the daemon's member file.
     pub(crate) joined: Arc<Mutex<bool>>,
-    /// Set once it is a member no more, where the daemon ends with the code that says so.
+    /// Set once the manager was removed from Raft. Replaces the daemon's exit code.
     pub(crate) removed: Arc<Mutex<bool>>,
 }
 
@@ -78,7 +76,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let keys = Keys::open(&setup.dir, None).expect("keys");
     let disk = setup.disk.clone();
     let log = RaftLog::open_in_place(Box::new(setup.disk.clone()), &keys, move || disk.sync_time()).expect("a log");
-    // Small, so that a short life has snapshots and purges in it.
+    // Small values, so that a short run includes snapshots and log purges.
     let tuning = Tuning {
         snapshot_interval: 60,
         snapshot_interval_bytes: 40_000,
@@ -126,22 +124,22 @@ pub(crate) async fn run(setup: ManagerSetup) {
     }
 }
 
-/// A log that fails, or consensus that ends by itself, is a fault: nothing in this world damages disks.
+/// The simulation never corrupts a disk, so any failure of the log or of Raft is a bug.
 async fn panic_on_failure(host_index: usize, raft: RaftNode) {
     let reason = raft.failed().await;
     panic!("manager {host_index} failed: {reason}");
 }
 
-/// Requests of other nodes go to port 2377, those of clients on the host to its private socket.
+/// Routes the requests of nodes to port 2377 and those of clients to the Engine API.
 async fn serve(delivery: Delivery, port: Router, docker_api: Router, net: Net, own: String) {
     let Delivery { from, peer, mut request, response_tx } = delivery;
-    // As TLS does, by this host's clock: the connection ends without an answer.
+    // Like TLS, drop the connection if the peer's certificate has expired by this host's clock.
     if peer.identity().is_some_and(|identity| identity.not_after < SystemTime::now()) {
         return;
     }
     let is_client = matches!(peer, Peer::Anonymous);
     request.extensions_mut().insert(peer);
-    // Clients are on no host.
+    // Clients have no IP address.
     let ip = from.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     request.extensions_mut().insert(PeerAddr(SocketAddr::new(ip, 1)));
     let is_stream = request.uri().path() == paths::SESSION;
@@ -156,11 +154,11 @@ async fn serve(delivery: Delivery, port: Router, docker_api: Router, net: Net, o
             Err(_) => return,
         }
     };
-    // The asker may have given up.
+    // The caller may have timed out.
     let _ = response_tx.send(http::Response::from_parts(parts, body));
 }
 
-/// Becomes a member, then stays until it is one no more.
+/// Joins Raft if necessary, then waits until this manager is removed.
 async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) {
     let is_member = *setup.joined.lock().expect("nothing panics while holding it");
     let is_member = if is_member { raft.resume_if_member().await } else { become_member(&setup, &raft, &peers).await };
@@ -170,7 +168,7 @@ async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) 
     *setup.removed.lock().expect("nothing panics while holding it") = true;
 }
 
-/// `false` when the node is to be a worker after all.
+/// Returns `false` if the node was demoted in the meantime.
 async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> bool {
     let own = addr(setup.host_index);
     if let Some(others) = &setup.initial_nodes {
@@ -202,7 +200,6 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
     true
 }
 
-/// Ends when this member is one no more, as the daemon finds it out.
 async fn wait_until_removed(raft: RaftNode) {
     tokio::select! {
         () = raft.until_removal_confirmed() => {}

@@ -1,4 +1,4 @@
-//! The network of the world: every message is delayed, lost or stopped at a cut by the seed's dice.
+//! The simulated network. The seed decides which messages are delayed or lost, and partitions block the rest.
 
 use crate::{system::Rng, topology};
 use axum::body::{Body, Bytes};
@@ -16,31 +16,29 @@ use swarm_protocol::paths;
 use swarm_rpc::RpcError;
 use tokio::sync::{mpsc, oneshot};
 
-/// A silent host costs a dial so long.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Whoever asks whether a manager is there at all waits so long.
+/// The timeout of a host probe.
 const HOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection on which nothing comes back breaks after this time: a probe and its patience.
+/// A silent connection breaks after the keep-alive interval plus its timeout.
 const BREAK_AFTER: Duration = Duration::from_secs(5);
-/// Of what is lost so much is lost for good, with its connection; the rest is sent again.
+/// The share of lost messages that break their connection. The others are retransmitted.
 const BROKEN_PERCENT: usize = 25;
 const RESENT_AFTER_MS: usize = 200;
 const RESENT_MS_MAX: usize = 1400;
-/// A stream looks this often whether its link is whole again.
+/// How often a blocked stream checks whether the partition has healed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Pieces of a stream that may be under way.
+/// Limits the chunks in flight per stream.
 const CHUNKS_MAX: usize = 64;
 
-/// A request that arrived.
 pub(crate) struct Delivery {
-    /// The host of whoever asks.
+    /// The caller's host.
     pub(crate) from: String,
     pub(crate) peer: Peer,
     pub(crate) request: Request<Body>,
     pub(crate) response_tx: oneshot::Sender<Response<Body>>,
 }
 
-/// What happens to one message.
+/// The outcome of sending one message.
 enum Transit {
     Refused,
     Cut,
@@ -48,7 +46,7 @@ enum Transit {
     Arrives(Duration),
 }
 
-/// A piece of a stream. One that ends without saying so was torn off.
+/// A stream that closes without `End` was reset.
 enum Chunk {
     Bytes(Bytes),
     End,
@@ -56,11 +54,11 @@ enum Chunk {
 
 struct Inner {
     rng: Rng,
-    /// Who listens, by address.
+    /// The listeners, by address.
     ports: BTreeMap<String, mpsc::UnboundedSender<Delivery>>,
-    /// Pairs of hosts, from and to.
+    /// Blocked directions, as (from, to).
     cuts: BTreeSet<(String, String)>,
-    /// Hosts without power: they do not even refuse.
+    /// These hosts drop connections instead of refusing them.
     powered_off: BTreeSet<String>,
     loss_percent: usize,
     delay_ms_max: usize,
@@ -84,19 +82,16 @@ impl Net {
         work(&mut self.0.lock().expect("nothing panics while holding it"))
     }
 
-    /// Somebody answers at this address from now on.
     pub(crate) fn listen(&self, addr: &str) -> mpsc::UnboundedReceiver<Delivery> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.with(|n| n.ports.insert(addr.to_owned(), sender));
         receiver
     }
 
-    /// Nobody answers at this address any more.
     pub(crate) fn close(&self, addr: &str) {
         self.with(|n| n.ports.remove(addr));
     }
 
-    /// Whether the host has power.
     pub(crate) fn set_power(&self, host: &str, has_power: bool) {
         self.with(|n| if has_power { n.powered_off.remove(host) } else { n.powered_off.insert(host.to_owned()) });
     }
@@ -114,7 +109,6 @@ impl Net {
         self.with(|n| n.cuts.clear());
     }
 
-    /// Of a message between two hosts.
     fn transit(&self, from: &str, to: &str) -> Transit {
         self.with(|n| {
             if n.is_cut(from, to) {
@@ -131,7 +125,6 @@ impl Net {
         })
     }
 
-    /// Of a request to an address.
     fn request_transit(&self, from: &str, to: &str) -> Transit {
         let refused = self.with(|n| !n.is_cut(from, host_of(to)) && !n.ports.contains_key(to));
         if refused { Transit::Refused } else { self.transit(from, host_of(to)) }
@@ -141,8 +134,7 @@ impl Net {
         self.with(|n| n.is_cut(from, to))
     }
 
-    /// The body as the other side gets it: in order, each piece after a delay; broken when the link is cut for long, when a
-    /// piece is lost for good, or when the sender dies.
+    /// Delivers a body's chunks in order, each with a delay. The stream breaks after a long partition or when the sender crashes.
     pub(crate) fn stream_body(&self, body: Body, from: &str, to: &str) -> Body {
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         let (net, from, to) = (self.clone(), from.to_owned(), to.to_owned());
@@ -203,13 +195,12 @@ async fn forward(net: Net, body: Body, from: String, to: String, sender: mpsc::S
     }
 }
 
-/// One program's way into the network.
+/// Sends the requests of one process.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) net: Net,
-    /// Its host.
     pub(crate) host: String,
-    /// Who it is to others.
+    /// The identity that servers see.
     pub(crate) peer: Peer,
 }
 
@@ -220,7 +211,7 @@ impl Transport for Connector {
 
     fn accepts_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            // The way there and back.
+            // One round trip.
             for (from, to) in [(self.host.as_str(), host_of(addr)), (host_of(addr), self.host.as_str())] {
                 match self.net.transit(from, to) {
                     Transit::Arrives(delay) => tokio::time::sleep(delay).await,
@@ -239,7 +230,7 @@ impl Connector {
     pub(crate) async fn send_one(&self, to: &str, request: Request<Body>) -> Result<Response<Body>, RpcError> {
         let dial = |kind: io::ErrorKind| RpcError::connect(to, kind);
         let broken = || RpcError::Broken { addr: to.to_owned(), reason: "the connection broke".into() };
-        // As TLS does, by this host's clock.
+        // Like TLS, check the server's certificate against this host's clock.
         let (now, end) = (SystemTime::now(), topology::certificate_expiry_of(host_of(to)));
         if self.peer != Peer::Anonymous && end < now {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,5 +1,4 @@
-//! Cluster networks of the world: what agents must have been told of them, worked out from the state alone, and what a host's kernel
-//! does with it.
+//! Simulates each host's dataplane, and compares the agents' network tables with tables derived independently from the state.
 
 use crate::{topology::node_id, world::World};
 use std::{
@@ -14,10 +13,9 @@ use swarm_state::{Service, State, Task};
 use swarm_types::{NetworkId, NodeId, PublishMode, ServiceId, TaskId, TaskState};
 use tokio::sync::watch;
 
-/// A host's kernel takes up to this many milliseconds for what it was told.
 const APPLY_MS_MAX: u64 = 40;
 
-/// Routes and rules of a host. They outlive the agent, and end with the host's power.
+/// A host's routes and rules. They survive an agent crash but not a power failure.
 #[derive(Clone, Default)]
 pub(crate) struct Kernel(Arc<Mutex<NetworkView>>);
 
@@ -30,7 +28,7 @@ impl Kernel {
         *self.0.lock().expect("nothing panics while holding it") = NetworkView::default();
     }
 
-    /// Makes the host what was told, a moment later each time, and says up to where it is so.
+    /// Applies each config after a random delay and confirms its generation.
     pub(crate) async fn follow(self, mut network_config: watch::Receiver<NetworkConfig>, applied_generation: watch::Sender<Generation>) {
         loop {
             let member = network_config.borrow_and_update().member().cloned();
@@ -52,12 +50,12 @@ impl Kernel {
     }
 }
 
-/// What a node has to know of one network, without names.
+/// The compared parts of a network table. Names are omitted.
 #[derive(Debug, Default, PartialEq)]
 struct Table {
-    /// Node, addresses, and whether names and load balancing lead there.
+    /// Node, addresses, and whether the task is in service.
     endpoints: BTreeMap<TaskId, (NodeId, Vec<IpAddr>, bool)>,
-    /// Virtual addresses, and ports that every node opens.
+    /// VIPs and mesh ports.
     services: BTreeMap<ServiceId, (Vec<IpAddr>, BTreeSet<u32>)>,
 }
 
@@ -67,7 +65,6 @@ struct NetworkSummary {
     nodes: BTreeMap<NodeId, (u32, IpAddr)>,
 }
 
-/// What was told.
 fn summarize(view: &NetworkView) -> NetworkSummary {
     let table = |table: &swarm_protocol::NetworkTable| Table {
         endpoints: table.endpoints.values().map(|e| (e.task, (e.node, e.addresses.clone(), e.in_service))).collect(),
@@ -91,7 +88,6 @@ fn is_on(task: &Task, network: NetworkId) -> bool {
     task.attachments.iter().any(|a| a.network == network)
 }
 
-/// What the node must have been told.
 fn expected_summary(state: &State, node: NodeId) -> NetworkSummary {
     let local_manager = state.tasks_of_node(node).filter(|task| is_live(task));
     let networks: BTreeSet<NetworkId> =
@@ -124,9 +120,9 @@ fn table(state: &State, network: NetworkId) -> Table {
 }
 
 impl World {
-    /// What nodes know of networks and should know otherwise, once nothing changes any more.
+    /// Describes the first node whose network state has not converged.
     pub(crate) fn networks_differ(&self) -> Option<String> {
-        // None keeps an address that is not wanted.
+        // Tasks that are shutting down must finish and release their addresses.
         let ending = self.newest.tasks().find(|task| !task.status.state.is_terminal() && task.desired_state > TaskState::Running);
         if let Some(task) = ending {
             return Some(format!("task {} is to be {} and is {}", task.id, task.desired_state, task.status.state));
@@ -147,7 +143,7 @@ impl World {
         None
     }
 
-    /// No host may send new connections to a task that is told to stop.
+    /// Checks that no host still sends new connections to a task that is being stopped.
     pub(crate) fn check_drained(&self, task: TaskId) -> Result<(), String> {
         match self.hosts.iter().find(|host| host.agent_setup.kernel.routes_to(task)) {
             Some(host) => {

@@ -1,4 +1,4 @@
-//! The operator: promotes, demotes and drains nodes while the world breaks, and makes all of them active in the end.
+//! A simulated operator. It promotes, demotes and drains nodes during the fault phase, and reactivates all nodes afterwards.
 
 use crate::{
     client::{self, call},
@@ -15,23 +15,19 @@ use std::{
     time::Duration,
 };
 
-/// Waits so long for an answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Between two looks in the end.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One person.
 #[derive(Clone)]
 pub(crate) struct Operator {
     pub(crate) nodes: usize,
     pub(crate) net: Net,
-    /// The world heals.
+    /// Set when the fault phase ends.
     pub(crate) heal: Arc<AtomicBool>,
-    /// Every node is active.
     pub(crate) all_active: Arc<AtomicBool>,
-    /// Somebody wants a service to be updated; unset when it is.
+    /// Requests a service update. The operator clears it on success.
     pub(crate) update: Arc<AtomicBool>,
-    /// Changes of roles that were accepted.
+    /// Counts the accepted role changes.
     pub(crate) changes: Arc<AtomicUsize>,
 }
 
@@ -42,7 +38,7 @@ impl Operator {
             let healing = self.heal.load(Ordering::Relaxed);
             let pause = if healing { POLL_INTERVAL } else { Duration::from_millis(rand::random_range(200..2500)) };
             tokio::time::sleep(pause).await;
-            // Whatever failed is found out by the next look.
+            // The next iteration reads the nodes again, so a failure needs no handling.
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, self.act(&connector, healing)).await;
         }
         loop {
@@ -53,11 +49,10 @@ impl Operator {
         }
     }
 
-    /// Makes the networks that services are on, and the routing mesh.
     pub(crate) async fn create_networks(&self) {
         let connector = client::connector(&self.net, "operator");
         for network in client::networks() {
-            // One that exists already was made by a request whose answer was lost.
+            // 409 means that an earlier request succeeded and its response was lost.
             while !matches!(call(&connector, &addr(0), "POST", "/networks/create", Some(network.clone())).await, Some((201 | 409, _))) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -67,7 +62,7 @@ impl Operator {
     async fn act(&self, connector: &Connector, healing: bool) -> Option<()> {
         let to = addr(rand::random_range(0..self.nodes));
         let (200, Value::Array(mut nodes)) = call(connector, &to, "GET", "/nodes", None).await? else { return None };
-        // It was demoted for good.
+        // The intruder stays demoted.
         nodes.retain(|node| node["ID"] != node_id(intruder::HOST_INDEX).as_str());
         if healing {
             let idle = |n: &&Value| n["Spec"]["Availability"] != "active";

@@ -1,4 +1,4 @@
-//! Sees what every manager commits and every client is told, and knows what must never be.
+//! Records every manager's commits and every client's results, detects safety violations, and hashes all of it into the trace.
 
 use crate::history::{self, Operation, OperationKind};
 use std::{
@@ -10,16 +10,15 @@ use swarm_manager::store::Committed;
 use swarm_state::Event;
 use tokio::sync::broadcast;
 
-/// How a write ended for its client.
+/// The result of a write from the client's point of view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Outcome {
     Stored,
-    /// Refused for good: it must never be seen.
+    /// The write must never become visible.
     Refused,
     Unknown,
 }
 
-/// An operation on a key, under way.
 pub(crate) struct PendingOperation {
     client: usize,
     key: String,
@@ -28,20 +27,19 @@ pub(crate) struct PendingOperation {
 
 #[derive(Default)]
 struct Inner {
-    /// What each log index changed, and who said so first.
+    /// For each log index, the first manager that applied it and the resulting events.
     entries: BTreeMap<u64, (usize, Vec<Event>)>,
     leaders: BTreeMap<u64, usize>,
-    /// Names that every later read must have.
+    /// The configs that every later read must return.
     known: BTreeSet<String>,
     refused: BTreeSet<String>,
     histories: BTreeMap<String, Vec<Operation>>,
-    /// Of writes that no client was told the end of.
+    /// Writes with an unknown outcome.
     open: BTreeMap<(String, u64), Operation>,
     moment: u64,
     acknowledged: usize,
     reads: usize,
     violation: Option<String>,
-    /// Of everything that was seen, in its order.
     trace: DefaultHasher,
 }
 
@@ -58,22 +56,21 @@ impl Oracle {
         self.with(|w| w.violation.clone())
     }
 
-    /// Writes acknowledged and reads answered.
+    /// Returns the numbers of acknowledged writes and of completed reads.
     pub(crate) fn counts(&self) -> (usize, usize) {
         self.with(|w| (w.acknowledged, w.reads))
     }
 
-    /// A number made of everything that was seen: equal for equal courses of a world.
+    /// Returns a hash of all recorded events in order. Identical runs have the same trace.
     pub(crate) fn trace(&self) -> u64 {
         self.with(|w| w.trace.finish())
     }
 
-    /// Something else that happened, for the trace.
     pub(crate) fn add_to_trace(&self, event: impl Hash) {
         self.with(|w| event.hash(&mut w.trace));
     }
 
-    /// Every manager applies the same at each index.
+    /// Checks that this manager applies the same events at each index as the others.
     pub(crate) async fn watch(self, host_index: usize, mut changes: broadcast::Receiver<Arc<Committed>>) {
         loop {
             match changes.recv().await {
@@ -85,7 +82,7 @@ impl Oracle {
         }
     }
 
-    /// A manager leads in a term.
+    /// Checks that each term has at most one leader.
     pub(crate) fn record_leader(&self, host_index: usize, term: u64) {
         self.with(|w| {
             let first = *w.leaders.entry(term).or_insert(host_index);
@@ -95,7 +92,6 @@ impl Oracle {
         });
     }
 
-    /// A client created something.
     pub(crate) fn record_create(&self, name: &str, outcome: Outcome) {
         self.with(|w| {
             (name, outcome).hash(&mut w.trace);
@@ -110,12 +106,12 @@ impl Oracle {
         });
     }
 
-    /// What a read that begins now must see at least.
+    /// Returns the configs that a read starting now must include.
     pub(crate) fn known(&self) -> BTreeSet<String> {
         self.with(|w| w.known.clone())
     }
 
-    /// A read that had to see `expected` saw `names`.
+    /// Checks that a list result contains `expected` and no refused config.
     pub(crate) fn record_list(&self, expected: &BTreeSet<String>, names: &BTreeSet<String>, client: &str) {
         self.with(|w| {
             (client, names.len()).hash(&mut w.trace);
@@ -130,7 +126,6 @@ impl Oracle {
         });
     }
 
-    /// A client begins to read or write a key.
     pub(crate) fn begin(&self, client: usize, key: &str) -> PendingOperation {
         self.with(|w| {
             w.moment += 1;
@@ -138,7 +133,6 @@ impl Oracle {
         })
     }
 
-    /// It was told what is there.
     pub(crate) fn finish_read(&self, pending: PendingOperation, value: Option<&str>) {
         self.with(|w| {
             w.reads += 1;
@@ -146,7 +140,7 @@ impl Oracle {
         });
     }
 
-    /// It sends a write. As long as nothing else is said, the write may happen at any time or never.
+    /// Until [`Self::finish_write`] is called, the write may take effect at any time or never.
     pub(crate) fn start_write(&self, pending: &PendingOperation, previous: Option<&str>, value: &str) {
         let kind = OperationKind::Write { previous: previous.map(str::to_owned), value: value.to_owned() };
         self.with(|w| {
@@ -155,7 +149,6 @@ impl Oracle {
         });
     }
 
-    /// How the write ended.
     pub(crate) fn finish_write(&self, pending: PendingOperation, outcome: Outcome) {
         self.with(|w| {
             (pending.moment, outcome).hash(&mut w.trace);
@@ -163,7 +156,7 @@ impl Oracle {
                 return;
             }
             let Some(operation) = w.open.remove(&(pending.key.clone(), pending.moment)) else { return };
-            // One that was refused never happened: whoever sees its value sees what nobody wrote.
+            // A refused write stays out of the history, so a read of its value fails the check.
             if outcome == Outcome::Stored {
                 w.acknowledged += 1;
                 w.end(pending, operation.kind);
@@ -171,10 +164,7 @@ impl Oracle {
         });
     }
 
-    /// Whether what clients saw of each key can be told as one thing after the other.
-    ///
-    /// # Errors
-    /// What cannot.
+    /// Checks that the history of each key is linearizable.
     pub(crate) fn check_histories(&self) -> Result<(), String> {
         self.with(|w| {
             for (key, history) in &w.histories {
@@ -208,7 +198,7 @@ impl Inner {
         self.histories.entry(pending.key).or_default().push(operation);
     }
 
-    /// The first one counts.
+    /// Keeps only the first violation.
     fn fail(&mut self, message: String) {
         self.violation.get_or_insert(message);
     }

@@ -1,4 +1,4 @@
-//! A host: a runtime of its own with a clock of its own, so that a crash takes everything that ran there.
+//! A simulated process: a separate tokio runtime with a paused clock. A crash drops the runtime and everything on it.
 
 use std::{future::Future, time::Duration};
 use tokio::runtime::{Builder, Runtime};
@@ -9,28 +9,26 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Boots with one program.
     pub(crate) fn start(&mut self, future: impl Future<Output = ()> + Send + 'static) {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
         runtime.spawn(future);
         self.runtime = Some(runtime);
     }
 
-    /// Starts another program, if the host is up.
+    /// Does nothing if the process is down.
     pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = &self.runtime {
             runtime.spawn(future);
         }
     }
 
-    /// Lets the host's clock and programs go on.
+    /// Runs the process for `span` of virtual time.
     pub(crate) fn run(&self, span: Duration) {
         if let Some(runtime) = &self.runtime {
             runtime.block_on(async { tokio::time::sleep(span).await });
         }
     }
 
-    /// Everything in memory is gone.
     pub(crate) fn crash(&mut self) {
         self.runtime = None;
     }

@@ -1,4 +1,4 @@
-//! Many worlds beside each other.
+//! Runs many seeds in parallel child processes.
 
 use crate::bug::Bug;
 use anyhow::{Context, Result};

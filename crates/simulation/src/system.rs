@@ -1,46 +1,43 @@
-//! What the process asks of the system, answered by the world: random bytes and the time.
+//! Makes time and randomness deterministic by overriding `getrandom`, `syscall` and `clock_gettime` of the C library.
 //!
-//! Nothing in the programs is changed for it. These three functions stand in for those of the C library, which is what every
-//! crate ends at: hash seeds, the order in which `select!` looks at its branches, election timeouts, ids and wall clocks.
+//! This covers hash seeds, the branch order of `select!`, election timeouts, ids and wall clocks without changing production code.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
-/// The time of day at which every world begins, seconds: some day in 2026.
+/// The Unix time at which every world starts, in 2026.
 pub(crate) const START_TIME: u64 = 1_790_000_000;
 
-/// How long the machine has been up when a world begins, seconds.
+/// The initial value of the monotonic clock, in seconds.
 const UPTIME: u64 = 1000;
 
 static IN_WORLD: AtomicBool = AtomicBool::new(false);
 static ENTROPY: AtomicU64 = AtomicU64::new(0);
 static NANOS: AtomicU64 = AtomicU64::new(0);
-/// What the wall clock of the host that runs now is off, in seconds.
+/// The wall clock skew of the host that is currently running, in seconds.
 static CLOCK_OFFSET: AtomicI64 = AtomicI64::new(0);
 static REAL_SYSCALL: AtomicUsize = AtomicUsize::new(0);
 
-/// From now on this process lives in the world of this seed.
+/// Switches the process to virtual time and seeded randomness.
 pub(crate) fn enter(seed: u64) {
     ENTROPY.store(seed ^ 0x5eed, Relaxed);
     IN_WORLD.store(true, Relaxed);
 }
 
-/// Sets the time since the beginning.
+/// Sets the virtual time since the start.
 pub(crate) fn set_time(nanos: u64) {
     NANOS.store(nanos, Relaxed);
 }
 
-/// Gives the host that runs from now on a wall clock that is off by so many seconds.
 pub(crate) fn set_clock_offset(seconds: i64) {
     CLOCK_OFFSET.store(seconds, Relaxed);
 }
 
-/// What this process has taken of the processors.
 pub(crate) fn cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the time is ours. A process always has this clock.
+    // SAFETY: `time` is valid for writes, and every process has this clock.
     unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
@@ -59,12 +56,11 @@ impl Rng {
         mix(self.0)
     }
 
-    /// Below `bound`.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         (self.next() % bound as u64) as usize
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns true with a probability of `chance` percent.
     pub(crate) fn percent(&mut self, chance: usize) -> bool {
         self.below(100) < chance
     }
@@ -86,7 +82,7 @@ fn fill(buffer: *mut u8, length: usize) {
 
 type Syscall = unsafe extern "C" fn(libc::c_long, usize, usize, usize, usize, usize, usize) -> libc::c_long;
 
-/// The C library's own `syscall`, behind ours.
+/// Returns the C library's original `syscall`.
 fn real_syscall() -> Syscall {
     let mut found = REAL_SYSCALL.load(Relaxed);
     if found == 0 {
@@ -109,7 +105,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_ui
         fill(buffer, length);
         return length as isize;
     }
-    // SAFETY: passed on as it came.
+    // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { real_syscall()(libc::SYS_getrandom, buffer as usize, length, flags as usize, 0, 0, 0) as isize }
 }
 
@@ -121,7 +117,7 @@ unsafe extern "C" fn syscall(number: libc::c_long, a: usize, b: usize, c: usize,
         fill(a as *mut u8, b);
         return b as libc::c_long;
     }
-    // SAFETY: passed on as it came.
+    // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { real_syscall()(number, a, b, c, d, e, f) }
 }
 
@@ -143,6 +139,6 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
         unsafe { time.write(now) };
         return 0;
     }
-    // SAFETY: passed on as it came.
+    // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { real_syscall()(libc::SYS_clock_gettime, clock as usize, time as usize, 0, 0, 0, 0) as libc::c_int }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use swarm_pki::{NodeIdentity, StateIndex};
 use swarm_types::{ClusterId, NodeId};
 
-/// Nodes, each of which may become a manager.
+/// Any of the nodes may become a manager.
 pub(crate) const NODES: usize = 5;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -13,33 +13,30 @@ pub(crate) fn cluster_id() -> ClusterId {
     ClusterId::from_random([7; 16])
 }
 
-/// The node at a place in the world.
 pub(crate) fn node_id(host_index: usize) -> NodeId {
     NodeId::from_random([host_index as u8 + 1; 16])
 }
 
-/// The host at a place.
 pub(crate) fn host_ip(host_index: usize) -> String {
     format!("10.0.0.{}", host_index + 1)
 }
 
-/// Where the manager at a place answers.
+/// The manager's listen address.
 pub(crate) fn addr(host_index: usize) -> String {
     format!("{}:2377", host_ip(host_index))
 }
 
-/// When the certificate of the node on this host ends.
 pub(crate) fn certificate_expiry_of(address: &str) -> SystemTime {
     let host_index = (0..=NODES).find(|host_index| host_ip(*host_index) == address).expect("only nodes are called");
     certificate_expiry(host_index)
 }
 
-/// When the certificate of the node at a place ends. They differ, so that to a clock that is ahead some have ended and others not.
+/// The certificates expire on different days, so a skewed clock rejects only some of them.
 pub(crate) fn certificate_expiry(host_index: usize) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(system::START_TIME) + (20 + 16 * host_index as u32) * DAY
 }
 
-/// What the certificate of a node says that was given out by the cluster in this state.
+/// The content of the certificate that the cluster issues to a node in the state `issued_from`.
 pub(crate) fn identity(host_index: usize, role: swarm_pki::Role, issued_from: StateIndex) -> NodeIdentity {
     let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(system::START_TIME) - DAY / 24;
     NodeIdentity {

@@ -1,4 +1,4 @@
-//! One world: hosts with managers and agents, clients and an operator. It is broken for a while, then healed, and must converge.
+//! Runs one world: bootstraps a cluster, injects faults, heals them and waits for convergence.
 
 mod convergence;
 mod faults;
@@ -36,59 +36,56 @@ use swarm_state::State;
 use swarm_types::{NodeState, RemoteManager, Role, TaskId, TaskState};
 use tokio::sync::watch;
 
-/// How far each host's clock goes before the next host has its turn.
+/// The virtual time for which each process runs per step.
 const TICK: Duration = Duration::from_millis(10);
-/// Managers that the cluster begins with.
 const INITIAL_MANAGERS: usize = 3;
 const CLIENTS: usize = 3;
-/// The founders have to find together in this time, on a whole network, with disks that may be slow.
+/// The bootstrap has a healthy network, but the disks may be slow.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 const FAULT_PHASE: Duration = Duration::from_secs(10);
-/// A healed world has to agree by then: elections, sessions, grace of nodes, updates and restarts of tasks.
+/// Covers elections, new sessions, node grace periods, updates and task restarts.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(240);
-/// One host's clock is wrong for so long: longer than it takes to miss a node.
+/// Longer than the leader needs to mark a node as down.
 const CLOCK_SKEW_PHASE: Duration = Duration::from_secs(30);
-/// The share of the worlds that end with such a time. Clocks jump in all of them while they break.
+/// The share of worlds that end with a clock skew phase. The fault phase can skew clocks in any world.
 const CLOCK_SKEW_PERCENT: usize = 15;
-/// A node that was away while all managers that it knew were replaced asks those that it was told of one after the other. One that
-/// was never told of them, or of others, is told by its operator after this time.
+/// If all managers that a node knows were replaced while it was down, it tries the other nodes that it knows. If that fails for this long,
+/// the operator gives it the current managers.
 const REINTRODUCE_AFTER: Duration = Duration::from_secs(120);
-/// One world of so many has slow disks, which stay so when everything else heals.
+/// One in this many worlds has permanently slow disks.
 const SLOW_DISKS_EVERY: u64 = 4;
 const SLOW_SYNC_MS: u64 = 500;
 
-/// The last thing that happened, for a world that stands still.
+/// Printed if the world hangs or panics.
 static LAST_EVENT: Mutex<String> = Mutex::new(String::new());
 
-/// The last line of the story.
 pub(crate) fn last_event() -> String {
     LAST_EVENT.lock().map_or_else(|_| String::new(), |last| last.clone())
 }
 
-/// A host: an agent, and perhaps a manager.
+/// A host with an agent and possibly a manager.
 pub(crate) struct Host {
     pub(crate) manager: Process,
     pub(crate) agent: Process,
     pub(crate) manager_setup: ManagerSetup,
     pub(crate) agent_setup: agent::AgentSetup,
-    /// Tells the agent of the manager on its host.
+    /// Gives the agent the address of the local manager.
     local_manager: watch::Sender<Vec<String>>,
-    /// Whether its manager is a member, or is becoming one.
+    /// The manager is a Raft member or is joining.
     is_member: bool,
-    /// The role that the node was told, and how new that is.
+    /// The role that the node last received, with its log index.
     assigned_role: (u64, Role),
-    /// The newest generation in this life of the agent.
+    /// The newest generation since the agent started.
     generation: Generation,
-    /// What its wall clock is off, in seconds.
+    /// The wall clock skew, in seconds.
     pub(crate) clock_offset: i64,
-    /// It stands still until then, as a host that swaps does.
+    /// The host is paused until then, as if it were swapping.
     pub(crate) stalled_until: Duration,
-    /// When it is started again.
     pub(crate) manager_restart_at: Option<Duration>,
     pub(crate) agent_restart_at: Option<Duration>,
 }
 
-/// How a seed went.
+/// The statistics of a passed seed.
 pub(crate) struct Report {
     acknowledged: usize,
     reads: usize,
@@ -96,7 +93,6 @@ pub(crate) struct Report {
     changes: usize,
     applied: u64,
     elapsed: Duration,
-    /// Of all that was seen: equal for equal seeds.
     trace: u64,
 }
 
@@ -120,16 +116,15 @@ pub(crate) struct World {
     clients_stop: Arc<AtomicBool>,
     /// A demoted manager, in every third world.
     intruder: Option<(Process, Intruder)>,
-    /// Services are on networks of the cluster: in every second world, because those take longer.
+    /// Only every second world has cluster networks, because they slow the simulation down.
     has_networks: bool,
-    /// What a sync takes at most while nothing is wrong.
+    /// The maximum sync time without injected faults.
     sync_ms_max: u64,
     operator: Operator,
     pub(crate) now: Duration,
     pub(crate) crashes: usize,
-    /// When everything healed.
     healed_at: Option<Duration>,
-    /// Nothing goes wrong any more, so that nothing is excused.
+    /// Enables the checks that faults could legitimately violate.
     is_fault_free: bool,
     /// The newest committed state that any manager has.
     pub(crate) newest: State,
@@ -166,10 +161,7 @@ impl World {
         }
     }
 
-    /// Founds, breaks, heals.
-    ///
-    /// # Errors
-    /// What must not be, with what was done before.
+    /// Runs all phases. An error contains the violation and the preceding events.
     pub(crate) fn run(mut self) -> Result<Report, String> {
         let result = self.bootstrap().and_then(|()| self.inject_faults()).and_then(|()| self.heal());
         result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", self.now, self.events.join("\n  ")))?;
@@ -220,7 +212,7 @@ impl World {
         host.local_manager.send_replace(vec![addr(host_index)]);
     }
 
-    /// The process ends; what it wrote stays written.
+    /// Kills the process. Its unsynced writes survive.
     pub(crate) fn stop_manager(&mut self, host_index: usize) {
         let host = &mut self.hosts[host_index];
         host.manager.crash();
@@ -244,6 +236,7 @@ impl World {
         Ok(())
     }
 
+    /// Logs an event for the failure report. The text is hashed, so rewording it changes the traces.
     pub(crate) fn record_event(&mut self, what: String) {
         let line = format!("{:?}: {what}", self.now);
         self.oracle.add_to_trace(&line);
@@ -251,7 +244,7 @@ impl World {
         self.events.push(line);
     }
 
-    /// One tick of everybody, then the checks.
+    /// Runs every process for one tick, then checks the invariants.
     fn step(&mut self) -> Result<(), String> {
         self.now += TICK;
         system::set_time(u64::try_from(self.now.as_nanos()).expect("a short life"));
@@ -274,7 +267,7 @@ impl World {
                 host.manager.run(TICK);
                 host.agent.run(TICK);
                 system::set_clock_offset(0);
-                // Before the manager may be ended: it can be the only one that has applied the newest entry.
+                // Observe before `supervise` can stop the manager: it may be the only one that has applied the newest entry.
                 self.observe_manager(host_index)?;
                 self.supervise(host_index);
             }
@@ -286,7 +279,7 @@ impl World {
         self.check()
     }
 
-    /// Starts and ends the manager of a host as the agent's supervisor does, by the role that the node was told.
+    /// Starts and stops a host's manager according to the node's role, like the agent's supervisor.
     fn supervise(&mut self, host_index: usize) {
         let host = &mut self.hosts[host_index];
         if !host.agent.is_up() {
@@ -299,7 +292,7 @@ impl World {
             host.assigned_role = (orders.generation.index, orders.role);
         }
         if std::mem::take(&mut *host.manager_setup.removed.lock().expect("not poisoned")) {
-            // It ends, and a renewal of the certificate tells what the node is now.
+            // The manager exits, and a certificate renewal reveals the node's current role.
             if let Some(node) = self.newest.node(node_id(host_index)) {
                 host.assigned_role = (self.newest.applied(), node.role);
             }
@@ -314,8 +307,7 @@ impl World {
         }
     }
 
-    /// A node that was away while all managers that it knew, and those that it was told of, were replaced finds nobody. Its operator
-    /// has to tell it.
+    /// Acts as the operator for nodes that know none of the current managers.
     fn reintroduce_managers(&mut self) {
         let is_manager = |host_index: &usize| {
             let node = self.newest.node(node_id(*host_index));
@@ -340,7 +332,7 @@ impl World {
         }
     }
 
-    /// Nothing of the manager is left on its host.
+    /// Stops the manager and deletes its data.
     fn wipe_manager(&mut self, host_index: usize) {
         self.stop_manager(host_index);
         let host = &mut self.hosts[host_index];
@@ -353,14 +345,14 @@ impl World {
         host.local_manager.send_replace(vec![]);
     }
 
-    /// A node that is no member asks to be one, under a new id.
+    /// Starts a manager that joins Raft with a new id.
     fn join(&mut self, host_index: usize) {
-        // As the daemon does: whoever is not told the id cannot send the new member anything.
+        // As in the daemon, the id is random, so that a sender cannot guess it.
         let raft_id = self.rng.next() >> 1 | 1;
         let host = &mut self.hosts[host_index];
         let known = host.agent_setup.persisted.lock().expect("not poisoned").managers.iter().map(|m| m.addr.clone()).collect();
         (host.manager_setup.raft_id, host.manager_setup.join, host.manager_setup.initial_nodes) = (raft_id, known, None);
-        // Any manager gives it, once it has the newest state.
+        // Any manager issues the certificate after it has caught up.
         host.manager_setup.certificate_from = StateIndex { epoch: 0, index: self.newest.applied() };
         host.is_member = true;
         self.boot_manager(host_index);
@@ -407,7 +399,7 @@ impl World {
         self.oracle.violation().map_or(Ok(()), Err)
     }
 
-    /// A running container is stopped only if the cluster has decided so, whatever becomes of managers and links.
+    /// Checks that the cluster state asked for the stop. Losing managers or links must never stop a container.
     fn check_stop_was_desired(&self, host_index: usize, task: TaskId) -> Result<(), String> {
         match self.newest.task(task) {
             Some(known) if known.desired_state <= TaskState::Running && !known.status.state.is_terminal() => {
@@ -449,7 +441,7 @@ impl World {
         self.operator.heal.store(true, Ordering::Relaxed);
         let all_active = Arc::clone(&self.operator.all_active);
         self.until(HEAL_TIMEOUT, "the operator cannot make all nodes active", |_| all_active.load(Ordering::Relaxed))?;
-        // The clients go on for a while, and what they do must work again.
+        // The clients keep running until their writes succeed again.
         let (before, _) = self.oracle.counts();
         self.until(HEAL_TIMEOUT, "writes do not work again", |w| w.oracle.counts().0 > before + 5)?;
         self.clients_stop.store(true, Ordering::Relaxed);
@@ -480,19 +472,19 @@ impl World {
         self.until(HEAL_TIMEOUT, "no service can be updated", |_| !update.load(Ordering::Relaxed))
     }
 
-    /// Sets the clock of one host wrong, while nothing else happens. The other hosts must not notice.
+    /// Skews one host's clock in an otherwise healthy cluster. The other nodes must stay ready.
     fn check_clock_skew(&mut self) -> Result<(), String> {
         let managers = (0..NODES).filter(|host_index| self.hosts[*host_index].is_member).count();
         let host_index = self.rng.below(NODES);
         if self.hosts[host_index].is_member && managers < INITIAL_MANAGERS {
-            // The others are no majority without it.
+            // The other managers would have no quorum.
             return Ok(());
         }
-        // With the short heartbeat period of the worlds, the leader misses sessions with a manager that is cut off before that manager
-        // sends the nodes elsewhere.
+        // Exempt the nodes that are connected to this manager. With the short simulated heartbeat period, the leader marks them as down
+        // before the isolated manager redirects them.
         let others: Vec<usize> = (0..NODES).filter(|other| *other != host_index && !self.has_session_with(*other, host_index)).collect();
         self.skew_clock(host_index);
-        // That host may be cut off, and sends connections to tasks that have stopped until it is back.
+        // The host may be isolated, and then keeps routing to stopped tasks until it reconnects.
         self.is_fault_free = false;
         let end = self.now + CLOCK_SKEW_PHASE;
         while self.now < end {

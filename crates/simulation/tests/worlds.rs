@@ -1,15 +1,15 @@
-//! Runs worlds: many of them, some twice, and some with faults built in that have to be noticed.
+//! Checks that 1000 seeds pass, that a seed is deterministic, and that injected bugs are detected.
 
 use std::process::{Command, Output};
 
-/// Worlds in each of the four tests of them: a thousand together.
+/// Seeds per `worlds_heal` test.
 const SEEDS: u64 = 250;
-/// A fault has to be noticed within so many worlds.
+/// An injected bug must be detected within this many seeds.
 const SEEDS_WITH_FAULT: u64 = 30;
 
-/// At the lowest priority, because tests beside it wait for daemons and would take time for what worlds take of the processors.
+/// Runs at the lowest priority, so that it does not delay the daemons of concurrent tests.
 fn simulate(args: &[&str]) -> Output {
-    // `scripts/test.sh` has an optimized one.
+    // `scripts/test.sh` provides an optimized binary.
     let optimized = std::env::var_os("SWARM_BIN_DIR").map(|dir| std::path::Path::new(&dir).join("swarm-simulation"));
     let program = optimized.unwrap_or_else(|| env!("CARGO_BIN_EXE_swarm-simulation").into());
     Command::new("nice").args(["-n", "19"]).arg(program).args(args).output().expect("the simulation starts")
@@ -19,7 +19,7 @@ fn said(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Lives in the worlds of one part of the seeds. In parts, so that none takes long enough to be taken for one that hangs.
+/// Runs a quarter of the seeds, so that the test stays below the runner's timeout.
 #[track_caller]
 fn heal(part: u64) {
     let output = simulate(&["--seeds", &format!("{}..{}", part * SEEDS, (part + 1) * SEEDS)]);
@@ -61,7 +61,7 @@ fn a_seed_repeats_itself() {
     assert_ne!(traces[0], traces[1]);
 }
 
-/// Within some worlds with the fault one fails, and with such words.
+/// Asserts that a seed fails with one of `words` in its output.
 #[track_caller]
 fn is_noticed(fault: &str, words: &[&str]) {
     let output = simulate(&["--seeds", &format!("0..{SEEDS_WITH_FAULT}"), "--bug", fault, "--until-failure"]);
@@ -72,7 +72,7 @@ fn is_noticed(fault: &str, words: &[&str]) {
 
 #[test]
 fn a_disk_that_forgets_what_it_has_synced_is_noticed() {
-    // By what clients see, by the leader's own account of what followers have, or by what different managers applied.
+    // The clients, openraft's assertions or the comparison of applied entries may detect it first.
     is_noticed("lying-disk", &["which was stored or seen before", "is not linearizable", "openraft", "both lead in term", "applied"]);
 }
 

@@ -1,4 +1,4 @@
-//! Containers that come and go, with managers that only note what they are asked.
+//! Tests the attachment of standalone containers against fake managers.
 
 use super::*;
 use crate::network::{config::MemberConfig, driver::Driver};
@@ -16,7 +16,7 @@ fn node_network() -> NodeNetwork {
     serde_json::from_value(json!({"id": network(), "name": "blue", "subnets": [], "vni": 4097, "attachable": true})).expect("a network")
 }
 
-/// Managers that give 10.0.1.2, .3 and so on, and tell the node at once.
+/// Allocates 10.0.1.2, 10.0.1.3 and so on, and updates the node's config immediately.
 struct FakeManagers {
     config: watch::Sender<NetworkConfig>,
     allocated: Mutex<BTreeMap<TaskId, (String, IpNet)>>,
@@ -96,12 +96,11 @@ struct Fixture {
     managers: Arc<FakeManagers>,
     link: watch::Sender<ManagerLink>,
     driver: Driver,
-    /// The loop of the agent that runs.
     running: JoinHandle<()>,
     dir: tempfile::TempDir,
 }
 
-/// An agent that makes no links.
+/// Starts a driver that creates no links.
 fn start(dir: &std::path::Path, link: &watch::Sender<ManagerLink>, config: watch::Receiver<NetworkConfig>) -> (Driver, JoinHandle<()>) {
     let state = Arc::new(Mutex::new(DriverState::open(&dir.join("driver.json"))));
     let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), config, NameServers::default());
@@ -133,7 +132,7 @@ impl Fixture {
         self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
     }
 
-    /// The address that a start of the container gets.
+    /// Returns the container's address, or the error text.
     async fn start_container(&self, endpoint: &str, container: &str) -> Value {
         let request = json!({"container": container, "name": container}).to_string();
         let call = json!({"NetworkID": "n", "EndpointID": endpoint, "Options": {"swarm.container": request}});
@@ -184,7 +183,7 @@ async fn without_managers_a_container_starts_again_where_it_was() {
 async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
     let mut fixture = Fixture::new();
     fixture.start_container("e1", "a").await;
-    // The agent was killed after the managers gave an address, and before the book had it.
+    // The agent was killed after the managers allocated an address and before it saved that address.
     let lost = swarm_protocol::AttachRequest {
         container: "lost".into(),
         name: "lost".into(),
@@ -196,7 +195,7 @@ async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
     fixture.running.abort();
     (fixture.driver, fixture.running) = start(fixture.dir.path(), &fixture.link, fixture.managers.config.subscribe());
     fixture.until(&["a 10.0.1.2/24"]).await;
-    // The cluster gave the node up, and has it again.
+    // The managers released the node's attachments, and the node reconnects.
     fixture.managers.allocated.lock().expect("no panic").clear();
     fixture.accept();
     fixture.until(&["a 10.0.1.2/24"]).await;
@@ -207,7 +206,7 @@ async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
 #[tokio::test(start_paused = true)]
 async fn the_end_of_an_old_life_leaves_the_new_one_its_address() {
     let fixture = Fixture::new();
-    // The engine was killed, so nobody said that the first life ended.
+    // dockerd was killed, so it never deleted the first endpoint.
     assert_eq!(
         (fixture.start_container("old", "a").await, fixture.start_container("new", "a").await),
         (json!("10.0.1.2/24"), json!("10.0.1.2/24"))

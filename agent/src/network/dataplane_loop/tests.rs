@@ -1,4 +1,4 @@
-//! The loop, with nothing told: the kernel is left alone.
+//! Tests the loop's scheduling. The config stays unknown, so the kernel is not changed.
 
 use super::*;
 use crate::network::attachments::NameServers;

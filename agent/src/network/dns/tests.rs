@@ -1,3 +1,5 @@
+//! Tests the DNS tables that the agent builds.
+
 use super::*;
 use swarm_protocol::{Generation, NetworkEndpoint, NetworkService, NodeNetwork};
 use swarm_types::{EndpointMode, Subnet};
@@ -14,7 +16,7 @@ fn address(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-/// A network with so many tasks of one service, the first on node 1 and the others on node 2; the last is not in service.
+/// A network with `count` tasks of one service, the first on node 1 and the others on node 2. The last is not in service.
 fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)) -> NetworkTable {
     let (id, service) = (NetworkId::from_random([100 + number; 16]), ServiceId::from_random([200 + number; 16]));
     let endpoint = |n: u8| NetworkEndpoint {

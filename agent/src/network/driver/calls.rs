@@ -1,6 +1,6 @@
-//! What the engine asks of the driver, and what is done about it.
+//! Handles dockerd's calls to the network driver.
 //!
-//! No call asks the engine back: it may hold locks while it waits for the driver.
+//! No handler calls back into dockerd, because dockerd may hold locks while it waits for the driver.
 
 use super::{
     Driver, DriverError,
@@ -22,7 +22,7 @@ impl Driver {
     pub(super) async fn create_network(&self, call: CreateNetwork) -> Result<(), DriverError> {
         let named = call.option(OPTION_NETWORK).and_then(|id| NetworkId::parse(id).ok());
         let network = named.ok_or(DriverError::ForeignNetwork)?;
-        // It waits for the disk.
+        // The write blocks on fsync.
         let state = Arc::clone(&self.state);
         let saved = tokio::task::spawn_blocking(move || super::lock_state(&state).add_network(&call.network_id, network));
         Ok(saved.await.map_err(|_| DriverError::Stopping)??)
@@ -32,7 +32,7 @@ impl Driver {
         Ok(self.state().remove_network(id)?)
     }
 
-    /// Notes the endpoint. Where it is was decided with the task, and comes with the container.
+    /// Records an endpoint. A task's addresses come from the endpoint options, a standalone container's from the managers.
     pub(super) async fn create_endpoint(&self, call: &CreateEndpoint) -> Result<CreateEndpointResponse, DriverError> {
         let network = self.state().network(&call.network_id).ok_or_else(|| DriverError::NoNetwork(call.network_id.clone()))?;
         let (attachment, _attach_guard) = match call.option(OPTION_CONTAINER) {
@@ -86,10 +86,10 @@ impl Driver {
         Ok(CreateEndpointResponse { interface })
     }
 
-    /// Makes the link of an endpoint.
+    /// Creates the endpoint's link.
     pub(super) async fn join(&self, id: &str) -> Result<JoinResponse, DriverError> {
         let (reply, reply_rx) = oneshot::channel();
-        // The place in the queue comes first, so that links are made and taken away in the order of the book.
+        // Reserve the queue slot first, so that links are created and removed in the same order as the state changes.
         let queue = self.requests.reserve().await.map_err(|_| DriverError::Stopping)?;
         {
             let mut state = self.state();
@@ -108,7 +108,7 @@ impl Driver {
         let routes = link.routes;
         Ok(JoinResponse {
             interface_name: InterfaceName { src_name: link.name, dst_prefix: "eth" },
-            // Answers to whoever came in by the mesh leave by the network they came from. All others get the engine's way out.
+            // Replies to routing mesh clients must leave through the ingress network. Other containers use dockerd's default gateway.
             gateway: if link.ingress { routes.gateway.to_string() } else { String::new() },
             gateway_ipv6: routes.gateway_ipv6.filter(|_| link.ingress).map(|gateway| gateway.to_string()).unwrap_or_default(),
             static_routes: routes.routes.iter().map(static_route).collect(),
@@ -116,7 +116,7 @@ impl Driver {
         })
     }
 
-    /// Takes the link of an endpoint away. One that has none, or that nobody knows, is as it should be.
+    /// Removes the endpoint's link. Succeeds if the endpoint is unknown or has no link.
     pub(super) async fn leave(&self, id: &str) -> Result<(), DriverError> {
         let (reply, reply_rx) = oneshot::channel();
         let queue = self.requests.reserve().await.map_err(|_| DriverError::Stopping)?;
@@ -129,7 +129,6 @@ impl Driver {
         Ok(self.state().leave(id)?)
     }
 
-    /// Forgets an endpoint, and takes its link away if it still has one.
     pub(in crate::network) async fn delete_endpoint(&self, id: &str) -> Result<(), DriverError> {
         self.leave(id).await?;
         if self.state().remove_endpoint(id)? {

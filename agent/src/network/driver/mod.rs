@@ -1,10 +1,9 @@
-//! The agent as a network driver of the engine: how containers come to be on cluster networks before their first process runs.
+//! A remote network driver for dockerd. It connects a container to its cluster networks before the container's first process runs.
 //!
-//! The engine finds the driver by a socket in its plugin folder and asks it for each network, endpoint and link. What always
-//! holds:
-//! - A call that was answered is in the [`book`]; a call that was cut off may be made again.
-//! - A link belongs to the endpoint that joined last with its address, so late calls for an old one take nothing away.
-//! - While the agent is not there containers go on; the engine waits up to 15 seconds for each call and then refuses.
+//! dockerd finds the driver's socket in its plugin directory and calls it for each network, endpoint and link. Invariants:
+//! - The effect of a completed call is saved in the [`state`]. An interrupted call may be repeated.
+//! - A link belongs to the endpoint that joined last with its address, so a late call for an older endpoint removes nothing.
+//! - Containers keep running while the agent is down. dockerd waits up to 15 s for each call and then fails the operation.
 
 mod calls;
 mod protocol;
@@ -38,58 +37,48 @@ use tokio::{
     time::sleep,
 };
 
-/// Bytes of a call at most; the engine's have some hundreds.
+/// dockerd's requests have a few hundred bytes.
 const CALL_BYTES_MAX: usize = 1 << 20;
-/// How soon the socket is tried again, when it cannot be made or a connection not be taken.
+/// Delay after `bind` or `accept` fails.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// Only root, as which the engine runs.
+/// Only root may connect; dockerd runs as root.
 const SOCKET_MODE: u32 = 0o600;
 
-/// A call that cannot be answered as asked. The texts reach the task's status by the engine.
+/// A failed driver call. The text passes through dockerd into the task's status.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::network) enum DriverError {
-    /// A network that somebody else wants to make with this driver.
     #[error("networks of this driver are made by the swarm agent only")]
     ForeignNetwork,
-    /// A network that the engine never told of.
     #[error("the swarm agent does not know network {0}")]
     NoNetwork(String),
-    /// A container that is on its own.
     #[error("the swarm has not given this container an address")]
     NoAddress,
-    /// A container that is no task has no place.
     #[error(transparent)]
     Attach(#[from] AttachError),
-    /// A hardware address of no known form.
     #[error("invalid hardware address {0:?}")]
     Mac(String),
-    /// An endpoint that the engine never told of.
     #[error("the swarm agent does not know endpoint {0}")]
     NoEndpoint(String),
-    /// The kernel side failed.
+    /// The dataplane failed to create or remove the link.
     #[error("{0}")]
     Link(String),
-    /// The book could not be written.
     #[error("could not write the network driver's book")]
     SaveState(#[from] io::Error),
-    /// A body that is not what the call has.
     #[error("the call cannot be read")]
     Call(#[from] serde_json::Error),
-    /// A call that this driver does not have.
     #[error("the swarm agent has no call {0}")]
     UnknownCall(String),
-    /// The agent is going down.
     #[error("the swarm agent is stopping")]
     Stopping,
 }
 
-/// The driver. Cloning is cheap.
+/// Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::network) struct Driver {
     state: Arc<Mutex<DriverState>>,
     requests: mpsc::Sender<Request>,
     attachments: Arc<Attachments>,
-    /// The endpoints that there were when the engine began to use the driver, as it does once in its life.
+    /// The endpoints that existed at `Plugin.Activate`, which dockerd calls once per process.
     endpoints_at_activation: Arc<watch::Sender<BTreeSet<String>>>,
 }
 
@@ -98,24 +87,22 @@ fn lock_state(state: &Mutex<DriverState>) -> MutexGuard<'_, DriverState> {
 }
 
 impl Driver {
-    /// A driver with this book, whose links are made by who receives `requests`, and places of containers that are no tasks by
-    /// `attachments`.
     pub(in crate::network) fn new(state: Arc<Mutex<DriverState>>, requests: mpsc::Sender<Request>, attachments: Arc<Attachments>) -> Self {
         Self { state, requests, attachments, endpoints_at_activation: Arc::default() }
     }
 
-    /// The book. Never held while waiting.
+    /// Locks the state. The guard must not be held across an await.
     pub(in crate::network) fn state(&self) -> MutexGuard<'_, DriverState> {
         lock_state(&self.state)
     }
 
-    /// The endpoints that an earlier engine made. None of them is just being made.
+    /// The endpoints of a previous dockerd process. None of them belongs to a starting container.
     pub(in crate::network) fn endpoints_at_activation(&self) -> watch::Receiver<BTreeSet<String>> {
         self.endpoints_at_activation.subscribe()
     }
 
-    /// Serves the engine at `socket`: by `made`, if somebody made it already, else it is made as soon as that is possible. Dropping
-    /// it cuts calls off.
+    /// Serves dockerd on the `inherited` listener, or binds `socket` and retries until that succeeds. Dropping the future aborts the calls
+    /// in progress.
     pub(in crate::network) async fn serve(self, socket: PathBuf, mut inherited: Option<std::os::unix::net::UnixListener>) {
         let mut has_warned = false;
         let listener = loop {
@@ -177,7 +164,7 @@ impl Driver {
         }
         let nothing = || json!({});
         match name.strip_prefix("NetworkDriver.").unwrap_or_default() {
-            // Global: networks lead to other hosts. The engine keeps them for itself all the same.
+            // The networks span hosts, but each dockerd stores them locally.
             "GetCapabilities" => Ok(json!({"Scope": "local", "ConnectivityScope": "global"})),
             "CreateNetwork" => self.create_network(read::<CreateNetwork>(body)?).await.map(|()| nothing()),
             "DeleteNetwork" => self.delete_network(&read::<DeleteNetwork>(body)?.network_id).map(|()| nothing()),
@@ -186,7 +173,7 @@ impl Driver {
             "Leave" => self.leave(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| nothing()),
             "DeleteEndpoint" => self.delete_endpoint(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| nothing()),
             "EndpointOperInfo" => Ok(json!({"Value": {}})),
-            // Ports are opened by the mesh or the engine's own bridge, and the managers tell of other nodes.
+            // The routing mesh or dockerd's bridge publishes the ports, and the list of nodes comes from the managers.
             "ProgramExternalConnectivity" | "RevokeExternalConnectivity" | "DiscoverNew" | "DiscoverDelete" => Ok(nothing()),
             _ => Err(DriverError::UnknownCall(name.to_owned())),
         }
@@ -209,7 +196,7 @@ fn adopt_listener(inherited: std::os::unix::net::UnixListener) -> io::Result<Uni
     UnixListener::from_std(inherited)
 }
 
-/// Listens at `socket`. What lies there is of an agent with the same state folder that was killed: no two run at a time.
+/// Listens on `socket`. An existing file is stale, because only one agent runs per state directory.
 fn bind(socket: &Path) -> io::Result<UnixListener> {
     if let Some(dir) = socket.parent() {
         fs::create_dir_all(dir)?;

@@ -1,8 +1,7 @@
-//! What the engine has told the driver: its networks and their endpoints.
+//! Persists the networks and endpoints that dockerd created through the driver.
 //!
-//! The engine says everything once, and goes on without saying it again after a restart of the agent. So it is kept in a file,
-//! written anew by each change. Networks live as long as the engine's own records, over boots too; endpoints end with the
-//! host, and are compared with the engine's containers.
+//! dockerd does not repeat its calls after the agent restarts, so every change is written to a file. Networks survive a reboot, like
+//! dockerd's own records. Endpoints do not; the garbage collector compares them with dockerd's containers.
 
 use crate::network::options::AttachRequest;
 use ipnet::IpNet;
@@ -16,65 +15,56 @@ use std::{
 };
 use swarm_types::{NetworkId, TaskId};
 
-/// An endpoint that the engine made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::network) struct Endpoint {
-    /// The cluster network.
     pub(in crate::network) network: NetworkId,
-    /// Its address there.
     pub(in crate::network) address: Ipv4Addr,
-    /// Its IPv6 address there, if the network has such.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::network) ipv6: Option<Ipv6Addr>,
-    /// Its hardware address.
     pub(in crate::network) mac: [u8; 6],
-    /// Rises with each link that is made; `None` as long as it has none. Of endpoints with one address the highest has the link.
+    /// Sequence number of the endpoint's `Join`; `None` without a link. Among endpoints with one address, the highest owns the link.
     #[serde(default)]
     pub(in crate::network) joined: Option<u64>,
-    /// What the managers gave to a container that is no task.
+    /// Set for standalone containers.
     #[serde(default)]
     pub(in crate::network) attachment: Option<Attachment>,
 }
 
-/// What a container got.
+/// The addresses that the managers allocated to a standalone container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::network) struct Attachment {
-    /// Stands for it in the cluster.
+    /// The task that represents the container in the cluster state.
     pub(in crate::network) task: TaskId,
-    /// Its addresses, with the length of the prefix.
     pub(in crate::network) addresses: Vec<IpNet>,
-    /// What it asked for.
     pub(in crate::network) request: AttachRequest,
 }
 
-/// The place of a container that ended, as long as the managers have not heard of it.
+/// The attachment of a stopped container, kept until the managers confirm its release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::network) struct PendingDetach {
     pub(in crate::network) network: NetworkId,
     pub(in crate::network) attachment: Attachment,
-    /// They may have heard of it.
+    /// The managers may already have released it.
     pub(in crate::network) may_have_applied: bool,
 }
 
-/// What outlives a boot. Written seldom, and waits for the disk.
+/// Must survive a reboot. It changes rarely and is written with fsync.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct NetworksFile {
-    /// The cluster networks behind the engine's networks.
+    /// Maps dockerd's network ids to cluster networks.
     networks: BTreeMap<String, NetworkId>,
 }
 
-/// What ends with the host. Written by each start of a container, and waits for no disk: a file of its own, so that a power
-/// failure that tears it leaves the networks alone.
+/// Changes at each container start and is written without fsync. It is a separate file so that a power failure cannot corrupt the networks.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct EndpointsFile {
-    /// Endpoints by the engine's ids.
+    /// Keyed by dockerd's endpoint id.
     endpoints: BTreeMap<String, Endpoint>,
     joins: u64,
     #[serde(default)]
     pending_detaches: Vec<PendingDetach>,
 }
 
-/// The book, in memory and on disk.
 #[derive(Debug)]
 pub(in crate::network) struct DriverState {
     path: PathBuf,
@@ -83,17 +73,16 @@ pub(in crate::network) struct DriverState {
 }
 
 impl DriverState {
-    /// Reads the book at `path` and beside it; what cannot be read is begun anew, and filled again from what the engine has.
+    /// Loads both files. An unreadable file counts as empty; the garbage collector restores the networks from dockerd.
     pub(in crate::network) fn open(path: &Path) -> Self {
         Self { path: path.to_owned(), durable: read(path), volatile: read(&endpoints_path(path)) }
     }
 
-    /// The cluster network behind one of the engine's.
     pub(in crate::network) fn network(&self, id: &str) -> Option<NetworkId> {
         self.durable.networks.get(id).copied()
     }
 
-    /// Notes a network. It is on the disk when this returns: the engine keeps it over a boot, too.
+    /// Records a network. The record is durable when this returns.
     pub(in crate::network) fn add_network(&mut self, id: &str, network: NetworkId) -> io::Result<()> {
         let before = self.durable.networks.insert(id.to_owned(), network);
         if before == Some(network) {
@@ -101,7 +90,7 @@ impl DriverState {
         }
         let saved = save(&self.path, &self.durable, true);
         if saved.is_err() {
-            // The engine is told so, and what is asked again must be written again.
+            // Roll back, so that a retry writes the file again.
             match before {
                 Some(before) => self.durable.networks.insert(id.to_owned(), before),
                 None => self.durable.networks.remove(id),
@@ -110,7 +99,6 @@ impl DriverState {
         saved
     }
 
-    /// Forgets a network.
     pub(in crate::network) fn remove_network(&mut self, id: &str) -> io::Result<()> {
         match self.durable.networks.remove(id) {
             Some(_) => save(&self.path, &self.durable, true),
@@ -118,18 +106,16 @@ impl DriverState {
         }
     }
 
-    /// All endpoints, by the engine's ids.
     pub(in crate::network) fn endpoints(&self) -> &BTreeMap<String, Endpoint> {
         &self.volatile.endpoints
     }
 
-    /// Notes an endpoint.
     pub(in crate::network) fn add_endpoint(&mut self, id: &str, endpoint: Endpoint) -> io::Result<()> {
         self.volatile.endpoints.insert(id.to_owned(), endpoint);
         self.save()
     }
 
-    /// Notes that an endpoint is about to get the link of its address.
+    /// Makes the endpoint the owner of the link for its address.
     pub(in crate::network) fn join(&mut self, id: &str) -> io::Result<()> {
         self.volatile.joins += 1;
         let joins = self.volatile.joins;
@@ -139,7 +125,6 @@ impl DriverState {
         self.save()
     }
 
-    /// Notes that an endpoint has no link any more.
     pub(in crate::network) fn leave(&mut self, id: &str) -> io::Result<()> {
         match self.volatile.endpoints.get_mut(id).and_then(|endpoint| endpoint.joined.take()) {
             Some(_) => self.save(),
@@ -147,10 +132,10 @@ impl DriverState {
         }
     }
 
-    /// Forgets an endpoint. Whether a container that is no task left its network.
+    /// Returns whether the removal detached a standalone container.
     pub(in crate::network) fn remove_endpoint(&mut self, id: &str) -> io::Result<bool> {
         let Some(endpoint) = self.volatile.endpoints.remove(id) else { return Ok(false) };
-        // After the engine was killed, a later life of the container may have the place.
+        // After dockerd was killed, the restarted container may be using the same attachment.
         let is_taken = |attachment: &Attachment| self.attachments().iter().any(|(_, other)| other.task == attachment.task);
         let detach = endpoint.attachment.filter(|attachment| !is_taken(attachment));
         let is_detached = detach.is_some();
@@ -162,13 +147,12 @@ impl DriverState {
         self.save().map(|()| is_detached)
     }
 
-    /// The containers that are no tasks, with their networks.
     pub(in crate::network) fn attachments(&self) -> Vec<(NetworkId, Attachment)> {
         let endpoints = self.volatile.endpoints.values();
         endpoints.filter_map(|endpoint| Some((endpoint.network, endpoint.attachment.clone()?))).collect()
     }
 
-    /// The place that a container had before, if the managers may still keep it for it.
+    /// Takes the container's previous attachment, if the managers may still hold it.
     pub(in crate::network) fn take_pending_detach(&mut self, network: NetworkId, container: &str) -> io::Result<Option<PendingDetach>> {
         let is_match = |detach: &PendingDetach| detach.network == network && detach.attachment.request.container == container;
         let Some(at) = self.volatile.pending_detaches.iter().position(is_match) else { return Ok(None) };
@@ -176,7 +160,7 @@ impl DriverState {
         self.save().map(|()| Some(detach))
     }
 
-    /// The managers may have heard which containers ended.
+    /// Records that the managers may have applied the pending detaches.
     pub(in crate::network) fn mark_detaches_sent(&mut self) -> io::Result<()> {
         let mut changed = false;
         for detach in self.volatile.pending_detaches.iter_mut().filter(|detach| !detach.may_have_applied) {
@@ -185,7 +169,6 @@ impl DriverState {
         if changed { self.save() } else { Ok(()) }
     }
 
-    /// The managers know which containers ended.
     pub(in crate::network) fn clear_pending_detaches(&mut self) -> io::Result<()> {
         match std::mem::take(&mut self.volatile.pending_detaches).is_empty() {
             true => Ok(()),
@@ -193,7 +176,6 @@ impl DriverState {
         }
     }
 
-    /// Something else stands for a container in the cluster.
     pub(in crate::network) fn replace_task(&mut self, old: TaskId, new: TaskId) -> io::Result<()> {
         for attachment in self.volatile.endpoints.values_mut().filter_map(|endpoint| endpoint.attachment.as_mut()) {
             if attachment.task == old {
@@ -203,7 +185,7 @@ impl DriverState {
         self.save()
     }
 
-    /// The endpoint whose link would go with that of `id`: itself, and only if no later one took the address over.
+    /// Returns the endpoint if it owns its link, that is, if no endpoint with the same address joined later.
     pub(in crate::network) fn link_of(&self, id: &str) -> Option<&Endpoint> {
         let endpoint = self.volatile.endpoints.get(id)?;
         let joined = endpoint.joined?;
@@ -211,11 +193,11 @@ impl DriverState {
         same.all(|other| other.joined.is_none_or(|at| at <= joined)).then_some(endpoint)
     }
 
-    /// Forgets everything and leaves no file: the engine has nothing of a cluster that this host left.
+    /// Deletes the state and its files after the host has left the cluster.
     pub(in crate::network) fn clear(&mut self) -> io::Result<()> {
         (self.durable, self.volatile) = Default::default();
         for path in [&self.path, &endpoints_path(&self.path)] {
-            // A kill may have left what was being written.
+            // A crash may have left a temporary file.
             for path in [path, &temp_path(path)] {
                 match fs::remove_file(path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -231,7 +213,6 @@ impl DriverState {
     }
 }
 
-/// The file of the endpoints, beside that of the networks.
 fn endpoints_path(path: &Path) -> PathBuf {
     path.with_extension("endpoints.json")
 }
@@ -248,12 +229,11 @@ fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
     })
 }
 
-/// Where a file is written before it takes the place of the one at `path`.
 fn temp_path(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 
-/// Writes by rename, so that a kill leaves the old or the new book. `durable` waits for the disk.
+/// Replaces the file atomically. `durable` adds fsync.
 fn save(path: &Path, content: &impl Serialize, durable: bool) -> io::Result<()> {
     let temp_path = temp_path(path);
     let mut file = File::create(&temp_path)?;

@@ -1,4 +1,4 @@
-//! The driver as the engine calls it, with a kernel side that only notes what it is asked.
+//! Calls the driver as dockerd does, against a fake dataplane that records its requests.
 
 use super::*;
 use crate::network::{
@@ -20,7 +20,7 @@ fn network() -> NetworkId {
     NetworkId::from_random([1; 16])
 }
 
-/// A driver on the book in `dir`; links of addresses that end with 9 fail.
+/// Starts a driver with its state in `dir`. Creating a link fails for addresses that end in 9.
 fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
     let (requests, mut requests_rx) = mpsc::channel(4);
     let (calls_tx, calls) = mpsc::channel(64);
@@ -63,7 +63,7 @@ impl Fixture {
         Self { driver, dir, calls }
     }
 
-    /// A call and its answer; a refusal is its text.
+    /// Returns the response, or the error text.
     async fn call(&self, name: &str, body: Value) -> Value {
         let called = self.driver.call(&format!("/NetworkDriver.{name}"), &serde_json::to_vec(&body).expect("JSON")).await;
         called.unwrap_or_else(|error| error.to_string().into())
@@ -175,7 +175,7 @@ async fn refusals_say_why() {
     assert_eq!(fixture.call("Dance", json!({})).await, "the swarm agent has no call NetworkDriver.Dance");
 }
 
-/// The service manager makes the socket before there is an agent that could name it.
+/// systemd creates the socket before the agent runs, so the unit file hard-codes its name.
 #[test]
 fn the_packaged_socket_is_that_of_the_packaged_agent() {
     let unit = include_str!("../../../../packaging/systemd/swarm-agent.socket");

@@ -1,3 +1,5 @@
+//! Tests that the tasks of one host get distinct port numbers.
+
 use super::*;
 use std::collections::BTreeMap;
 use swarm_protocol::NodeNetwork;
@@ -33,7 +35,6 @@ fn mesh() -> NetworkTable {
     NetworkTable::new(network)
 }
 
-/// Puts a task with these ports on the node.
 fn add_task(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConfig>) {
     let endpoint = NetworkEndpoint {
         network: mesh.network.id,
@@ -65,7 +66,7 @@ fn tasks_of_a_usual_network_have_numbers_of_their_own() {
 
 #[test]
 fn tasks_of_a_large_network_do_not_meet_whether_they_run_or_start_together() {
-    // All would choose the same.
+    // These addresses all prefer the same block.
     let addresses: Vec<_> = (1..=5).map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * BLOCKS)).collect();
     let (mut running, mut starting) = (mesh(), mesh());
     for address in &addresses {
@@ -78,7 +79,7 @@ fn tasks_of_a_large_network_do_not_meet_whether_they_run_or_start_together() {
         assert!(own[0] != own[2] && seen.insert(own[0]) && seen.insert(own[2]), "{own:?} of {seen:?}");
         add_task(&mut running, *address, own.into_iter().map(port).collect());
     }
-    // Nor does anybody get what was named for another.
+    // A task does not get a port that another task specified explicitly.
     let first = numbers(&mesh(), addresses[0])[0];
     add_task(&mut running, Ipv4Addr::new(10, 1, 0, 1), vec![port(first)]);
     assert_ne!(numbers(&running, addresses[0])[0], first);

@@ -1,3 +1,5 @@
+//! Tests the desired kernel state for given network views.
+
 use super::*;
 use std::sync::Arc;
 use swarm_protocol::{NetworkEndpoint, NetworkService, NodeNetwork};
@@ -149,7 +151,7 @@ fn what_cannot_be_kept_secret_is_not_carried() {
     assert_eq!((only(&with).mtu, tunnel.mtu, with.key_error.clone()), (1370, 1420, None));
     let peer = TunnelPeer { public_key: [2; 32], endpoint: "192.0.2.2:51821".parse().expect("an address") };
     assert_eq!(tunnel.peers, BTreeMap::from([(2, peer)]));
-    // Who has no task on it is no peer, unless the network is for what comes in at any node.
+    // A node without a task on the network is not a peer, except on the ingress network.
     let alone = |ingress: bool| {
         let alone = view(|table| {
             (table.network.encrypted, table.network.ingress) = (true, ingress);
@@ -158,7 +160,7 @@ fn what_cannot_be_kept_secret_is_not_carried() {
         plan(node(1), &alone, 1500, end()).expect("plans").desired.tunnel.expect("a tunnel").peers.len()
     };
     assert_eq!((alone(false), alone(true)), (0, 1));
-    // Without such a network there is no tunnel.
+    // Without an encrypted network there is no tunnel.
     assert_eq!(plan(node(1), &view(|_| ()), 1500, end()).expect("plans").desired.tunnel, None);
 }
 
@@ -173,7 +175,7 @@ fn a_node_without_a_place_plans_nothing() {
     assert_eq!(plan(node(7), &view(|_| ()), 1500, end()), Err(PlanError::NotInDataPath));
 }
 
-/// A network of two kinds of addresses and three subnets; everybody has an IPv6 address, too.
+/// A dual-stack network with three subnets.
 fn dual(mtu: Option<u32>) -> NetworkView {
     view(|table| {
         let subnet = |range: &str, gateway: &str| swarm_types::Subnet {

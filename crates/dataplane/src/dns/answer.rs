@@ -1,4 +1,4 @@
-//! From a question to what is done about it.
+//! Decides whether to answer, forward or refuse a DNS query, and encodes the answer. Does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,42 +9,35 @@ use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 
 use super::zone::{Client, Forward, Tables, Zone};
 
-/// Answers count for one question: an address may stop being in service at any time.
+/// Answers must not be cached, because a task can go out of service at any time.
 const TTL: u32 = 0;
-/// What we take by UDP, in bytes, and the most we send: one packet on any usual network.
+/// The advertised EDNS payload size and the limit for UDP answers. It avoids fragmentation on common networks.
 const UDP_BYTES_MAX: u16 = 1232;
-/// What every resolver takes by UDP (RFC 1035 §4.2.1), in bytes.
+/// The UDP payload size without EDNS (RFC 1035 §4.2.1).
 const UDP_BYTES_MIN: u16 = 512;
-/// Length of a message's header, in bytes.
 pub(crate) const HEADER_BYTES: usize = 12;
-/// Length of the additional record of EDNS without options, in bytes.
+/// The length of an OPT record without options.
 const EDNS_BYTES: u16 = 11;
 
-/// How a question came, and its answer goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
-    /// In one packet.
     Udp,
-    /// In a stream.
     Tcp,
 }
 
-/// What is done about a question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Nothing: it is no question.
+    /// The message is not a query.
     Ignore,
-    /// This is sent back.
     Reply(Vec<u8>),
-    /// Nobody may ask that from there: this is sent back.
+    /// The source is not a client. Contains the REFUSED response.
     Refuse(Vec<u8>),
-    /// The servers of the host are asked.
+    /// Forward to the servers in the host's `resolv.conf`.
     ForwardToHost,
-    /// These servers are asked.
     ForwardTo(Vec<SocketAddr>),
 }
 
-/// Decides about a message that came in at the gateway of `network`. `seed` shuffles the addresses.
+/// Decides on a message that arrived at the gateway of `network`. `seed` shuffles the addresses.
 pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Decision::Ignore };
     if header[2] & 0x80 != 0 {
@@ -56,7 +49,7 @@ pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8
     if header[2] & 0x78 != 0 {
         return Decision::Reply(failure(bytes, ResponseCode::NotImp));
     }
-    // One question and nothing besides, before anything is set aside for what the counts promise.
+    // Require one question and no answer or authority records before the parser allocates memory for these counts.
     if header[4..10] != [0, 1, 0, 0, 0, 0] {
         return Decision::Reply(failure(bytes, ResponseCode::FormErr));
     }
@@ -69,7 +62,7 @@ pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8
     if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
         return Decision::Reply(reply(&request, ResponseCode::BADVERS, Vec::new(), transport));
     }
-    // A record takes sixteen bytes at least; one more than could fit shows that something was left out.
+    // A record takes at least 16 bytes. One record more than fits makes `reply` set the truncation flag.
     let records_max = usize::from(bytes_max(&request, transport)) / 16 + 1;
     match resolve_locally(tables, client, query, records_max, seed) {
         Some(LocalAnswer::Records(records)) => Decision::Reply(reply(&request, ResponseCode::NoError, records, transport)),
@@ -78,15 +71,15 @@ pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8
     }
 }
 
-/// The shortest answer to a message of which little may be understood: its id, and why not.
+/// Builds an error response without parsing the request, which may be malformed.
 pub(crate) fn failure(request: &[u8], code: ResponseCode) -> Vec<u8> {
     let mut reply = vec![0; HEADER_BYTES];
     let length = request.len().min(4);
     reply[..length].copy_from_slice(&request[..length]);
-    // An answer, with the kind of question and the wish for recursion as they were.
+    // Set QR and keep the opcode and RD.
     reply[2] = reply[2] & 0x79 | 0x80;
     reply[3] = 0x80 | code.low();
-    // The question goes along where it is whole, since resolvers compare it.
+    // Echo the question if it is complete, because resolvers compare it.
     if let Some(end) = question_end(request) {
         reply[5] = 1;
         reply.extend_from_slice(&request[HEADER_BYTES..end]);
@@ -94,7 +87,7 @@ pub(crate) fn failure(request: &[u8], code: ResponseCode) -> Vec<u8> {
     reply
 }
 
-/// Where the only question of a message ends, if it is whole.
+/// Returns the offset after the question, if the message has exactly one and it is complete.
 pub(crate) fn question_end(message: &[u8]) -> Option<usize> {
     if message.get(4..6)? != [0, 1] {
         return None;
@@ -104,7 +97,7 @@ pub(crate) fn question_end(message: &[u8]) -> Option<usize> {
         match usize::from(*message.get(at)?) {
             0 => break,
             length @ 1..64 => at += length + 1,
-            // A first question has nothing to point back to.
+            // The first name in a message cannot contain a compression pointer.
             _ => return None,
         }
     }
@@ -117,7 +110,7 @@ enum LocalAnswer {
     NxDomain,
 }
 
-/// What the client's networks say, or `None` when the question is not about them.
+/// Resolves the query in the client's networks. Returns `None` if the name is not theirs.
 fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max: usize, seed: u64) -> Option<LocalAnswer> {
     if query.query_class() != DNSClass::IN {
         return None;
@@ -144,12 +137,11 @@ fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max:
     Some(LocalAnswer::Records(data.map(|data| record(query, data)).collect()))
 }
 
-/// The whole name on each network first, then what is left of it on the network that it ends with.
+/// Tries the full name in each zone, then the name without the zone's suffix.
 fn find<'a>(zones: impl Iterator<Item = &'a Zone> + Clone, name: &str) -> Option<&'a [IpAddr]> {
     zones.clone().find_map(|zone| zone.find(name)).or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
 }
 
-/// About a name of nobody here.
 fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport: Transport) -> Decision {
     let fail = |code| Decision::Reply(reply(request, code, Vec::new(), transport));
     match &client.forward {
@@ -164,8 +156,7 @@ fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport
     }
 }
 
-/// A name in lower case without the last dot, if it could be one of ours: printable, and without dots
-/// inside of a label.
+/// Returns the name in lower case without the trailing dot, or `None` if a label is not printable or contains a dot.
 fn text(name: &Name) -> Option<String> {
     let mut text = String::with_capacity(name.len());
     for label in name.iter() {
@@ -180,7 +171,7 @@ fn text(name: &Name) -> Option<String> {
     Some(text)
 }
 
-/// The address that a name under `arpa` asks about.
+/// Parses the address from a reverse lookup name.
 fn reverse(name: &Name) -> Option<IpAddr> {
     let net = name.parse_arpa_name().ok()?;
     (net.prefix_len() == net.max_prefix_len()).then(|| net.addr())
@@ -194,7 +185,7 @@ fn record(query: &Query, data: RData) -> Record {
     Record::from_rdata(query.name().clone(), TTL, data)
 }
 
-/// An answer that fits its transport: what does not is left out, and said to be.
+/// Encodes a response. Drops the records that do not fit the transport and sets the truncation flag.
 fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport: Transport) -> Vec<u8> {
     let requested = &request.metadata;
     let mut metadata = Metadata::new(requested.id, MessageType::Response, OpCode::Query);
@@ -212,7 +203,7 @@ fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport:
         edns.set_max_payload(UDP_BYTES_MAX).set_version(0).set_dnssec_ok(requested.flags().dnssec_ok);
         edns
     });
-    // The room for EDNS is kept free while the records are fitted in, which an encoder would not do.
+    // Reserve space for the OPT record, which the encoder would not do.
     let budget = bytes_max(request, transport) - if edns.is_some() { EDNS_BYTES } else { 0 };
     let fitting = fitting(&message, budget);
     if fitting < message.answers.len() {
@@ -223,7 +214,6 @@ fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport:
     message.to_vec().unwrap_or_else(|_| failure_of(requested.id))
 }
 
-/// How long the answer may be.
 fn bytes_max(request: &Message, transport: Transport) -> u16 {
     let offered = request.edns.as_ref().map_or(UDP_BYTES_MIN, Edns::max_payload);
     match transport {
@@ -232,7 +222,7 @@ fn bytes_max(request: &Message, transport: Transport) -> u16 {
     }
 }
 
-/// How many of a message's answers fit in so many bytes.
+/// Returns how many answer records fit in `bytes_max`.
 fn fitting(message: &Message, bytes_max: u16) -> usize {
     let mut buffer = Vec::with_capacity(usize::from(UDP_BYTES_MIN));
     let mut encoder = BinEncoder::new(&mut buffer);
@@ -243,15 +233,14 @@ fn fitting(message: &Message, bytes_max: u16) -> usize {
     }
 }
 
-/// For a question that can be read but not written, which no sane resolver sends.
+/// The response to a query that can be parsed but not encoded again.
 fn failure_of(id: u16) -> Vec<u8> {
     failure(&id.to_be_bytes(), ResponseCode::ServFail)
 }
 
-/// Leaves so many addresses at most, any of them in any order: Fisher and Yates, on a generator that is
-/// good enough to spread load.
+/// Keeps a random sample of at most `count_max` addresses in random order (Fisher-Yates with xorshift).
 fn sample(addresses: &mut Vec<IpAddr>, count_max: usize, seed: u64) {
-    // Zero is the one state from which the generator does not move.
+    // The xorshift state must not be zero.
     let mut state = seed | 1;
     for first in 0..addresses.len().min(count_max) {
         state ^= state << 13;

@@ -1,10 +1,9 @@
-//! How much one client, and all of them, may have under way.
+//! Limits concurrent operations per client and in total.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Counts what is under way, by client.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
     in_flight: Arc<Mutex<HashMap<IpAddr, usize>>>,
@@ -12,7 +11,7 @@ pub(crate) struct Limits {
     all_max: usize,
 }
 
-/// One thing under way, until it is dropped.
+/// Counts as one operation until dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
     limits: Limits,
@@ -24,8 +23,7 @@ impl Limits {
         Self { in_flight: Arc::default(), each_max, all_max }
     }
 
-    /// Counts one more for a client, unless it or all together have enough. A client cannot take the last
-    /// places of all for itself, since it gets half of those that are free at most.
+    /// Returns `None` if a limit is reached. A client gets at most half of the capacity that other clients leave, so it cannot starve them.
     pub(crate) fn take(&self, client: IpAddr) -> Option<Permit> {
         let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = in_flight.values().sum();

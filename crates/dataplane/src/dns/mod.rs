@@ -1,13 +1,12 @@
-//! Names on cluster networks: a server on every gateway address of the node.
+//! The DNS server for cluster networks. It listens on every IPv4 gateway address of the node.
 //!
-//! A question is known by the network it came in at and the address it came from, which tell the task
-//! and with it all networks of that task. What is known there is answered out of [`Tables`], anything
-//! else is passed to the servers of the task or the host, as an engine's own resolver would. Nobody but
-//! the tasks gets an answer, and nothing is cached: a change of the tables counts for the next question.
+//! The receiving network and the source address identify the task, and therefore all of the task's networks. The server answers names in
+//! those networks from [`Tables`] and forwards other queries to the task's or the host's servers. It caches nothing.
 //!
-//! **Invariant:** a name leads to no task that is not in service. **Invariant:** what the answer to a
-//! question is follows from the question, the tables and a seed alone (`answer`); sockets and clocks are
-//! elsewhere (`server`, `upstream`).
+//! Invariants:
+//! - A name never resolves to a task that is out of service.
+//! - Only the tasks of a network get answers.
+//! - A decision depends only on the query, the tables and a seed (`answer`). Sockets and clocks are in `server` and `upstream`.
 
 mod answer;
 mod limits;

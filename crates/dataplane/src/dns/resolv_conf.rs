@@ -1,4 +1,4 @@
-//! The servers that the host uses, as its `resolv.conf` says now.
+//! Reads the host's current DNS servers from `resolv.conf`.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -7,16 +7,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Resolvers of all kinds look at no more.
+/// Common resolvers ignore further servers (`MAXNS`).
 pub(crate) const SERVERS_MAX: usize = 3;
-/// Where servers of names listen.
 const PORT: u16 = 53;
 
-/// Tells one writing of the file from the next.
+/// Inode, length and modification time.
 type Stamp = (u64, u64, i64, i64);
 
-/// A `resolv.conf` that is read again when it has changed: one look at the file's times per question is
-/// cheaper, and surer, than to watch a name that may be a symbolic link to a file that comes and goes.
+/// Reloads the file when it changes. One `stat` per query is cheaper and more reliable than watching a path that may be a symlink.
 #[derive(Debug)]
 pub(crate) struct ResolvConf {
     path: PathBuf,
@@ -28,7 +26,7 @@ impl ResolvConf {
         Self { path, read: Mutex::new(None) }
     }
 
-    /// The servers, in the order of the file; none when there is no such file.
+    /// Returns the servers in file order, or none if the file does not exist.
     pub(crate) fn servers(&self) -> io::Result<Arc<[SocketAddr]>> {
         let stamp = match fs::metadata(&self.path) {
             Ok(metadata) => stamp(&metadata),
@@ -57,7 +55,7 @@ fn parse(text: &str) -> Vec<SocketAddr> {
     servers.filter_map(address).take(SERVERS_MAX).collect()
 }
 
-/// An address, with the interface behind a `%` where it needs one.
+/// Parses an address with an optional `%interface` suffix.
 fn address(text: &str) -> Option<SocketAddr> {
     let Some((address, interface)) = text.split_once('%') else {
         return Some(SocketAddr::new(text.parse::<IpAddr>().ok()?, PORT));
@@ -84,7 +82,7 @@ mod tests {
         let conf = ResolvConf::new(path.clone());
         assert!(conf.servers().expect("no file is no error").is_empty());
         for (text, expected) in [("nameserver 192.0.2.1\n", "192.0.2.1:53"), ("nameserver 192.0.2.22\n", "192.0.2.22:53")] {
-            // By rename, as most that write this file do.
+            // Most tools replace this file by rename.
             let new = path.with_extension("new");
             fs::write(&new, text).expect("a file");
             fs::rename(&new, &path).expect("a file in its place");

@@ -1,4 +1,4 @@
-//! The sockets on the gateway addresses.
+//! Serves DNS over UDP and TCP on the gateway addresses.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,36 +22,31 @@ use super::zone::Tables;
 use crate::error::Error;
 use crate::netns::Netns;
 
-/// Where resolvers ask.
 const PORT: u16 = 53;
-/// Questions passed on at a time, of one client and of all: each holds a socket, of which an agent has
-/// at least 1024. A question beyond fails at once.
+/// Concurrent forwarded queries, per client and in total. Each uses one of at least 1024 file descriptors. Excess queries fail.
 const FORWARDS_MAX: (usize, usize) = (128, 512);
-/// Streams open at a time, of one client and of all. One beyond is closed at once.
+/// Open TCP connections, per client and in total. Excess connections are closed.
 const STREAMS_MAX: (usize, usize) = (16, 128);
-/// A stream without a question for so long is closed.
+/// An idle TCP connection is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// A longer question by UDP is cut, and refused then.
+/// A longer UDP query is truncated and then rejected as malformed.
 const QUERY_BYTES_MAX: usize = 4096;
-/// Streams the kernel keeps until they are accepted.
 const BACKLOG: i32 = 128;
-/// How long to leave a socket alone that failed, so that a lasting failure does not fill a processor.
+/// Keeps a persistent socket error from spinning a CPU.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
 
-/// What was done since the server was made.
+/// Query counts since the server was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Questions answered out of the tables.
     pub answered: u64,
-    /// Questions passed on to other servers.
     pub forwarded: u64,
-    /// Of these, those that nobody answered, or for which there was no room.
+    /// Forwarded queries that got no response or exceeded a limit.
     pub failed: u64,
-    /// Questions of those who are no clients.
+    /// Queries from unknown sources.
     pub refused: u64,
 }
 
-/// The server of names of a node. Dropping it closes its sockets.
+/// The node's DNS server. Dropping it closes its sockets.
 #[derive(Debug)]
 pub struct Server {
     shared: Arc<Shared>,
@@ -80,12 +75,12 @@ struct AtomicCounters {
 #[derive(Debug)]
 struct Listener {
     namespace: u64,
-    /// The loops of each address. Dropping them closes the sockets, soon.
+    /// The loops of each address. Dropping them closes the sockets asynchronously.
     addresses: HashMap<IpAddr, JoinSet<()>>,
 }
 
 impl Server {
-    /// A server that knows nothing and listens nowhere. `resolv_conf` is where the host says whom it asks.
+    /// Creates a server without tables or sockets. `resolv_conf` is the path of the host's file.
     #[must_use]
     pub fn new(resolv_conf: PathBuf) -> Self {
         let shared = Shared {
@@ -99,18 +94,16 @@ impl Server {
         Self { shared: Arc::new(shared), listeners: Mutex::default() }
     }
 
-    /// Replaces all that is known; the next question is answered by it.
+    /// Replaces the tables, starting with the next query.
     pub fn publish(&self, tables: Tables) {
         *self.shared.tables.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(tables);
     }
 
-    /// What is known.
     #[must_use]
     pub fn tables(&self) -> Arc<Tables> {
         self.shared.tables()
     }
 
-    /// What was done so far.
     #[must_use]
     pub fn counters(&self) -> Counters {
         let counts = &self.shared.counts;
@@ -123,12 +116,8 @@ impl Server {
         }
     }
 
-    /// Listens on the gateway addresses of a network, in its namespace, whether or not they are there
-    /// already. Does nothing when it listens so, and starts anew when the namespace is another. Must be
-    /// called from within a tokio runtime, and blocks for the time of a few system calls.
-    ///
-    /// # Errors
-    /// When the namespace cannot be entered, or a socket cannot be had; then it does not listen there.
+    /// Listens on a network's gateway addresses, even if they are not assigned yet. Idempotent; reopens the sockets if the namespace was
+    /// replaced. Needs a tokio runtime and blocks for a few system calls.
     pub fn listen(&self, network: &str, namespace: &Netns, addresses: &[IpAddr]) -> Result<(), Error> {
         let id = namespace.id()?;
         let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
@@ -157,12 +146,11 @@ impl Server {
         Ok(loops)
     }
 
-    /// Stops listening for a network.
     pub fn close(&self, network: &str) {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner).remove(network);
     }
 
-    /// The networks it listens for.
+    /// Returns the ids of the networks that have a listener.
     #[must_use]
     pub fn listening(&self) -> Vec<String> {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
@@ -174,7 +162,7 @@ fn open(address: IpAddr, kind: Type) -> io::Result<Socket> {
     let to = SocketAddr::new(address, PORT);
     let socket = Socket::new(Domain::for_address(to), kind, None)?;
     socket.set_nonblocking(true)?;
-    // The address may be given to the namespace later than the socket is wanted.
+    // The address may not be assigned yet.
     match address {
         IpAddr::V4(_) => socket.set_freebind_v4(true)?,
         IpAddr::V6(_) => socket.set_freebind_v6(true)?,
@@ -194,7 +182,6 @@ impl Shared {
         self.tables.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What to do about a message: the answer, or whom to ask.
     fn decide(&self, network: &str, source: IpAddr, bytes: &[u8], transport: Transport) -> Action {
         let count = |count: &AtomicU64| count.fetch_add(1, Ordering::Relaxed);
         match decide(&self.tables(), network, source, bytes, transport, rand::random()) {
@@ -231,7 +218,7 @@ impl Shared {
         Action::Reply(failure(bytes, ResponseCode::ServFail))
     }
 
-    /// The answer of other servers, or that there is none.
+    /// Returns the upstream response, or SERVFAIL if there is none.
     async fn query_upstream(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Vec<u8> {
         if let Some(answer) = self.upstream.query(servers, query, transport).await {
             return answer;
@@ -252,7 +239,7 @@ async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSock
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     let mut in_flight = JoinSet::new();
     loop {
-        // What is done is taken out, so that the set does not grow.
+        // Reap finished queries, so that the set does not grow.
         while in_flight.try_join_next().is_some() {}
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
@@ -265,7 +252,7 @@ async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSock
         let query = &buffer[..length];
         match shared.decide(&network, from.ip(), query, Transport::Udp) {
             Action::Ignore => {}
-            // An answer that is lost is asked for again.
+            // The client retries if the response is lost.
             Action::Reply(reply) => drop(socket.send_to(&reply, from).await),
             Action::ForwardTo(servers, permit) => {
                 let (shared, socket, query) = (shared.clone(), socket.clone(), query.to_vec());
@@ -288,7 +275,7 @@ async fn serve_streams(shared: Arc<Shared>, network: Arc<str>, listener: TcpList
                 if let Some(permit) = shared.streams.take(from.ip()) {
                     let (shared, network) = (shared.clone(), network.clone());
                     streams.spawn(async move {
-                        // A client that goes away in the middle is its own affair.
+                        // An error affects only this client's connection.
                         let _ = serve_stream(&shared, &network, stream, from.ip()).await;
                         drop(permit);
                     });

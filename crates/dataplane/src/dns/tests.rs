@@ -1,4 +1,4 @@
-//! Decisions, on tables as agents make them.
+//! Tests the decisions of the DNS server on realistic tables.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -19,8 +19,7 @@ fn ips(texts: &[&str]) -> Vec<IpAddr> {
     texts.iter().map(|text| ip(text)).collect()
 }
 
-/// Two networks: `front` with a virtual address for `web`, and `back`, where `db` has none. 10.0.1.9 is
-/// a task of both; 10.0.2.8 is one of `back` alone.
+/// Two networks: `front`, where `web` has a VIP, and `back`, where `db` has none. 10.0.1.9 is on both, 10.0.2.8 only on `back`.
 fn tables() -> Tables {
     let mut front = Zone::new("Front", vec!["10.0.1.0/24".parse().expect("a subnet")]);
     front.add_service(["Web", "www"], &ips(&["10.0.1.2"]), &ips(&["10.0.1.3", "10.0.1.4"]));
@@ -57,7 +56,7 @@ fn ask(network: &str, from: &str, message: &Message, transport: Transport) -> De
     decide(&tables(), network, ip(from), &message.to_vec().expect("a message"), transport, 7)
 }
 
-/// What a client hears: the code and the data of the answers, sorted.
+/// Returns the response code and the sorted answers.
 fn resolve(network: &str, from: &str, name: &str, kind: RecordType) -> String {
     match ask(network, from, &question(name, kind), Transport::Udp) {
         Decision::Reply(bytes) | Decision::Refuse(bytes) => {
@@ -84,7 +83,7 @@ fn names_lead_to_virtual_addresses_or_to_the_tasks_in_service() {
     assert_eq!(resolve("tasks.www.front"), "NoError 10.0.1.3 10.0.1.4");
     assert_eq!(resolve("db"), "NoError 10.0.2.3 10.0.2.4");
     assert_eq!(resolve("web.1.ABC"), "NoError 10.0.1.3");
-    // Known, but not in service: nobody else is asked about it.
+    // A name that is out of service is not forwarded.
     assert_eq!(resolve("web.3.ghi"), "NoError ");
     assert_eq!(resolve("empty"), "NoError ");
     for name in ["nobody", "web.nowhere", "db.front", "tasks", "example.com", "front", ""] {
@@ -98,7 +97,7 @@ fn only_the_networks_of_the_client_are_seen() {
     assert_eq!(resolve("n2", "10.0.2.9", "web", RecordType::A), "NoError 10.0.1.2");
     assert_eq!(resolve("n2", "10.0.2.8", "web", RecordType::A), "NoError 10.0.2.2");
     assert_eq!(resolve("n2", "10.0.2.8", "www", RecordType::A), "ask 192.0.2.53:53");
-    // A server on a network of the client is asked by the client's own resolver alone.
+    // A server on one of the client's networks is left to the client's own resolver.
     assert_eq!(resolve("n1", "10.0.1.8", "db", RecordType::A), "ask 192.0.2.53:53 10.0.2.77:53");
     for (network, from) in [("n1", "10.0.2.9"), ("n1", "10.0.1.77"), ("n3", "10.0.1.9")] {
         assert_eq!(resolve(network, from, "web", RecordType::A), "Refused ");
@@ -124,7 +123,7 @@ fn addresses_lead_back_to_names() {
     assert_eq!(resolve("5.1.0.10.in-addr.arpa"), "NoError web.3.ghi.front.");
     let ten = "3.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.2.0.0.0.0.0.d.f.ip6.arpa";
     assert_eq!(resolve(ten), "NoError db.1.jkl.back.end.");
-    // An address of ours that nobody has is nobody else's business; others are.
+    // An unassigned address of a cluster network is not forwarded. Other addresses are.
     assert_eq!(resolve("200.1.0.10.in-addr.arpa"), "NXDomain ");
     assert_eq!(resolve("1.2.0.192.in-addr.arpa"), "ForwardToHost");
     assert_eq!(resolve("1.0.10.in-addr.arpa"), "ForwardToHost");
@@ -176,7 +175,7 @@ fn what_is_no_question_gets_no_answer_or_a_reason() {
     assert_eq!(Message::from_vec(&reply).expect("a reply").metadata.response_code.high(), 1);
 }
 
-/// Tables with one name of so many addresses.
+/// Tables with one name that has `count` addresses.
 fn large_tables(count: u32) -> Tables {
     let mut zone = Zone::new("crowd", vec!["10.0.0.0/8".parse().expect("a subnet")]);
     let addresses: Vec<_> = (1..=count).map(|n| IpAddr::V4((0x0a00_0000 + n).into())).collect();

@@ -1,4 +1,4 @@
-//! Asking other servers.
+//! Forwards DNS queries to upstream servers, with failover.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,37 +15,29 @@ use tokio::time;
 use super::answer::{HEADER_BYTES, Transport, question_end};
 use super::resolv_conf::SERVERS_MAX;
 
-/// A server that said nothing for so long is asked further, and the next one besides. With three servers
-/// each has at least a second before the resolver in the container, which waits for four, gives up.
+/// After this delay the next server is queried in parallel. Each of three servers gets at least 1 s of the container's 4 s timeout.
 const NEXT_AFTER: Duration = Duration::from_millis(1000);
-/// When nobody answers any more.
 const GIVE_UP_AFTER: Duration = Duration::from_millis(3700);
-/// A server that did not answer is asked after the others for so long.
+/// How long a silent server stays last in the order.
 const DEMOTED_FOR: Duration = Duration::from_secs(30);
-/// Silent servers to remember; with more, the record is begun anew.
+/// The map of silent servers is cleared when it reaches this size.
 const SILENT_MAX: usize = 256;
 
-/// Other servers, and which of them were silent of late.
 #[derive(Debug, Default)]
 pub(crate) struct Upstream {
     silent: Mutex<HashMap<SocketAddr, Instant>>,
 }
 
-/// What asking one server came to.
 enum QueryOutcome {
-    /// An answer to the question.
     Answer(Vec<u8>),
-    /// The server cannot tell; another may.
+    /// The server could not answer; another one may.
     Refusal(Vec<u8>),
-    /// Nothing.
     NoResponse,
 }
 
 impl Upstream {
-    /// Asks servers one after the other until one knows, and returns its answer under the question's id.
-    /// What a server says that cannot tell is returned when nobody can. `None` when nobody answers.
-    ///
-    /// Dropping the future leaves nothing behind.
+    /// Queries the servers in order and returns the first answer, with the id of `query`. Returns the last refusal if no server answers, or
+    /// `None` if none responds. Cancel-safe.
     pub(crate) async fn query(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut servers = self.order(servers).into_iter();
         let mut in_flight = FuturesUnordered::new();
@@ -75,7 +67,7 @@ impl Upstream {
         }
     }
 
-    /// The servers, those that were silent of late last.
+    /// Moves the recently silent servers to the end.
     fn order(&self, servers: &[SocketAddr]) -> Vec<SocketAddr> {
         let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut servers: Vec<_> = servers.iter().copied().take(SERVERS_MAX).collect();
@@ -83,7 +75,6 @@ impl Upstream {
         servers
     }
 
-    /// Remembers whether a server is silent.
     fn set_silent(&self, server: SocketAddr, is_silent: bool) {
         let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_silent {
@@ -103,7 +94,7 @@ async fn query_server(server: SocketAddr, query: &[u8], transport: Transport) ->
         Transport::Tcp => query_tcp(server, query).await,
     };
     let outcome = match answer {
-        // The codes by which a server says that it failed, does not do this, or not for us.
+        // SERVFAIL, NOTIMP or REFUSED.
         Ok(answer) if matches!(answer[3] & 0x0f, 2 | 4 | 5) => QueryOutcome::Refusal(answer),
         Ok(answer) => QueryOutcome::Answer(answer),
         Err(_) => QueryOutcome::NoResponse,
@@ -111,8 +102,7 @@ async fn query_server(server: SocketAddr, query: &[u8], transport: Transport) ->
     (server, outcome)
 }
 
-/// Asks by one packet from a port of its own, which together with the id is what keeps others from
-/// answering in the server's place.
+/// Uses a new source port for each query. Together with the random id, this prevents spoofed responses.
 async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
@@ -142,7 +132,7 @@ async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Writes a message with its length before it, in one piece.
+/// Sends a length-prefixed message in one write.
 pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     let mut framed = Vec::with_capacity(2 + message.len());
@@ -151,7 +141,7 @@ pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io:
     stream.write_all(&framed).await
 }
 
-/// Reads a message with its length before it.
+/// Reads a length-prefixed message.
 pub(crate) async fn read_message(stream: &mut TcpStream, message: &mut Vec<u8>) -> io::Result<()> {
     let length = stream.read_u16().await?;
     message.resize(usize::from(length), 0);
@@ -166,7 +156,7 @@ fn with_new_id(query: &[u8]) -> (Vec<u8>, [u8; 2]) {
     (sent, id)
 }
 
-/// An answer to what was sent, under the id of the question; `None` when it is something else.
+/// Restores the client's id in the response. Returns `None` if the message is not a response to `sent`.
 fn with_old_id(answer: &[u8], sent: &[u8], id: [u8; 2]) -> Option<Vec<u8>> {
     let is_answer = answer.len() >= HEADER_BYTES && answer[..2] == sent[..2] && answer[2] & 0x80 != 0;
     if !is_answer {
@@ -174,7 +164,7 @@ fn with_old_id(answer: &[u8], sent: &[u8], id: [u8; 2]) -> Option<Vec<u8>> {
     }
     let same = match (question_end(answer), question_end(sent)) {
         (Some(end), Some(sent_end)) => {
-            // The last four bytes are kind and class; what is before them is a name.
+            // A question consists of a name and four bytes of type and class.
             let (name, kind) = answer[HEADER_BYTES..end].split_at(end - HEADER_BYTES - 4);
             let (sent_name, sent_kind) = sent[HEADER_BYTES..sent_end].split_at(sent_end - HEADER_BYTES - 4);
             name.eq_ignore_ascii_case(sent_name) && kind == sent_kind

@@ -1,4 +1,4 @@
-//! What the server of names knows: the names on each network, and who may ask.
+//! The DNS server's data: the names in each network, and the clients that may query them.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,22 +11,21 @@ use ipnet::IpNet;
 pub struct Zone {
     name: String,
     subnets: Vec<IpNet>,
-    /// By name in lower case. A name without addresses is known nevertheless, and nobody else is asked.
+    /// Keyed by lower-case name. A name without addresses still exists and is not forwarded.
     addresses: HashMap<Box<str>, Vec<IpAddr>>,
-    /// Who has an address, as it is written.
+    /// The names for reverse lookups, in their original case.
     owners: HashMap<IpAddr, Box<str>>,
 }
 
 impl Zone {
-    /// A network of that name without anything on it. `subnets` are the addresses that belong to it,
-    /// whether somebody has them or not.
+    /// Creates an empty zone that is authoritative for reverse lookups in `subnets`.
     #[must_use]
     pub fn new(name: &str, subnets: Vec<IpNet>) -> Self {
         Self { name: name.to_ascii_lowercase(), subnets, ..Self::default() }
     }
 
-    /// Adds a service under all its names. They lead to `vips` if there are any, else to `tasks`, the
-    /// addresses of the tasks in service; `tasks.NAME` leads to those always.
+    /// Adds a service. Its names resolve to `vips`, or to `tasks` if it has no VIP. `tasks.NAME` always resolves to `tasks`, the addresses
+    /// of the tasks in service.
     pub fn add_service<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, vips: &[IpAddr], tasks: &[IpAddr]) {
         for (position, name) in names.into_iter().enumerate() {
             self.add(name, if vips.is_empty() { tasks } else { vips });
@@ -37,8 +36,7 @@ impl Zone {
         }
     }
 
-    /// Adds a task, or a container that is none, under all its names. They lead to it while it is in
-    /// service; the way back from its addresses to the first of them is always known.
+    /// Adds a task or standalone container. Its names resolve only while it is in service. Reverse lookups always return the first name.
     pub fn add_task<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, addresses: &[IpAddr], in_service: bool) {
         for (position, name) in names.into_iter().enumerate() {
             self.add(name, if in_service { addresses } else { &[] });
@@ -48,7 +46,7 @@ impl Zone {
         }
     }
 
-    /// Names that several have lead to all of them.
+    /// A shared name resolves to the addresses of all its owners.
     fn add(&mut self, name: &str, addresses: &[IpAddr]) {
         let known = self.addresses.entry(name.to_ascii_lowercase().into()).or_default();
         if known.is_empty() {
@@ -63,32 +61,30 @@ impl Zone {
         self.owners.extend(addresses.iter().map(|address| (*address, name.into())));
     }
 
-    /// All names in lower case, with what they lead to.
     pub fn names(&self) -> impl Iterator<Item = (&str, &[IpAddr])> {
         self.addresses.iter().map(|(name, addresses)| (&**name, addresses.as_slice()))
     }
 
-    /// The addresses behind a name in lower case, or `None` when nobody has the name.
+    /// Looks up a lower-case name.
     pub(crate) fn find(&self, name: &str) -> Option<&[IpAddr]> {
         self.addresses.get(name).map(Vec::as_slice)
     }
 
-    /// The full name of who has an address.
+    /// Returns the fully qualified name of an address.
     pub(crate) fn owner(&self, address: IpAddr) -> Option<String> {
         self.owners.get(&address).map(|name| format!("{name}.{}", self.name))
     }
 
-    /// Whether an address belongs to the network.
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
-    /// What is left of a name in lower case that ends with the network's name.
+    /// Removes the network's name from the end of a lower-case name.
     pub(crate) fn strip_zone<'a>(&self, name: &'a str) -> Option<&'a str> {
         name.strip_suffix(self.name.as_str())?.strip_suffix('.').filter(|rest| !rest.is_empty())
     }
 
-    /// The names with their addresses, sorted, for an operator.
+    /// Returns the names and their addresses, sorted.
     #[must_use]
     pub fn entries(&self) -> Vec<(String, Vec<IpAddr>)> {
         let mut entries: Vec<_> = self.addresses.iter().map(|(name, addresses)| (name.to_string(), addresses.clone())).collect();
@@ -97,35 +93,32 @@ impl Zone {
     }
 }
 
-/// Where questions about other names go.
+/// Where to forward queries for names outside the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Forward {
     /// To the servers that the host uses.
     #[default]
     Host,
-    /// To these servers, in this order. Those inside a network of the client can only be reached from
-    /// its container: the question fails, and the container's resolver asks them itself.
+    /// To these servers, in order. Only the container can reach a server inside its networks. If no other server remains, the query fails
+    /// and the container's resolver queries them itself.
     Servers(Vec<SocketAddr>),
-    /// Nowhere: the client has no way out of the cluster, and names are no such way either. With true
-    /// the client's resolver has other servers to ask, and is told to go on.
+    /// The client has only internal networks. `true` means that it has other servers, so it gets SERVFAIL instead of NXDOMAIN.
     Nowhere(bool),
 }
 
-/// Who may ask.
+/// A container that may send queries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Client {
-    /// Ids of the networks whose names it sees. The first that knows a name answers.
+    /// Network ids in lookup order.
     pub networks: Vec<String>,
-    /// Who is asked about all other names.
     pub forward: Forward,
 }
 
-/// Everything the server knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tables {
     /// The networks of this node by id.
     pub zones: HashMap<String, Arc<Zone>>,
-    /// The clients by id of a network and their address there. Nobody else is answered.
+    /// Keyed by network id and source address. Queries from other sources are refused.
     pub clients: HashMap<String, HashMap<IpAddr, Arc<Client>>>,
 }
 
@@ -134,7 +127,6 @@ impl Tables {
         self.clients.get(network)?.get(&source).map(Arc::as_ref)
     }
 
-    /// The networks whose names a client sees, in its order.
     pub(crate) fn zones_of<'a>(&'a self, client: &'a Client) -> impl Iterator<Item = &'a Zone> + Clone {
         client.networks.iter().filter_map(|id| self.zones.get(id)).map(Arc::as_ref)
     }

@@ -1,8 +1,7 @@
-//! WireGuard in a process, for hosts whose kernel has none: packets between a device and a socket.
+//! Forwards packets between a TUN device and a UDP socket, using boringtun's WireGuard implementation.
 //!
-//! Three threads, which wait in the kernel: what the device and the socket cannot take or give is dropped there, so nothing
-//! queues up here. Nothing that comes from the socket reaches the device but a peer's packets, sealed with its key, from its
-//! own address to ours.
+//! Three threads encrypt, decrypt and run the timers. They keep no queues; the kernel drops packets under overload. A packet reaches the
+//! device only if a peer's key authenticates it and it goes from that peer's tunnel address to this node's.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -27,18 +26,18 @@ use crate::names::tunnel_address;
 
 /// Bytes of the largest IP packet, and of the largest datagram.
 const PACKET_MAX: usize = 65_536;
-/// Packets taken from one side before the thread looks whether it shall stop.
+/// Packets that a thread handles between two checks of the stop signal.
 const BURST: usize = 256;
-/// How often the protocol's timers are looked at.
+/// The resolution of WireGuard's timers.
 const TICK: Duration = Duration::from_millis(250);
-/// Handshakes per second from which on strangers have to show that they receive at their address.
+/// Above this rate, initiators must prove their address with a cookie.
 const HANDSHAKES_PER_SECOND: u64 = 200;
 
-/// The threads of one tunnel; they end when it is dropped.
+/// Owns the threads of one tunnel and stops them on drop.
 #[derive(Debug)]
 pub(super) struct Forwarder {
     shared: Arc<Shared>,
-    /// Its other end becomes readable when this one is dropped.
+    /// Dropping this end wakes the threads, which poll the other end.
     stop: Option<UnixStream>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -62,7 +61,6 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// The peers, by everything that packets name them by.
 #[derive(Default)]
 struct Peers {
     by_address: HashMap<Ipv4Addr, Arc<Peer>>,
@@ -84,7 +82,6 @@ impl Peer {
 }
 
 impl Forwarder {
-    /// Starts the threads between a device and a socket. Nobody is a peer yet.
     pub(super) fn start(key: &PrivateKey, own: Ipv4Addr, device: File, socket: UdpSocket) -> io::Result<Self> {
         let public = PublicKey::from(&key.secret());
         socket.set_nonblocking(true)?;
@@ -108,13 +105,11 @@ impl Forwarder {
         Ok(forwarder)
     }
 
-    /// Whether packets still pass.
     pub(super) fn is_healthy(&self) -> bool {
         !self.shared.is_broken.load(Ordering::Relaxed) && self.threads.iter().all(|thread| !thread.is_finished())
     }
 
-    /// Makes exactly these the peers. Those that stay keep their sessions, to those that are new one is opened.
-    /// Returns how many came, and how many went.
+    /// Replaces the peers. Unchanged peers keep their sessions. Returns the numbers of added and of removed peers.
     pub(super) fn set_peers(&self, desired: &BTreeMap<u16, TunnelPeer>) -> (usize, usize) {
         let shared = &self.shared;
         let mut added = Vec::new();
@@ -137,7 +132,7 @@ impl Forwarder {
         let removed = known.by_address.len() + added.len() - peers.by_address.len();
         *known = peers;
         drop(known);
-        // After a restart the other side has sessions that this one knows nothing of; a new one replaces them at once.
+        // After a restart the peers have stale sessions. A handshake replaces them immediately.
         let mut out = vec![0; PACKET_MAX];
         for peer in &added {
             let initiation = peer.tunn().format_handshake_initiation(&mut out, false);
@@ -151,7 +146,7 @@ impl Drop for Forwarder {
     fn drop(&mut self) {
         drop(self.stop.take());
         for thread in self.threads.drain(..) {
-            // A thread that panicked has nothing left to end.
+            // A thread that panicked has already stopped.
             drop(thread.join());
         }
     }
@@ -159,7 +154,7 @@ impl Drop for Forwarder {
 
 impl Shared {
     fn peer(&self, address: Ipv4Addr, config: TunnelPeer) -> Peer {
-        // 24 bits name a peer; so many never come before the process ends.
+        // A peer index has 24 bits, which do not wrap within the lifetime of a process.
         let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff).expect("24 bits");
         let (key, other) = (self.key.clone(), PublicKey::from(config.public_key));
         let tunn = Tunn::new(key, other, None, None, index, Some(Arc::clone(&self.limiter)));
@@ -170,14 +165,14 @@ impl Shared {
         find(&self.peers.read().unwrap_or_else(PoisonError::into_inner)).cloned()
     }
 
-    /// Sends what the protocol wants sent to a peer: always to where the managers say it is, wherever packets came from.
+    /// Always sends to the configured endpoint. Peers do not roam.
     fn send(&self, result: TunnResult<'_>, peer: &Peer) {
         if let TunnResult::WriteToNetwork(packet) = result {
             self.send_to(packet, peer.config.endpoint);
         }
     }
 
-    /// What cannot be sent is lost, as on any wire; those who need it send it again.
+    /// Drops the packet on failure. Higher layers retransmit.
     fn send_to(&self, packet: &[u8], to: SocketAddr) {
         if let Err(error) = self.socket.send_to(packet, to)
             && error.kind() != io::ErrorKind::WouldBlock
@@ -186,7 +181,6 @@ impl Shared {
         }
     }
 
-    /// One packet from the device.
     fn encrypt(&self, packet: &[u8], out: &mut [u8]) {
         let Some(IpAddr::V4(to)) = Tunn::dst_address(packet) else { return };
         let Some(peer) = self.find(|peers| peers.by_address.get(&to)) else { return };
@@ -194,7 +188,6 @@ impl Shared {
         self.send(encrypted, &peer);
     }
 
-    /// One datagram from the socket.
     fn decrypt(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) {
         let by_index = |index: u32| self.find(|peers| peers.by_index.get(&(index >> 8)));
         let peer = match Tunn::parse_incoming_packet(datagram) {
@@ -215,7 +208,7 @@ impl Shared {
                 }
                 return;
             }
-            // A session may have begun, for which packets wait.
+            // A handshake may have completed, so flush the packets that wait for it.
             TunnResult::Done => {}
             TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => return,
         }
@@ -224,7 +217,7 @@ impl Shared {
         }
     }
 
-    /// The peer that wants to open a session. Finding that out costs time, which strangers get little of.
+    /// Identifies the peer that sent a handshake initiation. This is expensive and therefore rate-limited.
     fn find_initiator(&self, datagram: &[u8], from: SocketAddr, out: &mut [u8]) -> Option<Arc<Peer>> {
         match self.limiter.verify_packet(Some(from.ip()), datagram, out) {
             Ok(Packet::HandshakeInit(init)) => {
@@ -270,7 +263,7 @@ fn encrypt(shared: &Shared, stopped: &UnixStream) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    // Somebody removed the device; the next pass makes another.
+                    // The device was removed externally. The next pass recreates it.
                     tracing::warn!(%error, "the device of encrypted networks is gone");
                     return shared.is_broken.store(true, Ordering::Relaxed);
                 }
@@ -286,7 +279,7 @@ fn decrypt(shared: &Shared, stopped: &UnixStream) {
             match shared.socket.recv_from(&mut datagram) {
                 Ok((length, from)) => shared.decrypt(&datagram[..length], from, &mut out),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                // What a router or a host said of an earlier packet, such as that nobody listens there.
+                // An ICMP error for an earlier packet, such as port unreachable.
                 Err(error) => tracing::trace!(%error, "a sealed packet was not taken"),
             }
         }
@@ -305,7 +298,7 @@ fn run_timers(shared: &Shared, stopped: &UnixStream) {
         shared.limiter.reset_count();
         let peers: Vec<_> = shared.peers.read().unwrap_or_else(PoisonError::into_inner).by_address.values().cloned().collect();
         for peer in peers {
-            // A session that nobody needs any more ends here; the next packet opens another.
+            // Idle sessions expire here. The next packet starts a new one.
             let due = peer.tunn().update_timers(&mut out);
             shared.send(due, &peer);
         }

@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use super::key::PrivateKey;
 use crate::desired::{DesiredState, TunnelConfig};
 
-/// What a tunnel keeps for its life; with other values it is another tunnel.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TunnelIdentity {
     pub(super) node: u16,
@@ -19,7 +18,6 @@ impl TunnelIdentity {
         Self { node: desired.node, vtep: desired.vtep, key: config.key.clone(), port: config.port }
     }
 
-    /// Where sealed packets are taken.
     pub(super) fn listen_address(&self) -> SocketAddr {
         SocketAddr::from((self.vtep, self.port))
     }

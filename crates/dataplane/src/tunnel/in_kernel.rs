@@ -1,4 +1,4 @@
-//! The kernel's own WireGuard, where it has one: a device that is told its key and peers over generic netlink.
+//! Configures the kernel's WireGuard device over generic netlink.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -23,19 +23,17 @@ use crate::kernel::Kernel;
 use crate::names::{TUNNEL, tunnel_address};
 use crate::netns::Netns;
 
-/// Peers in one message: an attribute has room for 64 KB.
+/// A netlink attribute holds at most 64 KiB.
 const PEERS_PER_MESSAGE: usize = 256;
-/// Nobody listens there; what is sent there only opens a session.
+/// The discard port. A packet to it only triggers a handshake.
 const DISCARD: u16 = 9;
 
-/// A device of the kernel's WireGuard.
 #[derive(Debug, Default)]
 pub(super) struct KernelTunnel {
-    /// Where the managers last said the peers are. The kernel goes by where their packets come from.
+    /// The endpoints that were last configured. The kernel's values can differ, because it follows roaming peers.
     configured: BTreeMap<[u8; 32], SocketAddr>,
 }
 
-/// A device as the kernel shows it.
 #[derive(Debug, Default)]
 struct DeviceState {
     public_key: Option<[u8; 32]>,
@@ -46,13 +44,13 @@ struct DeviceState {
 #[derive(Debug, Default)]
 struct PeerState {
     endpoint: Option<SocketAddr>,
-    /// Whose packets it may send, with their prefix.
+    /// The allowed IPs with their prefix lengths.
     allowed: BTreeSet<(IpAddr, u8)>,
 }
 
 impl KernelTunnel {
-    /// Makes the device in `namespace`. Its socket is in that of the host, where the packets leave; they come to the port at
-    /// every address. `None` if this kernel has no WireGuard.
+    /// Creates the device in `namespace`. Its socket is in the host namespace and listens on all addresses. Returns `None` if the kernel
+    /// has no WireGuard.
     pub(super) fn start(host: &Netns, namespace: &Netns, identity: &TunnelIdentity) -> Result<Option<Self>, Error> {
         let created = host.enter(|| {
             Kernel::with_connection(async |kernel| {
@@ -81,12 +79,12 @@ impl KernelTunnel {
         Ok(observed.public_key == Some(identity.key.public()) && observed.port == Some(identity.port))
     }
 
-    /// Makes exactly these the peers, and opens a session to those that are new. Returns how many came or changed, and how many
-    /// went. Runs in the tunnel's namespace, with the device up.
+    /// Replaces the peers and starts a handshake with the new ones. Returns the numbers of added or changed and of removed peers. Runs in
+    /// the tunnel's namespace, with the device up.
     pub(super) fn set_peers(&mut self, own: Ipv4Addr, desired: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
         let (added, removed) = self.sync_peers(desired).map_err(Error::tunnel("tell the tunnel its peers"))?;
         if !added.is_empty() {
-            // The other side may have a session of before this device, and would go on with it for 15 seconds.
+            // Otherwise a peer would keep using its session with the previous device for 15 s.
             let socket = UdpSocket::bind((own, 0)).map_err(Error::tunnel("open sessions"))?;
             for peer in &added {
                 if let Err(error) = socket.send_to(&[], (*peer, DISCARD)) {
@@ -103,7 +101,7 @@ impl KernelTunnel {
         let keys: BTreeSet<_> = desired.values().map(|peer| peer.public_key).collect();
         let removed: Vec<_> = observed.peers.keys().filter(|key| !keys.contains(*key)).copied().collect();
         let mut added = Vec::new();
-        // Those that go are first: what they may send becomes free for others.
+        // Removals come first, because they free allowed IPs.
         let mut changes: Vec<_> = removed.iter().map(|key| peer_removal(*key)).collect();
         for (node, config) in desired {
             let address = tunnel_address(*node);
@@ -141,7 +139,7 @@ fn peer_update(config: TunnelPeer, address: Ipv4Addr) -> WireguardPeer {
     ])
 }
 
-/// The kernel's WireGuard, of the calling thread's namespace.
+/// A generic netlink client for WireGuard in the calling thread's namespace.
 struct Wireguard {
     socket: Socket,
     family: u16,
@@ -188,7 +186,7 @@ impl Wireguard {
 }
 
 impl DeviceState {
-    /// A peer that did not fit in one message goes on in the next.
+    /// The kernel may split one peer across several messages.
     fn merge_peer(&mut self, attributes: &[WireguardPeerAttribute]) {
         let key = attributes.iter().find_map(|attribute| match attribute {
             WireguardPeerAttribute::PublicKey(key) => Some(*key),
@@ -218,7 +216,7 @@ fn read_allowed(attributes: &[WireguardAllowedIpAttr]) -> Option<(IpAddr, u8)> {
     address.zip(bits)
 }
 
-/// Asks, and waits for the whole answer.
+/// Sends a request and collects all parts of the response.
 fn request<F>(socket: &Socket, message: GenlMessage<F>, flags: u16) -> io::Result<Vec<F>>
 where
     F: GenlFamily + Emitable + ParseableParametrized<[u8], GenlHeader> + Debug,

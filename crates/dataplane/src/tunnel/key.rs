@@ -1,15 +1,14 @@
-//! A node's own key.
+//! The node's WireGuard private key.
 
 use std::fmt;
 
 use boringtun::x25519::{PublicKey, StaticSecret};
 
-/// A private key of Curve25519. It is wiped from memory when dropped, and no text shows it.
+/// A Curve25519 private key. It is zeroed on drop and never printed.
 #[derive(Clone)]
 pub struct PrivateKey(StaticSecret);
 
 impl PrivateKey {
-    /// A key nobody else has.
     #[must_use]
     pub fn random() -> Self {
         let mut bytes = [0; 32];
@@ -17,19 +16,16 @@ impl PrivateKey {
         Self(StaticSecret::from(bytes))
     }
 
-    /// The key with these bytes.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(StaticSecret::from(bytes))
     }
 
-    /// Its bytes, for whoever keeps it.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
-    /// The public key that belongs to it.
     #[must_use]
     pub fn public(&self) -> [u8; 32] {
         PublicKey::from(&self.0).to_bytes()
@@ -41,7 +37,7 @@ impl PrivateKey {
 }
 
 impl PartialEq for PrivateKey {
-    /// Two keys are one exactly if their public keys are, and those are no secret.
+    /// Compares the public keys, which are not secret.
     fn eq(&self, other: &Self) -> bool {
         self.public() == other.public()
     }
@@ -70,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_public_key_is_that_of_the_curve() {
-        // What another implementation makes of the bytes from 1 to 32.
+        // The expected value for the bytes 1 to 32 comes from an independent implementation.
         let key = PrivateKey::from_bytes(std::array::from_fn(|at| u8::try_from(at + 1).expect("a small number")));
         assert_eq!(
             key.public(),

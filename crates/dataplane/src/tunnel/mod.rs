@@ -1,8 +1,13 @@
-//! The sealed way of encrypted networks: one WireGuard tunnel per node, with a namespace of its own.
+//! The WireGuard tunnel for encrypted networks. Each node has one, in a separate namespace.
 //!
-//! The VXLAN devices of encrypted networks send and receive in that namespace. It has no device but the tunnel's, so a
-//! packet that finds no tunnel finds no way at all. The kernel's own WireGuard is behind that device where there is one, else
-//! a process; either speaks with either, and both go on without the agent.
+//! The VXLAN devices of encrypted networks have their sockets in that namespace, whose only link is the tunnel. The design fails closed:
+//! plaintext cannot leave, and plaintext from outside cannot reach an encrypted network.
+//!
+//! The tunnel uses the kernel's WireGuard if available, and otherwise a userspace process; the log says which. The two interoperate, and
+//! both keep running without the agent.
+//!
+//! WireGuard rotates session keys every two minutes, and a stolen private key does not decrypt earlier sessions. The tunnel authenticates
+//! nodes, not networks: as in Docker, a peer is trusted on every encrypted network that both nodes have.
 
 mod forwarder;
 mod identity;
@@ -25,7 +30,6 @@ use crate::report::Report;
 use identity::TunnelIdentity;
 use in_kernel::KernelTunnel;
 
-/// A tunnel that runs.
 #[derive(Debug)]
 pub(crate) struct Tunnel {
     namespace: Netns,
@@ -33,7 +37,6 @@ pub(crate) struct Tunnel {
     identity: TunnelIdentity,
 }
 
-/// Who seals.
 #[derive(Debug)]
 enum Backend {
     Kernel(KernelTunnel),
@@ -41,13 +44,11 @@ enum Backend {
 }
 
 impl Tunnel {
-    /// Where the VXLAN devices of encrypted networks are made.
     pub(crate) fn namespace(&self) -> &Netns {
         &self.namespace
     }
 
-    /// The tunnel that is desired: the one that is there, be it an earlier agent's, if it is that, else a new one. `old` is what
-    /// this agent knows of it.
+    /// Adopts the existing tunnel if it matches, even from a previous agent, and otherwise replaces it. `old` comes from the last pass.
     pub(crate) fn ensure(
         (prefix, userspace_tunnel): (Prefix, &UserspaceTunnel),
         host: &Netns,
@@ -58,7 +59,7 @@ impl Tunnel {
         let (namespace, created) = Netns::ensure(&prefix.tunnel())?;
         if created {
             report.added += 1;
-            // Those that were made in an earlier one would go on in there, where no tunnel is.
+            // Existing VXLAN devices still have their sockets in the previous namespace.
             remove_stale_devices(prefix, host)?;
         }
         report.added += namespace.enter(|| ensure_settings(SETTINGS))?;
@@ -85,7 +86,7 @@ impl Tunnel {
 }
 
 impl Backend {
-    /// What is there and made of this; `old` is what this program knows of it. Anything else is taken away.
+    /// Returns the running backend if it matches `identity`, and otherwise removes it.
     fn find(
         namespace: &Netns,
         old: Option<Self>,
@@ -108,7 +109,7 @@ impl Backend {
         })
     }
 
-    /// A new device, of the kernel's WireGuard if possible.
+    /// Creates the tunnel device. Prefers the kernel's WireGuard.
     fn start(
         (host, namespace, name): (&Netns, &Netns, &str),
         identity: &TunnelIdentity,
@@ -116,7 +117,7 @@ impl Backend {
         userspace_tunnel: &UserspaceTunnel,
     ) -> Result<Self, Error> {
         let in_kernel = KernelTunnel::start(host, namespace, identity).and_then(|backend| {
-            // The port is taken when the device comes up.
+            // The kernel binds the port when the device comes up.
             backend.map(|backend| ensure_device(namespace, identity.node, mtu).map(|_| backend)).transpose()
         });
         let reason = match in_kernel {
@@ -126,19 +127,19 @@ impl Backend {
             }
             Ok(None) => "this kernel has none".to_owned(),
             Err(error) => {
-                // Whatever was made of it has the device's name.
+                // A partly configured device would block the name.
                 namespace.enter(|| Kernel::with_connection(async |kernel| kernel.delete_link_named(TUNNEL).await))?;
                 chain("it cannot be used", &error)
             }
         };
         userspace_tunnel.start(host, name, identity)?;
-        // Only now: what fails is tried again and again.
+        // Log only on success, because failures are retried indefinitely.
         tracing::info!(port = identity.port, reason, "a process seals encrypted networks, not the kernel's WireGuard");
         Ok(Self::Userspace)
     }
 }
 
-/// Takes away the VXLAN devices that were made in an earlier namespace of the tunnel.
+/// Removes the VXLAN devices whose sockets are in a previous tunnel namespace.
 fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
     let remove = |namespace: &Netns, device: &str| {
         namespace.enter(|| {
@@ -157,13 +158,12 @@ fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a VXLAN device was made in the tunnel's namespace.
 fn uses_tunnel(link: &crate::kernel::Link) -> bool {
     let local = link.vxlan.and_then(|vxlan| vxlan.local);
     local.is_some_and(|local| matches!(local, IpAddr::V4(local) if local.is_link_local()))
 }
 
-/// The settings of the tunnel's namespace, which passes nothing on: a peer reaches this node and no other by it.
+/// Forwarding is off, so a peer cannot reach other nodes through this one.
 const SETTINGS: &[(&str, &str)] = &[
     ("ipv4/ip_forward", "0"),
     ("ipv4/conf/all/rp_filter", "0"),
@@ -172,7 +172,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("ipv4/conf/default/accept_redirects", "0"),
 ];
 
-/// Gives the tunnel's device its address and brings it up. Returns how much of that was not so.
+/// Sets the device's MTU and address and brings it up. Returns the number of changes.
 fn ensure_device(namespace: &Netns, node: u16, mtu: u32) -> Result<usize, Error> {
     let ensure = async |kernel: &Kernel| {
         let links = kernel.links().await?;
@@ -182,7 +182,7 @@ fn ensure_device(namespace: &Netns, node: u16, mtu: u32) -> Result<usize, Error>
             kernel.set_mtu(link.index, mtu).await?;
             changed += 1;
         }
-        // With its prefix, so that the route to the other nodes comes with it.
+        // The prefix length creates the route to the other nodes.
         kernel.add_address(link.index, tunnel_address(node).into(), TUNNEL_BITS).await?;
         if !link.up {
             kernel.set_up(link.index).await?;

@@ -1,4 +1,4 @@
-//! The device through which the kernel hands packets to this program.
+//! Opens the TUN device of the userspace tunnel.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -7,7 +7,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 
 use nix::libc;
 
-/// Where the kernel makes such devices.
 const PATH: &str = "/dev/net/tun";
 
 mod request {
@@ -22,8 +21,7 @@ struct Interface {
     rest: [u8; 22],
 }
 
-/// Makes a device for IP packets of this name in the calling thread's namespace. It vanishes with the file, from which no
-/// read waits.
+/// Creates a non-blocking TUN device in the calling thread's namespace. Closing the file removes the device.
 pub(super) fn open(name: &str) -> io::Result<File> {
     let of_device = |error: io::Error| io::Error::new(error.kind(), format!("{PATH}: {error}"));
     let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(PATH).map_err(of_device)?;

@@ -1,7 +1,7 @@
-//! The process that seals where the kernel cannot. It outlives the agent that started it, and the next one finds it again by its
-//! socket: packets go on meanwhile.
+//! The userspace WireGuard process (`swarm-agent tunnel`) for kernels without WireGuard, and the agent's client for it.
 //!
-//! It ends when it is told to, and when its socket's name leads to it no longer: whoever removes the agent's folder ends it too.
+//! The process outlives the agent, so traffic continues across restarts. The next agent finds it through its control socket, and replaces
+//! it if the versions differ. The process exits on request, or when its socket file is removed or replaced.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -29,38 +29,29 @@ use crate::error::{Error, chain};
 use crate::names::{TUNNEL, tunnel_address};
 use crate::netns::Netns;
 
-/// Bytes that may wait in the socket in each direction.
+/// The size of the UDP socket's send and receive buffers.
 const SOCKET_BYTES: usize = 4 << 20;
-/// How long either side waits for what the other says.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the process looks whether its socket's name still leads to it.
 const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes of a request at most; one with all the nodes there can be has a tenth.
+/// About ten times the size of a request with the maximum number of peers.
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
 
-/// How the process that seals is started, and found again.
+/// Describes how to start and reach the tunnel process.
 #[derive(Debug, Clone)]
 pub struct UserspaceTunnel {
-    /// A program that calls [`seal`].
+    /// A binary that calls [`run_userspace_tunnel`].
     pub program: PathBuf,
-    /// What it is told on its command line.
     pub args: Vec<OsString>,
-    /// The socket to it, in a folder that only root may enter.
+    /// The control socket. Only root may have access to its directory.
     pub socket: PathBuf,
-    /// Where its log goes.
     pub log: PathBuf,
 }
 
-/// What is asked of the process.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// Begin to seal.
     Start(StartRequest),
-    /// Say how it is.
     Status,
-    /// Have exactly these peers.
     SetPeers(BTreeMap<u16, TunnelPeer>),
-    /// Give device and port back, and end.
     Stop,
 }
 
@@ -73,12 +64,11 @@ struct StartRequest {
     key: [u8; 32],
 }
 
-/// What a running tunnel is, as far as it may be told.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct TunnelStatus {
-    /// Of the program; another one has mended what this one may lack.
+    /// The binary's version. An upgrade replaces the process, so that its fixes take effect.
     version: String,
-    /// Which namespace the device is in.
+    /// The id of the device's namespace.
     namespace: u64,
     node: u16,
     address: SocketAddr,
@@ -87,18 +77,15 @@ struct TunnelStatus {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
-    /// Packets pass.
     Running(TunnelStatus),
-    /// They do not, or not any more.
     Idle,
-    /// How many peers came, and how many went.
+    /// The numbers of added and of removed peers.
     Changed(usize, usize),
-    /// It could not be done.
     Failed(String),
 }
 
 impl UserspaceTunnel {
-    /// Whether the process runs and seals what is wanted. One that seals something else is ended.
+    /// Returns whether a matching process is running. Stops a process that does not match.
     pub(super) fn find(&self, namespace: &Netns, identity: &TunnelIdentity) -> Result<bool, Error> {
         let desired = TunnelStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -113,7 +100,7 @@ impl UserspaceTunnel {
         }
     }
 
-    /// Starts the process in the host's namespace and lets it begin.
+    /// Spawns the process in the host namespace and starts its tunnel.
     pub(super) fn start(&self, host: &Netns, namespace: &str, identity: &TunnelIdentity) -> Result<(), Error> {
         let listener = UnixListener::bind(&self.socket).map_err(Error::tunnel(&format!("make {}", self.socket.display())))?;
         let spawned = host.enter(|| self.spawn(listener).map_err(Error::tunnel(&format!("start {}", self.program.display()))));
@@ -141,7 +128,7 @@ impl UserspaceTunnel {
         let log = File::create(&self.log)?;
         let mut command = Command::new(&self.program);
         command.args(&self.args).stdin(OwnedFd::from(listener)).stdout(log.try_clone()?).stderr(log);
-        // The service manager's watch is over the agent alone. An interrupt from a terminal is for the agent, too.
+        // The systemd watchdog and terminal signals apply only to the agent.
         command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID").process_group(0);
         let mut child = command.spawn()?;
         let log = self.log.clone();
@@ -153,7 +140,7 @@ impl UserspaceTunnel {
         Ok(())
     }
 
-    /// Makes exactly these the peers. Returns how many came, and how many went.
+    /// Replaces the peers. Returns the numbers of added and of removed peers.
     pub(super) fn set_peers(&self, peers: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
         match self.call(&Request::SetPeers(peers.clone())).map_err(Error::tunnel("tell the tunnel its peers"))? {
             Response::Changed(added, removed) => Ok((added, removed)),
@@ -162,7 +149,7 @@ impl UserspaceTunnel {
         }
     }
 
-    /// Ends the process, if there is one. Its port and its device are free then, unless it hangs: it ends without its socket.
+    /// Stops the process, if any, which frees its port and device. A hung process exits when it notices that its socket is gone.
     pub(crate) fn stop(&self) -> Result<(), Error> {
         match self.call(&Request::Stop) {
             Ok(_) => {}
@@ -177,7 +164,6 @@ impl UserspaceTunnel {
         }
     }
 
-    /// Whether there may be a process.
     pub(crate) fn may_run(&self) -> bool {
         self.socket.exists()
     }
@@ -202,10 +188,7 @@ fn receive<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
     Ok(serde_json::from_slice(&text)?)
 }
 
-/// What the process does, all its life: it serves the socket that is its standard input.
-///
-/// # Errors
-/// When standard input is no listening socket with a name.
+/// The main function of the tunnel process. Standard input must be a listening Unix socket with a path.
 pub fn run_userspace_tunnel() -> io::Result<()> {
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     let socket = listener.local_addr()?.as_pathname().map(Path::to_owned).ok_or(io::ErrorKind::InvalidInput)?;
@@ -213,7 +196,7 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
     let own = inode(&socket)?;
     let mut tunnel = None;
     let timeout = PollTimeout::try_from(SOCKET_CHECK_INTERVAL).expect("a short time");
-    // Who removed the name, or gave it to another process, wants this one to end.
+    // Exit when the socket file is removed or replaced.
     while inode(&socket).is_ok_and(|found| found == own) {
         let mut fds = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
         match poll(&mut fds, timeout) {
@@ -244,7 +227,7 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
 fn handle(tunnel: &mut Option<(TunnelStatus, Forwarder)>, request: Request) -> Response {
     match request {
         Request::Start(request) => {
-            // It holds the port and the device's name.
+            // The old tunnel holds the port and the device name.
             *tunnel = None;
             match start(&request) {
                 Ok(started) => Response::Running(tunnel.insert(started).0.clone()),
@@ -287,7 +270,7 @@ fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
 
 fn listen(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    // More than the system's limit only with its leave; whatever it gives will do.
+    // The kernel caps the sizes at the system limit. Any size works.
     drop((socket.set_recv_buffer_size(SOCKET_BYTES), socket.set_send_buffer_size(SOCKET_BYTES)));
     socket.bind(&address.into())?;
     Ok(socket.into())

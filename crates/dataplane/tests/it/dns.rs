@@ -1,4 +1,4 @@
-//! The server of names on the gateway of a network that two hosts carry, asked from containers.
+//! Queries the DNS server on a network's gateway from containers.
 
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
@@ -44,7 +44,7 @@ impl DnsFixture {
         Self { bed, server, one, dir, _entered: entered }
     }
 
-    /// Makes `web` lead to so many tasks besides its virtual address, and lets the container ask.
+    /// Publishes `web` with a VIP and `count` tasks, and registers the container as a client.
     fn publish(&self, count: u32, forward: Forward) {
         let mut zone = Zone::new("front", vec!["10.0.0.0/16".parse().expect("a subnet")]);
         let tasks: Vec<_> = (0..count).map(|task| IpAddr::V4(Ipv4Addr::from(u32::from(ONE) + task))).collect();
@@ -116,10 +116,10 @@ fn addresses(answer: &Message) -> Vec<String> {
     answer.answers.iter().map(|record| record.data.to_string()).collect()
 }
 
-/// What another server answers to each question, by transport.
+/// Fills in an upstream server's response.
 type Behaviour = fn(&mut Message, is_udp: bool);
 
-/// Another server, on a loopback address of its own. It counts what it is asked.
+/// Starts an upstream server on a loopback address. It counts its queries.
 fn upstream(last: u8, behaviour: Option<Behaviour>) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind((Ipv4Addr::new(127, 0, 77, last), 0)).expect("a socket");
     let address = socket.local_addr().expect("an address");
@@ -217,12 +217,12 @@ fn other_names_are_asked_of_others_until_one_knows() {
     fixture.publish(1, Forward::Servers(vec![failing, closed, knowing]));
     assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
     assert_eq!((failed.load(Ordering::Relaxed), asked.load(Ordering::Relaxed)), (1, 1));
-    // A silent server is waited for once, and asked last from then on.
+    // A silent server delays one query and then moves to the end of the order.
     fixture.publish(1, Forward::Servers(vec![silent, knowing]));
     assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
     assert_eq!(addresses(&query_by_tcp(&fixture.one, &question("example.com", None))), ["192.0.2.80"]);
     assert_eq!(waited_for.load(Ordering::Relaxed), 1);
-    // When nobody knows, the client hears so before its resolver gives up after four seconds.
+    // If no server answers, the client gets SERVFAIL before its 4 s timeout.
     fixture.publish(1, Forward::Servers(vec![failing]));
     assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
     fixture.publish(1, Forward::Servers(vec![silent]));
@@ -246,7 +246,7 @@ fn the_servers_of_the_host_are_asked_as_its_file_says_now() {
     let fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);
     assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
-    // Port 53 of a loopback address that nobody else would use.
+    // An unusual loopback address avoids conflicts on port 53.
     let socket = UdpSocket::bind("127.0.78.1:53").expect("a free port");
     thread::spawn(move || {
         let mut buffer = [0; 4096];
@@ -273,7 +273,7 @@ fn it_listens_again_in_a_new_namespace() {
     let namespace = fixture.bed.planes[0].namespace(NET).expect("the network's namespace");
     fixture.server.listen(NET, &namespace, &[GATEWAY.into()]).expect("a free port");
     let (host, container) = (fixture.bed.full_name("h1"), fixture.bed.full_name("c3"));
-    // The old link goes with the old namespace, which lives as long as its last socket. Until then questions go there.
+    // Queries use the old link until the last socket of the old namespace closes.
     let is_there = || Command::new("ip").args(["-n", &container, "link", "show", "eth0"]).output().expect("ip").status.success();
     let started = Instant::now();
     while is_there() {

@@ -1,4 +1,4 @@
-//! Two hosts made of namespaces carry an encrypted network: what passes between them, and what somebody on the wire sees.
+//! Tests an encrypted network between two hosts and captures the traffic on their link.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,11 +17,11 @@ use swarm_dataplane::{Dataplane, DesiredState, Netns, Prefix, PrivateKey, Report
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 const PORT: u16 = 51_820;
-/// What the server in a container calls itself; nobody on the wire may read it.
+/// A payload that must never appear in the capture.
 const SECRET: &str = "what-nobody-may-read";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Everything that crosses the devices of a host.
+/// Captures the frames on all devices of a host.
 struct Capture(OwnedFd);
 
 impl Capture {
@@ -34,7 +34,7 @@ impl Capture {
         Self(host.enter(open).expect("a namespace"))
     }
 
-    /// The frames since it was asked last.
+    /// Returns the frames since the last call.
     fn frames(&self) -> Vec<Vec<u8>> {
         let mut buffer = vec![0; 65_536];
         let mut frames = Vec::new();
@@ -44,7 +44,7 @@ impl Capture {
         frames
     }
 
-    /// How many sealed packets passed since it was asked last. Fails if anything of the network passed in clear.
+    /// Counts the WireGuard packets since the last call. Panics if the capture contains plaintext.
     fn count_encrypted(&self) -> usize {
         let frames = self.frames();
         for frame in &frames {
@@ -71,7 +71,6 @@ fn vtep(node: u16) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, u8::try_from(node).expect("a small number"))
 }
 
-/// What a node shall hold, with the key of each.
 fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
     let mut desired = desired(node, &[(1, ONE), (2, TWO)], &[]);
     let network = desired.networks.get_mut(NET).expect("the network");
@@ -83,19 +82,18 @@ fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
     desired
 }
 
-/// Whether a connection comes about in a second.
+/// Returns whether a connection succeeds within a second.
 fn connects(from: &Netns, to: (Ipv4Addr, u16)) -> bool {
     let try_it = || Ok(TcpStream::connect_timeout(&SocketAddr::from(to), Duration::from_secs(1)).is_ok());
     from.enter(try_it).expect("a namespace")
 }
 
-/// What tells the tunnel's device from another one of the same name.
 fn device_index(prefix: Prefix) -> String {
     let listing = Command::new("ip").args(["-n", &format!("{prefix}-tunnel"), "-o", "link", "show", "sealed0"]).output().expect("ip");
     String::from_utf8_lossy(&listing.stdout).split(':').next().unwrap_or_default().to_owned()
 }
 
-/// Kills the process that seals for a host and waits for its end; false if there is none, since the kernel seals.
+/// Kills a host's tunnel process and waits for it to exit. Returns false if the host uses kernel WireGuard.
 fn kill_userspace_tunnel(prefix: Prefix) -> bool {
     let is_its = |pid: i32| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&format!("\0{prefix}\0")));
     let pids = fs::read_dir("/proc").expect("processes").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
@@ -126,7 +124,7 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     let (key_one, key_two) = (PrivateKey::random(), PrivateKey::random());
     let keys = [&key_one, &key_two];
 
-    // One node alone: what it sends before the other one is there is lost.
+    // Packets are dropped while the peer does not exist.
     ensure(&mut bed.planes[0], &encrypted(1, keys));
     let one = bed.container(1, ONE);
     assert!(!connects(&one, (TWO, 80)));
@@ -137,7 +135,7 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     let server = serve(&two, SECRET, 80, 5);
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     assert!(wire.count_encrypted() >= 4, "the answer came another way");
-    // Nobody listens for clear packets.
+    // The VXLAN port is closed on the host.
     let stranger = host.enter(|| Ok(UdpSocket::bind((vtep(1), 0)).expect("a port"))).expect("a namespace");
     stranger.connect((vtep(2), 4789)).expect("an address");
     stranger.set_read_timeout(Some(TIMEOUT)).expect("a limit");
@@ -146,7 +144,7 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
     wire.frames();
 
-    // The agent of one node dies and comes back: the tunnel goes on, and the next agent takes it over.
+    // The tunnel survives an agent restart, and the new agent adopts it.
     let prefix = bed.prefix(1);
     bed.planes[0] = bed.plane(1, host.clone());
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
@@ -155,10 +153,10 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     assert_eq!(device_index(prefix), index, "the tunnel was made anew");
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
 
-    // Who seals dies, if it is not the kernel: nothing passes, and then it does again, at once.
+    // Killing the tunnel process stops the traffic until the next pass.
     if kill_userspace_tunnel(prefix) {
         assert!(!connects(&one, (TWO, 80)), "packets pass while nobody seals them");
-        // The other node may still end the earlier connection, sealed.
+        // The peer may still send encrypted packets to close the previous connection.
         wire.count_encrypted();
     }
     let back = Instant::now();
@@ -166,7 +164,7 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     println!("{:?} until the tunnel was back", back.elapsed());
 
-    // Somebody breaks it: the next pass puts it right.
+    // The next pass recreates a deleted device.
     ip(&format!("-n {prefix}-tunnel link del sealed0"));
     assert!(!connects(&one, (TWO, 80)), "packets pass without the tunnel");
     until("the loss is noticed", || bed.planes[0].ensure(&encrypted(1, keys)).added > 0);
@@ -207,7 +205,7 @@ fn a_port_that_another_has_is_named_and_nothing_leaves() {
     ensure(&mut bed.planes[0], &encrypted(1, keys));
 }
 
-/// Not run by itself: `scripts/wireguard.sh` does, in a machine whose kernel finds WireGuard only when a file is gone.
+/// `scripts/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker file exists.
 #[test]
 #[ignore = "needs a kernel with WireGuard"]
 fn the_kernel_and_a_process_understand_each_other() {
@@ -232,7 +230,7 @@ fn the_kernel_and_a_process_understand_each_other() {
     for _ in 0..2 {
         assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
         assert_eq!(query(&two, (ONE, 80)), format!("{SECRET} 10.0.1.4"));
-        // The next agent finds everything as it is.
+        // A restarted agent adopts the tunnel.
         bed.planes[0] = bed.plane(1, host.clone());
         ensure(&mut bed.planes[0], &encrypted(1, keys));
     }
@@ -242,7 +240,7 @@ fn the_kernel_and_a_process_understand_each_other() {
     println!("{encrypted} sealed packets between the kernel and a process, none in clear");
 }
 
-/// Not run by itself: it takes the machine for seconds. Prints what one stream carries.
+/// Prints the throughput of one TCP stream. It saturates the CPU for several seconds.
 #[test]
 #[ignore = "a measurement"]
 fn throughput() {

@@ -1,4 +1,4 @@
-//! Packets that somebody makes up for the routing mesh reach nothing of a host, nor of what is behind it.
+//! Tests that forged VXLAN packets for the routing mesh reach neither the host nor the networks behind it.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -9,11 +9,11 @@ use crate::testbed::{NET, Testbed, desired, ip};
 use swarm_dataplane::{MESH_VNI, Mesh, Netns};
 
 const TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
-/// An address of the host that clients from elsewhere do not reach, and one behind it.
+/// A private address of the host, and an address behind the host.
 const INNER: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
 const BEHIND: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 17);
 
-/// The forger, one per network number, on the second host: a VXLAN device that leads to a MAC of the first one's.
+/// Creates a VXLAN device on host 2 that sends to `mac` on host 1.
 fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
     let name = bed.full_name("h2");
     ip(&format!("-n {name} link add {device} type vxlan id {vni} local 192.0.2.2 remote 192.0.2.1 dstport 4789"));
@@ -24,7 +24,7 @@ fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
     }
 }
 
-/// Whether a datagram from one place comes to the other. It is on a wire of this machine: a moment is long.
+/// Returns whether a datagram arrives. The link is local, so a short timeout suffices.
 fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr)) -> bool {
     let open = |namespace: &Netns, at: SocketAddr| namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace");
     let (ours, theirs) = (open(sender, (from, 0).into()), open(receiver, to));
@@ -43,7 +43,7 @@ fn packets_that_somebody_makes_up_reach_nothing() {
     let prefix = bed.prefix(1).to_string();
     let (host, other, behind) = (bed.pin("h1"), bed.pin("h2"), bed.pin("behind"));
     let (host_name, other_name, behind_name) = (bed.full_name("h1"), bed.full_name("h2"), bed.full_name("behind"));
-    // It is the rules that keep them out, and not that a host may also look for the way back.
+    // Disable reverse path filtering, so that only the nftables rules can drop the packets.
     for setting in ["all", "default"] {
         let path = format!("/proc/sys/net/ipv4/conf/{setting}/rp_filter");
         host.enter(|| Ok(std::fs::write(path, "0"))).expect("a namespace").expect("a setting");
@@ -71,17 +71,17 @@ fn packets_that_somebody_makes_up_reach_nothing() {
     let paths = [
         ("by the entry", foreign, INNER, 80),
         ("by the entry, as a task", TASK.into(), INNER, 80),
-        // These are not tracked when they come from elsewhere.
+        // The VXLAN port is exempt from conntrack on other devices.
         ("by the entry, as a packet between hosts", TASK.into(), BEHIND, 4789),
         ("by the ingress network", foreign, Ipv4Addr::new(203, 0, 113, 10), 80),
     ];
     for (path, sender, to, port) in paths {
         assert!(!gets_in(sender, to, port), "{path}");
     }
-    // Without IPv6 on the ingress network nobody could be asked who is there, or be told of routers.
+    // IPv6 is off on the mesh device, which prevents neighbour discovery and router advertisements.
     let is_off = host.enter(|| Ok(std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{prefix}in/disable_ipv6"))));
     assert!(is_off.expect("a namespace").is_ok_and(|is_off| is_off.trim() == "1"), "the entry takes IPv6");
-    // They do come that far, and nothing else stops them.
+    // Control: without the rules the packets arrive.
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
     for (namespace, table) in [(&host, prefix.as_str()), (&network, "swarm")] {
         let removed = namespace.enter(|| Ok(std::process::Command::new("nft").args(["delete", "table", "ip", table]).status()));

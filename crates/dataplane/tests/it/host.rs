@@ -1,4 +1,4 @@
-//! The routing mesh beside what else a host has: listeners, connections, an operator's rules.
+//! Tests the routing mesh together with other listeners, connections and iptables rules on the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -11,7 +11,7 @@ use socket2::{Domain, Socket, Type};
 use swarm_dataplane::{DesiredState, Mesh, Netns, Protocol, PublishedPort, Report};
 
 const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
-/// Host 1, on the wire and to who is outside.
+/// The addresses of host 1 towards host 2 and towards the external client.
 const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const ENTRY: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 
@@ -43,7 +43,7 @@ fn a_port_that_somebody_has_on_loopback_alone_is_open_to_all_others() {
     assert_eq!(query(&host, (HOST, 8080)), "one 192.0.2.1");
     assert_eq!(query(&host, (loopback, 8080)), "own 127.0.0.1");
     own.join().expect("a server without complaint");
-    // It is gone now.
+    // The loopback listener has closed.
     let report = bed.planes[0].ensure(&published());
     assert!(report.errors.is_empty() && report.warnings.is_empty() && report.added > 0, "{report:?}");
     assert!(query(&host, (loopback, 8080)).starts_with("one "));
@@ -63,7 +63,7 @@ fn a_connection_from_a_published_port_does_not_close_it() {
         std::io::Result::Ok(socket)
     };
     let connection = host.enter(|| Ok(connect())).expect("a namespace").expect("a connection");
-    // An agent that begins anew finds it there.
+    // The connection exists before the agent starts.
     let report = bed.planes[0].ensure(&published());
     assert_eq!((report.errors, report.warnings), (vec![], vec![]));
     let task = task(&mut bed);
@@ -90,7 +90,7 @@ fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
         "-N DOCKER-USER",
         "-A FORWARD -j DOCKER-USER",
         "-A FORWARD -j REJECT",
-        // As earlier agents did.
+        // Older agents put their rules here.
         &format!("-A DOCKER-USER -o {up} -j ACCEPT"),
         &format!("-A DOCKER-USER {from_outside} -j RETURN"),
         "-A DOCKER-USER -j RETURN",
@@ -112,7 +112,7 @@ fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
     iptables(&format!("-I DOCKER-USER {from_outside} -p tcp -m conntrack --ctorigdstport 8080 -j REJECT --reject-with tcp-reset"));
     let refused = client.enter(|| Ok(TcpStream::connect_timeout(&(ENTRY, 8080).into(), Duration::from_secs(10))));
     assert_eq!(refused.expect("a namespace").map_err(|error| error.kind()).err(), Some(ErrorKind::ConnectionRefused));
-    // Docker's chain comes first again whenever it starts.
+    // When the jump to DOCKER-USER moves, the mesh's rules must follow it.
     iptables("-D DOCKER-USER 1");
     iptables("-D FORWARD -j DOCKER-USER");
     iptables("-A FORWARD -j DOCKER-USER");

@@ -1,5 +1,4 @@
-//! Two hosts made of namespaces, which know each other by IPv6 alone, carry a network of both kinds of addresses and of two
-//! IPv4 subnets.
+//! Tests a dual-stack network with two IPv4 subnets over an IPv6-only underlay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -19,7 +18,7 @@ fn wire(node: u16) -> IpAddr {
     Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, node).into()
 }
 
-/// What a node shall hold: a task on each, behind the virtual address `fd00::2` and a published port.
+/// One task per node, behind the VIP `fd00::2` and a published port.
 fn dual(node: u16) -> DesiredState {
     let mut desired = desired(node, &[(1, ONE), (2, TWO)], &[]);
     (desired.vtep, desired.nodes) = (wire(node), BTreeMap::from([(3 - node, Peer { vtep: wire(3 - node) })]));
@@ -68,9 +67,9 @@ fn tasks_reach_each_other_by_both_kinds_and_between_subnets() {
     assert_eq!(query(&two, (v6(3), 80)), "one fd00::4");
     let mut answers: Vec<_> = (0..4).map(|_| query(&one, (v6(2), 80))).collect();
     answers.sort();
-    // A client that is its own backend is seen as the router.
+    // A hairpin connection has the router's source address.
     assert_eq!(answers, ["one fd00::1", "one fd00::1", "two fd00::3", "two fd00::3"]);
-    // One of them leaves.
+    // Remove one backend.
     let mut fewer = dual(1);
     fewer.networks.get_mut(NET).expect("the network").services.insert(v6(2).into(), BTreeSet::from([v6(4).into()]));
     let report = bed.planes[0].ensure(&fewer);
@@ -121,7 +120,7 @@ fn a_published_port_shows_the_client_by_ipv6() {
     let mut answers: Vec<_> = (0..4).map(|_| query(&client, (at, 8080))).collect();
     answers.sort();
     assert_eq!(answers, ["one 2001:db8:1::2", "one 2001:db8:1::2", "two 2001:db8:1::2", "two 2001:db8:1::2"]);
-    // The host itself, where nothing listens.
+    // The port also works from the host's loopback address.
     let host = bed.pin("h1");
     let mut answers: Vec<_> = (0..2).map(|_| query(&host, (Ipv6Addr::LOCALHOST, 8080))).collect();
     answers.sort();

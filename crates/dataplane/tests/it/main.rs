@@ -1,4 +1,4 @@
-//! Tests of the data plane in network namespaces of their own.
+//! Tests the dataplane in private network namespaces. The tests need root.
 
 mod dns;
 mod encrypted;

@@ -1,4 +1,4 @@
-//! Two hosts made of namespaces carry one network.
+//! Tests routing, VIPs, published ports and repairs on one network between two hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -34,7 +34,7 @@ fn tasks_reach_each_other_and_a_virtual_address_spreads() {
     let servers = [serve(&one, "one", 80, 6), serve(&two, "two", 80, 6)];
     assert_eq!(query(&one, (TWO, 80)), "two 10.0.1.3");
     assert_eq!(query(&two, (ONE, 80)), "one 10.0.1.4");
-    // Each backend gets every other connection; a client that is its own backend is seen as the router.
+    // The backends alternate. A hairpin connection has the router's source address.
     let answers: Vec<_> = (0..10).map(|_| query(&one, (VIP, 80))).collect();
     let count = |state: &str| answers.iter().filter(|answer| *answer == state).count();
     assert_eq!((count("one 10.0.1.1"), count("two 10.0.1.3")), (5, 5), "{answers:?}");
@@ -106,7 +106,7 @@ fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
         assert_eq!(query(&one, (VIP, 80)), "two 10.0.1.3");
     }
     server.join().expect("a server without complaint");
-    // The flows to a task that is gone are forgotten, so that their clients find another.
+    // The flows to a removed task are purged, so that their clients get another backend.
     let reports = ensure(&mut bed, &[(1, ONE)], &[(VIP, &[ONE])]);
     assert!(reports[0].purged >= 4, "{reports:?}");
 
@@ -135,13 +135,13 @@ fn a_connection_lasts_as_long_as_its_backend() {
         Ok::<_, std::io::Error>(())
     };
     talk().expect("a connection that lives");
-    // It is about to stop: others are asked for what is new, and what was begun goes on.
+    // The backend drains: new connections go elsewhere, and the existing one continues.
     ensure(&mut bed, &tasks, &[(VIP, &[ONE])]);
     let server = serve(&one, "one", 80, 1);
     assert_eq!(query(&client, (VIP, 80)), "one 10.0.1.5");
     server.join().expect("a server without complaint");
     talk().expect("a connection that lives on");
-    // Its client hears at once that it is gone.
+    // After the backend is removed, the client gets a reset.
     ensure(&mut bed, &[(1, ONE), (1, CLIENT)], &[(VIP, &[ONE])]);
     let answer = (&ours).write_all(b"?").and_then(|()| (&ours).read(&mut [0]));
     assert!(answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConnectionReset), "{answer:?}");
@@ -166,7 +166,7 @@ fn a_published_port_that_somebody_has_is_named_and_had_as_soon_as_it_is_free() {
 
 #[test]
 fn a_namespace_can_go_after_ip_netns_was_used() {
-    // In a mount namespace of its own, where nobody has used the folder yet.
+    // Use a new mount namespace, in which `/run/netns` is not a mount point yet.
     let alone = std::thread::spawn(|| {
         use nix::mount::{MsFlags, mount};
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("a mount namespace (these tests need root)");
@@ -212,7 +212,7 @@ fn a_published_port_shows_the_client_to_tasks_of_either_node() {
         answers
     };
     assert_eq!(answers(), ["one 198.51.100.2", "one 198.51.100.2", "two 198.51.100.2", "two 198.51.100.2"]);
-    // The host itself may use a virtual address as well, whatever it asked before from the same port, and so may who goes by way of it.
+    // The host can use a VIP, even from a source port that it used before. So can a client that routes through the host.
     let host = bed.pin("h1");
     let both = |query: &dyn Fn() -> String| {
         let mut spread: Vec<_> = (0..2).map(|_| query().split(' ').next().map(str::to_owned)).collect();
@@ -228,7 +228,7 @@ fn a_published_port_shows_the_client_to_tasks_of_either_node() {
     }
     ip(&format!("-n {external_client} route add 10.0.1.0/24 via 198.51.100.1"));
     both(&|| query(&client, (VIP, 80)));
-    // Docker's way: the node stands for its clients.
+    // With SNAT, as in Docker, the tasks see the node's address.
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = state(node);
         state.mesh.as_mut().expect("a mesh").snat_address = Some(state.vtep);
@@ -240,7 +240,7 @@ fn a_published_port_shows_the_client_to_tasks_of_either_node() {
     }
 }
 
-/// What a server says to a client that has this port.
+/// Like [`query`], from a fixed source port.
 fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
     let asked = namespace.enter(|| {
         let query = || {
@@ -292,7 +292,7 @@ fn a_client_with_one_port_towards_two_nodes_is_two_clients_of_a_task() {
     };
     let mut ports = BTreeSet::new();
     let mut talks = Vec::new();
-    // The task's own node is the second one, so that both ways in meet a connection that is there.
+    // Connect through the task's own node last, so that this connection collides with one from the mesh device.
     for (_, entry) in entries.into_iter().rev() {
         let ours = client.enter(|| Ok(connect(entry))).expect("a namespace").expect("a connection");
         let (theirs, from) = listener.accept().expect("a client");

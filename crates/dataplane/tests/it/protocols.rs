@@ -1,4 +1,4 @@
-//! What is no TCP: virtual addresses and published ports of UDP, whose flows have no end, and of SCTP.
+//! Tests UDP and SCTP load balancing, and incremental table changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -33,7 +33,7 @@ fn socket_in(namespace: &Netns, port: u16) -> UdpSocket {
     socket
 }
 
-/// Answers each datagram with a name and who sent it, until the test ends.
+/// Replies to each datagram with `name` and the sender's address.
 fn echo(namespace: &Netns, name: &'static str) {
     let socket = socket_in(namespace, 53);
     socket.set_read_timeout(None).expect("no limit");
@@ -62,7 +62,7 @@ fn datagrams_are_spread_and_leave_a_backend_that_is_gone() {
     let answers: BTreeSet<_> = (0..4).map(|_| query(&socket_in(&client, 0), (VIP, 53))).collect();
     assert_eq!(answers, BTreeSet::from(["one 10.0.1.5".to_owned(), "two 10.0.1.5".to_owned()]));
 
-    // A client that keeps its port stays where it is, and has another backend as soon as that one is gone.
+    // A client with a fixed source port keeps its backend until that backend is removed.
     let socket = socket_in(&client, 4000);
     let first = query(&socket, (VIP, 53));
     assert_eq!(query(&socket, (VIP, 53)), first);
@@ -124,10 +124,10 @@ fn a_published_port_of_udp_shows_the_client() {
     assert_eq!(answers, BTreeSet::from(["one 198.51.100.2".to_owned(), "two 198.51.100.2".to_owned()]));
 }
 
-/// A socket for whole packets of SCTP: the kernel here may translate them without being able to speak it.
+/// Opens a raw SCTP socket. The kernel may support SCTP NAT without supporting SCTP sockets.
 fn sctp_in(namespace: &Netns) -> UdpSocket {
     let made = namespace.enter(|| {
-        // SAFETY: no pointer is given, and the descriptor, if there is one, is owned by nobody else.
+        // SAFETY: the call takes no pointer, and the returned descriptor has no other owner.
         let descriptor = unsafe { nix::libc::socket(nix::libc::AF_INET, nix::libc::SOCK_RAW | nix::libc::SOCK_CLOEXEC, SCTP) };
         assert!(descriptor >= 0, "{}", std::io::Error::last_os_error());
         // SAFETY: as above. Sending to and receiving from addresses is the same for both kinds of sockets.
@@ -168,7 +168,7 @@ fn associations_of_sctp_are_spread() {
     }
 }
 
-/// The table of the network as `nft` shows it, in no order.
+/// Returns the sorted words of the network's `nft` listing.
 fn listing(plane: &Dataplane) -> Vec<String> {
     let namespace = plane.namespace(NET).expect("the network's namespace");
     let list = || Ok(std::process::Command::new("nft").args(["--stateless", "list", "table", "ip", "swarm"]).output().expect("nft"));
@@ -190,7 +190,7 @@ fn a_table_that_was_changed_is_the_same_as_one_that_was_loaded() {
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])]);
     let changed = listing(&bed.planes[0]);
     assert!(!changed.contains(&"typeof".to_owned()), "nft 0.9.3 of Ubuntu 20.04 cannot read that");
-    // An agent that begins anew loads everything.
+    // A restarted agent loads the full table.
     let host = bed.pin("h1");
     bed.planes[0] = bed.plane(1, host);
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO, CLIENT]), (other, &[CLIENT])]);

@@ -1,4 +1,4 @@
-//! Hosts and containers made of namespaces, with plain sockets in place of an engine.
+//! Simulates hosts and containers with network namespaces and plain sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -12,12 +12,11 @@ use swarm_dataplane::{Dataplane, DesiredState, Netns, Network, Peer, Prefix, Sub
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Id of the one network.
 pub(crate) const NET: &str = "net0123456789";
 
 static TESTBEDS: AtomicU32 = AtomicU32::new(0);
 
-/// Two hosts on one wire, and the containers in them. Everything vanishes with it.
+/// Two hosts on one link, and their containers. Dropping it removes everything.
 pub(crate) struct Testbed {
     name: String,
     pub(crate) planes: Vec<Dataplane>,
@@ -25,7 +24,7 @@ pub(crate) struct Testbed {
     dir: tempfile::TempDir,
 }
 
-/// Not a test, but the process that seals for the others.
+/// Not a test: the entry point of the userspace tunnel process.
 #[test]
 #[ignore = "the others start it"]
 fn userspace_tunnel() {
@@ -49,11 +48,11 @@ impl Testbed {
         bed
     }
 
-    /// The networks of host 1 or 2, for an agent that has just begun.
+    /// Creates the dataplane of a newly started agent on host 1 or 2.
     pub(crate) fn plane(&self, host: u8, namespace: Netns) -> Dataplane {
         let userspace_tunnel = UserspaceTunnel {
             program: std::env::current_exe().expect("this program"),
-            // The last word tells it from those of other hosts.
+            // The last argument identifies the host in the process list.
             args: ["--exact", "--ignored", "--nocapture", "testbed::userspace_tunnel", &self.prefix(host).to_string()]
                 .map(OsString::from)
                 .to_vec(),
@@ -63,17 +62,15 @@ impl Testbed {
         Dataplane::new(self.prefix(host), namespace, userspace_tunnel)
     }
 
-    /// What the names of host 1 or 2 begin with.
     pub(crate) fn prefix(&self, host: u8) -> Prefix {
         Prefix::of(&format!("{}{host}", self.name))
     }
 
-    /// Full name of a namespace of the bed.
     pub(crate) fn full_name(&self, name: &str) -> String {
         format!("{}-{name}", self.name)
     }
 
-    /// A namespace of that name, made if need be.
+    /// Opens or creates a namespace.
     pub(crate) fn pin(&mut self, name: &str) -> Netns {
         let full = self.full_name(name);
         let (namespace, _) = Netns::ensure(&full).expect("a namespace (these tests need root)");
@@ -82,7 +79,7 @@ impl Testbed {
         namespace
     }
 
-    /// Who is no host of the cluster: 198.51.100.2, to whom host 1 is 198.51.100.1.
+    /// Creates a client outside the cluster at 198.51.100.2. It reaches host 1 at 198.51.100.1.
     pub(crate) fn external_client(&mut self) -> Netns {
         let client = self.pin("client");
         let (entry, external_client) = (self.full_name("h1"), self.full_name("client"));
@@ -107,7 +104,7 @@ impl Testbed {
         namespace
     }
 
-    /// The same with an IPv6 address of `fd00::/64`, and the ways that the engine is told to make.
+    /// Creates a container that also has an address in `fd00::/64`, with the routes that the driver would request.
     pub(crate) fn dual_container(&mut self, host: usize, address: Ipv4Addr, ipv6: Ipv6Addr) -> Netns {
         let name = format!("c{}", address.octets()[3]);
         let namespace = self.pin(&name);
@@ -148,7 +145,7 @@ pub(crate) fn ip(arguments: &str) {
     assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// What node 1 or 2 shall hold when `tasks` says which node has which address.
+/// The desired state of node 1 or 2. `tasks` pairs nodes with addresses.
 pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) -> DesiredState {
     let vtep = |node: u16| Ipv4Addr::from(u32::from(Ipv4Addr::new(192, 0, 2, 0)) + u32::from(node));
     let other = 3 - node;
@@ -175,12 +172,12 @@ pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Add
     }
 }
 
-/// A server in `namespace` that tells `count` clients its own name and the client's address.
+/// Starts a server that sends its name and the client's address to `count` clients.
 pub(crate) fn serve(namespace: &Netns, name: &'static str, port: u16, count: usize) -> std::thread::JoinHandle<()> {
     serve_at(namespace, Ipv4Addr::UNSPECIFIED.into(), name, port, count)
 }
 
-/// The same at one address, or with `::` at all of both kinds.
+/// Like [`serve`], on one address. `::` covers both address families.
 pub(crate) fn serve_at(namespace: &Netns, at: IpAddr, name: &'static str, port: u16, count: usize) -> std::thread::JoinHandle<()> {
     let listener = namespace.enter(|| Ok(TcpListener::bind((at, port)).expect("a free port"))).expect("a listener");
     std::thread::spawn(move || {
@@ -191,7 +188,7 @@ pub(crate) fn serve_at(namespace: &Netns, at: IpAddr, name: &'static str, port: 
     })
 }
 
-/// What the server at `to` says to a client in `namespace`.
+/// Connects from `namespace` and returns the server's response.
 pub(crate) fn query(namespace: &Netns, to: (impl Into<IpAddr>, u16)) -> String {
     let to = SocketAddr::new(to.0.into(), to.1);
     let result = namespace.enter(|| {

@@ -1,4 +1,4 @@
-//! What others change in the kernel is heard of at once.
+//! Tests that external kernel changes are detected immediately.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::testbed::{NET, Testbed, desired, ip};
 use swarm_dataplane::Mesh;
 
-/// Far below the time between two comparisons.
+/// Well below the interval of the periodic pass.
 const SOON: Duration = Duration::from_secs(5);
 
-/// Waits until the kernel has told of all devices made so far that they carry packets, which it does within a second.
+/// Waits for the carrier events of new devices, which the kernel sends within a second.
 async fn settle(watch: &swarm_dataplane::KernelWatch) {
     while tokio::time::timeout(Duration::from_millis(1500), watch.changed()).await.is_ok() {}
 }
@@ -35,7 +35,7 @@ async fn what_others_change_is_heard_and_what_containers_do_is_not() {
         let status = namespace.enter(|| Ok(std::process::Command::new(words[0]).args(&words[1..]).status()));
         assert!(status.expect("a namespace").expect("a program").success(), "{command}");
     };
-    // Of others on the host, and of the container's link.
+    // Changes to unrelated host objects and to the container's link are ignored.
     run(&host, "ip link add other type veth peer name another");
     run(&host, "nft add table ip other");
     run(&network, "ip link set t0a000103 mtu 1400");
@@ -102,7 +102,7 @@ async fn news_may_be_read_by_two_at_a_time() {
         };
         network.enter(|| Ok(run())).expect("a namespace").expect("ip").success()
     });
-    // Beside the watch itself.
+    // Read concurrently with the watcher's own loop.
     while !changing.is_finished() {
         watch.take_changed();
     }

@@ -1,4 +1,4 @@
-//! Compares a healed world with what its operator and clients asked for.
+//! Decides whether a healed cluster has reached its desired state.
 
 use super::{NODES, World};
 use crate::{
@@ -10,7 +10,7 @@ use swarm_manager::store::Leadership;
 use swarm_types::{NodeState, Role, TaskId, TaskState};
 
 impl World {
-    /// What is not yet as it should be.
+    /// Describes the first remaining difference.
     pub(super) fn difference(&self) -> Option<String> {
         self.managers_differ().or_else(|| self.nodes_differ()).or_else(|| self.services_differ()).or_else(|| self.networks_differ())
     }
@@ -68,7 +68,7 @@ impl World {
             let desired = service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1);
             let tasks = || self.newest.tasks_of_service(service.id).filter(|t| t.desired_state <= TaskState::Running);
             let template = self.newest.spec(service.current.template);
-            // What only the managers look at, like labels of a service, is in the template too and makes no other tasks.
+            // A stored spec also contains fields that do not replace tasks, such as the service's labels.
             let is_same = |task: &swarm_state::Task| {
                 let known = self.newest.spec(task.spec).zip(template);
                 known.is_some_and(|(of, desired)| of.template == desired.template && of.endpoint == desired.endpoint)

@@ -1,4 +1,4 @@
-//! What is done to a world while it breaks.
+//! Injects random faults: crashes, partitions, packet loss, pauses, clock skew, slow disks and oversized messages.
 
 use super::World;
 use crate::{
@@ -11,15 +11,13 @@ use swarm_manager::peer::Peers;
 use swarm_protocol::{AttachRequest, AttachResponse, paths};
 
 const HOUR: i64 = 3600;
-/// A host or process that went down is back after this many milliseconds at most.
 const DOWNTIME_MS_MAX: usize = 5000;
-/// Bytes that an engine says about the end of a container at most: more than a message of a node may have.
+/// The longest error text of a crashed container. It exceeds the size limit of a node's message.
 const ERROR_BYTES_MAX: usize = 9 << 20;
-/// Bytes of an oversized message at most: more than a log entry holds. It is halved up to seven times, to what a node may send.
+/// Exceeds the size limit of a log entry. It is halved up to seven times, down to a size that a node may send.
 const MESSAGE_BYTES_MAX: usize = 66 << 20;
 
 impl World {
-    /// One fault, by the dice.
     pub(crate) fn inject_fault(&mut self) {
         let host_index = self.rng.below(NODES);
         match self.rng.below(26) {
@@ -110,7 +108,7 @@ impl World {
         }
     }
 
-    /// Sets the wall clock of a host by hours, months or a year, or back to when computers without a battery begin.
+    /// Shifts a host's wall clock by hours, a month or a year, or resets it to 1970.
     pub(crate) fn skew_clock(&mut self, host_index: usize) {
         let offsets = [-2 * HOUR, 2 * HOUR, 24 * 30 * HOUR, 24 * 365 * HOUR, 60 - system::START_TIME as i64];
         let offset = offsets[self.rng.below(offsets.len())];
@@ -132,7 +130,7 @@ impl World {
         }
     }
 
-    /// A worker sends a change that is larger than what managers store and send to each other.
+    /// Sends a request that is too large for the managers to store or replicate.
     fn send_oversized(&mut self, host_index: usize) {
         let bytes = MESSAGE_BYTES_MAX >> self.rng.below(8);
         let manager = self.rng.below(NODES);
