@@ -224,7 +224,7 @@ fn a_node_without_wireguard_rejects_the_task(cluster: &Cluster) -> Result<()> {
         rejected.cloned().with_context(|| format!("{tasks:?}"))
     })?;
     let reason = text_at(&rejected, "/Status/Err").unwrap_or_default();
-    ensure!(reason.contains("network sealed: encrypted networks cannot be carried") && reason.contains("/dev/net/tun"), "{reason}");
+    ensure!(reason.contains("network sealed: encrypted networks are unavailable") && reason.contains("/dev/net/tun"), "{reason}");
     check_connectivity(cluster, "on-plain")?;
     let (plain, _, _) = count_packets(cluster, &wire, "sealed")?;
     ensure!(plain == 0, "{plain} plain packets");

@@ -39,7 +39,7 @@ const CONFIG_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no manager could be asked: {reason}")]
+#[error("no manager is reachable: {reason}")]
 pub struct ManagersUnavailable {
     /// The error of the last attempt.
     pub reason: String,
@@ -66,18 +66,18 @@ pub(super) struct ManagerLink {
 
 #[derive(Debug, thiserror::Error)]
 pub(in crate::network) enum AttachError {
-    #[error("what the container asks for cannot be read: {0}")]
+    #[error("the container's attach request is invalid: {0}")]
     InvalidOption(#[from] serde_json::Error),
     #[error("no manager has accepted this node yet")]
     NoManagers,
     /// The managers rejected the request. The text is the same as Docker's.
     #[error("{0}")]
     Refused(String),
-    #[error("could not write the network driver's book")]
+    #[error("could not save the network driver's state")]
     SaveState(#[from] io::Error),
     #[error(transparent)]
     ManagersUnavailable(#[from] ManagersUnavailable),
-    #[error("the managers gave an address, and did not tell this node of the network in time")]
+    #[error("the managers allocated an address but did not send the network to this node in time")]
     ConfigTimeout,
 }
 
@@ -213,7 +213,7 @@ impl Attachments {
         let live = self.state().attachments();
         let tasks: BTreeSet<TaskId> = live.iter().map(|(_, attachment)| attachment.task).collect();
         if let Err(unavailable) = managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await {
-            tracing::debug!(error = %unavailable, "the managers have not heard yet which containers are on cluster networks");
+            tracing::debug!(error = %unavailable, "could not report the container attachments to the managers");
             self.needs_report.store(true, Ordering::Release);
             if unavailable.may_have_applied {
                 warn_if_unsaved(self.state().mark_detaches_sent());
@@ -236,13 +236,13 @@ impl Attachments {
         match managers.attach(wire_request(network, &attachment.request, addresses)).await {
             Ok(AttachResponse::Attached { task, .. }) => {
                 if task != attachment.task {
-                    tracing::info!(container = attachment.request.name, %network, "a container is on its network again");
+                    tracing::info!(container = attachment.request.name, %network, "reattached a container to its network");
                     warn_if_unsaved(self.state().replace_task(attachment.task, task));
                 }
                 true
             }
             Ok(AttachResponse::Refused(reason)) => {
-                tracing::error!(container = attachment.request.name, %network, reason, "a container lost its place on a network; restart it");
+                tracing::error!(container = attachment.request.name, %network, reason, "a container lost its network address; restart it");
                 true
             }
             Ok(AttachResponse::Unavailable(_)) | Err(_) => false,
@@ -266,7 +266,7 @@ impl Attachments {
 /// Losing this write is harmless, because each report contains the full set of attachments.
 fn warn_if_unsaved(written: io::Result<()>) {
     if let Err(error) = written {
-        tracing::warn!(%error, "the network driver's book cannot be written");
+        tracing::warn!(%error, "could not save the network driver's state");
     }
 }
 

@@ -259,7 +259,7 @@ impl DataplaneLoop {
             let result = pass(dataplane, pass_fn, &dns, &tunnel, &member);
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
             if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str)) {
-                tracing::debug!(error = %chain(&error), "changes by others are noticed later");
+                tracing::debug!(error = %chain(&error), "could not watch for external changes");
             }
             result
         });
@@ -269,7 +269,7 @@ impl DataplaneLoop {
             Ok(PassOutcome { plan, report }) => {
                 self.has_repaired = report.repaired > 0;
                 if self.has_repaired {
-                    tracing::warn!(entries = report.repaired, "entries of cluster networks had been changed by others and were put right");
+                    tracing::warn!(entries = report.repaired, "repaired external changes to cluster networks");
                 }
                 let succeeded = report.errors.is_empty();
                 status.generation = generation;
@@ -307,7 +307,7 @@ impl DataplaneLoop {
     fn publish(&self, status: NetworkStatus) {
         let known = self.status.borrow().clone();
         for problem in status.problems().filter(|problem| !known.problems().any(|known| known == *problem)) {
-            tracing::warn!(problem, "cluster networks are not as they should be");
+            tracing::warn!(problem, "could not fully configure the cluster networks");
         }
         self.status.send_replace(status);
     }
@@ -348,10 +348,10 @@ impl DataplaneLoop {
         }
         let Some(network) = self.plan.as_ref().and_then(|plan| plan.desired.networks.get(&id)) else {
             let errors = self.status.borrow().problems().cloned().collect::<Vec<_>>().join("; ");
-            return Err(format!("this node does not carry network {id} {errors}").trim_end().to_owned());
+            return Err(format!("this node does not have network {id} {errors}").trim_end().to_owned());
         };
-        let routes = container_routes(network, spec.address, spec.ipv6)
-            .map_err(|address| format!("address {address} is not one of network {id}"))?;
+        let routes =
+            container_routes(network, spec.address, spec.ipv6).map_err(|address| format!("address {address} is outside network {id}"))?;
         let (mtu, addresses) = (network.mtu, routes.addresses(spec.address, spec.ipv6));
         let (internal, ingress) = self.network_flags(spec.network);
         let created = self.blocking(move |dataplane| {
@@ -403,7 +403,7 @@ pub(super) struct TunnelSettings {
 
 impl TunnelSettings {
     fn load(&self) -> Result<LocalTunnel, String> {
-        let cannot = |reason: String| format!("encrypted networks cannot be carried: {reason}");
+        let cannot = |reason: String| format!("encrypted networks are unavailable: {reason}");
         let key = self.key.load().map_err(|error| cannot(error.to_string()))?;
         let key = key.ok_or_else(|| cannot("this node has no key yet".into()))?;
         Ok(LocalTunnel { key, port: self.port })
@@ -429,7 +429,7 @@ struct PassOutcome {
 enum PassError {
     #[error(transparent)]
     Plan(#[from] PlanError),
-    #[error("the kernel cannot be looked at")]
+    #[error("could not read the kernel state")]
     Kernel(#[from] swarm_dataplane::Error),
 }
 
@@ -442,7 +442,7 @@ fn pass(
 ) -> Result<PassOutcome, PassError> {
     // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
     for problem in dns.listen(&member.view) {
-        tracing::debug!(problem, "names cannot be answered yet");
+        tracing::debug!(problem, "cannot serve DNS yet");
     }
     let (_, vtep) = data_path_identity(member.node, &member.view)?;
     let underlay = dataplane.underlay_mtu(vtep)?;

@@ -61,7 +61,8 @@ fn diagnosis(
             }
             Some(Err(error)) => NetworkDiagnosis { error: error.clone(), ..NetworkDiagnosis::default() },
             None => {
-                let error = status.refused.get(id.as_str()).cloned().unwrap_or_else(|| "this node does not carry it yet".to_owned());
+                let error =
+                    status.refused.get(id.as_str()).cloned().unwrap_or_else(|| "the network does not exist on this node yet".to_owned());
                 NetworkDiagnosis { error, ..NetworkDiagnosis::default() }
             }
         };

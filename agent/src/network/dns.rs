@@ -78,7 +78,7 @@ impl DnsService {
                 }
             });
             if let Err(error) = listened {
-                errors.push(format!("names of network {}: {}", table.network.name, chain(&error)));
+                errors.push(format!("DNS of network {}: {}", table.network.name, chain(&error)));
             }
         }
         errors
@@ -98,7 +98,7 @@ impl DnsService {
         };
         if !self.server.listening().contains(&id) {
             compared.actual = 0;
-            compared.missing.extend(gateways(table).iter().map(|gateway| format!("answers on {gateway}")));
+            compared.missing.extend(gateways(table).iter().map(|gateway| format!("listener on {gateway}")));
         }
         compared
     }

@@ -112,7 +112,7 @@ impl EngineNetworkGc {
                         Ok(true) => (true, CleanupState::Complete),
                         Ok(false) => (false, CleanupState::Pending),
                         Err(error) => {
-                            tracing::debug!(error = %chain(&error), "the engine's networks cannot be looked at");
+                            tracing::debug!(error = %chain(&error), "could not list the engine's networks");
                             (false, CleanupState::EngineUnreachable)
                         }
                     };
@@ -159,7 +159,7 @@ impl EngineNetworkGc {
             && matches!(*self.config.borrow(), NetworkConfig::NoCluster)
             && let Err(error) = self.driver.state().clear()
         {
-            tracing::warn!(%error, "the network driver's book stays behind");
+            tracing::warn!(%error, "could not delete the network driver's state");
             is_settled = false;
         }
         Ok(is_settled)
@@ -172,7 +172,7 @@ impl EngineNetworkGc {
             if state.network(id).is_none()
                 && let Err(error) = state.add_network(id, network)
             {
-                tracing::warn!(%error, "the network driver's book cannot be written");
+                tracing::warn!(%error, "could not save the network driver's state");
             }
         }
     }
@@ -186,9 +186,9 @@ impl EngineNetworkGc {
             if now - since < START_GRACE && !endpoints_at_activation.contains(&id) {
                 continue;
             }
-            tracing::info!(endpoint = id, "an endpoint whose container is gone is taken away");
+            tracing::info!(endpoint = id, "removing an endpoint whose container no longer exists");
             if let Err(error) = self.driver.delete_endpoint(&id).await {
-                tracing::warn!(error = %chain(&error), "an endpoint could not be taken away");
+                tracing::warn!(error = %chain(&error), "could not remove an endpoint");
             }
         }
     }
@@ -227,32 +227,32 @@ mod tests {
 
     impl EngineNetworks for FakeEngine {
         fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
-            let observed = self.0.lock().expect("no panic").clone();
+            let observed = self.0.lock().expect("the lock is not poisoned").clone();
             async { Ok(observed) }.boxed()
         }
 
         fn ensure_network<'a>(&'a self, _: &'a NodeNetwork) -> ExecutorFuture<'a, String> {
-            unreachable!("nobody makes containers here")
+            unreachable!("the test creates no containers")
         }
 
         fn ensure_resolv_conf<'a>(&'a self, _: &'a str) -> ExecutorFuture<'a, PathBuf> {
-            unreachable!("nobody makes containers here")
+            unreachable!("the test creates no containers")
         }
 
         fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), _: bool) -> ExecutorFuture<'a, bool> {
             // The hook changes the config just before the removal.
-            if let Some(hook) = self.1.lock().expect("no panic").take() {
+            if let Some(hook) = self.1.lock().expect("the lock is not poisoned").take() {
                 hook();
             }
             let is_removed = !is_needed();
-            self.0.lock().expect("no panic").networks.retain(|network| network.id != id || !is_removed);
+            self.0.lock().expect("the lock is not poisoned").networks.retain(|network| network.id != id || !is_removed);
             async move { Ok(is_removed) }.boxed()
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_needs_goes_and_what_is_just_starting_stays() {
-        let dir = tempfile::tempdir().expect("a folder");
+    async fn collects_unused_objects_and_keeps_starting_endpoints() {
+        let dir = tempfile::tempdir().expect("a directory");
         let (requests, mut requests_rx) = mpsc::channel(4);
         tokio::spawn(async move {
             while let Some(Request::RemoveLink(_, _, reply)) = requests_rx.recv().await {
@@ -282,7 +282,7 @@ mod tests {
         };
         tokio::spawn(gc.run());
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(driver.state().network("n"), Some(network), "a book that was lost is filled again");
+        assert_eq!(driver.state().network("n"), Some(network), "a lost state is restored");
 
         let endpoint = |last| json!({"network": network, "address": format!("10.0.1.{last}"), "mac": [2, 0, 0, 0, 0, last], "joined": 1});
         for (id, last) in [("shown", 3), ("gone", 4)] {
@@ -299,19 +299,19 @@ mod tests {
         driver.state().add_endpoint("starting", serde_json::from_value(endpoint(6)).expect("an endpoint")).expect("writes");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown", "starting"]);
-        assert_eq!(engine.0.lock().expect("no panic").networks.len(), 1, "nobody has said what is needed");
+        assert_eq!(engine.0.lock().expect("the lock is not poisoned").networks.len(), 1, "the config is still unknown");
         assert_eq!(*cleanup_rx.borrow(), CleanupState::Pending);
         let config = Arc::new(config);
         let config_tx = Arc::clone(&config);
-        *engine.1.lock().expect("no panic") = Some(Box::new(move || drop(config_tx.send_replace(NetworkConfig::Unknown))));
+        *engine.1.lock().expect("the lock is not poisoned") = Some(Box::new(move || drop(config_tx.send_replace(NetworkConfig::Unknown))));
         config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(engine.0.lock().expect("no panic").networks.len(), 1, "it was needed again before it went");
+        assert_eq!(engine.0.lock().expect("the lock is not poisoned").networks.len(), 1, "it was needed again before the removal");
         config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(4)).await;
         assert_eq!(*cleanup_rx.borrow(), CleanupState::Complete);
-        assert!(engine.0.lock().expect("no panic").networks.is_empty());
-        assert_eq!(std::fs::read_dir(dir.path()).expect("a folder").count(), 0, "the book goes with the membership");
+        assert!(engine.0.lock().expect("the lock is not poisoned").networks.is_empty());
+        assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0, "leaving deletes the state");
 
         // The agent restarts as a member that needs no network, and then leaves.
         let member = MemberConfig {
@@ -327,6 +327,6 @@ mod tests {
         }
         config.send_replace(NetworkConfig::NoCluster);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(*cleanup_rx.borrow(), CleanupState::Complete, "who leaves does not wait for the next look");
+        assert_eq!(*cleanup_rx.borrow(), CleanupState::Complete, "leaving triggers a collection");
     }
 }

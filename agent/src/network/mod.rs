@@ -67,7 +67,7 @@ const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
 pub const TUNNEL_SUBCOMMAND: &str = "tunnel";
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    #[error("could not tell this host's network namespace")]
+    #[error("could not open this host's network namespace")]
     Namespace(#[from] swarm_dataplane::Error),
 }
 
@@ -131,7 +131,7 @@ impl Drop for SocketGuard {
         }
         match std::fs::remove_file(&self.path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(%error, socket = %self.path.display(), "the network driver's socket stays behind");
+                tracing::warn!(%error, socket = %self.path.display(), "could not remove the network driver's socket");
             }
             _ => {}
         }
@@ -173,7 +173,7 @@ impl Networks {
         let dns = Arc::new(DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
         let tunnel = TunnelSettings { key: KeyFile::new(state_dir), port: tunnel_port };
         if let Err(error) = tunnel.key.remove_temp_file() {
-            tracing::warn!(%error, "half a key for encrypted networks stays behind");
+            tracing::warn!(%error, "could not remove the temporary WireGuard key file");
         }
         let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir));
         let dataplane_loop =
@@ -259,7 +259,7 @@ impl Networks {
                     .is_ok_and(|cleanup| *cleanup == CleanupState::Complete)
         };
         if !tokio::time::timeout(CLEAR_TIMEOUT, cleared).await.unwrap_or_default() {
-            tracing::warn!("networks of the cluster are not cleared away yet");
+            tracing::warn!("the cluster networks are not removed yet; retrying in the background");
         }
     }
 }

@@ -26,7 +26,7 @@ const _: () = assert!(swarm_dataplane::MESH_VNI > swarm_types::VXLAN_ID_MAX);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum PlanError {
-    #[error("the managers have not told this node's place in the data path yet")]
+    #[error("the managers have not assigned this node a data path index yet")]
     NotInDataPath,
 }
 
@@ -100,9 +100,9 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
 fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     let (one, count) = (others[0].vtep, others.len());
     if one == own {
-        return format!("cluster networks do not lead to other agents on this host, at {own} ({count} nodes)");
+        return format!("cluster networks cannot reach other agents on this host, at {own} ({count} nodes)");
     }
-    format!("cluster networks lead from {own} to no node with an address like {one} ({count} nodes): all need IPv4, or all IPv6")
+    format!("cluster networks on {own} cannot reach nodes with an address like {one} ({count} nodes): all need IPv4, or all IPv6")
 }
 
 fn vxlan_mtu(spec: &NodeNetwork, underlay_mtu: u32, vtep: IpAddr) -> u32 {
@@ -142,7 +142,7 @@ fn network(node: NodeId, view: &NetworkView, (table, backends): (&NetworkTable, 
         return Err(format!("network {name} has no IPv4 subnet, which this version of Swarm needs"));
     }
     if mtu < MTU_MIN_IPV6 && subnets.iter().any(|subnet| subnet.gateway.is_ipv6()) {
-        return Err(format!("network {name} takes packets of {mtu} bytes on this node, and IPv6 needs {MTU_MIN_IPV6}"));
+        return Err(format!("network {name} has an MTU of {mtu} bytes on this node, and IPv6 needs {MTU_MIN_IPV6}"));
     }
     let mut local = BTreeSet::new();
     let mut remote = BTreeMap::new();

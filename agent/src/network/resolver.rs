@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_asks_ours_and_keeps_the_rest() {
+    fn the_gateway_replaces_only_the_name_servers() {
         let plain = resolver(&ContainerSpec::default(), GATEWAY, "nameserver 192.0.2.2\nsearch host.example\n");
         assert_eq!(plain, Resolver { servers: vec!["10.0.1.1".into()], ..Resolver::default() });
         let given = resolver(&spec("", &["a.example"], &["timeout:1"]), GATEWAY, "");
@@ -111,7 +111,7 @@ mod tests {
         let given = resolver(&spec("", &["a.example", "b.example"], &["ndots:2", "timeout:1"]), GATEWAY, "search host.example\n");
         let expected = "nameserver 10.0.1.1\nsearch a.example b.example\noptions ndots:2 timeout:1\n";
         assert_eq!(given.file.as_deref(), Some(expected));
-        assert!(given.options.is_empty(), "the engine must not hear of ndots");
+        assert!(given.options.is_empty(), "the engine must not receive ndots");
         let host = resolver(&spec("", &[], &[]), GATEWAY, "search host.example\noptions ndots:5\n");
         assert_eq!(host.file.as_deref(), Some("nameserver 10.0.1.1\nsearch host.example\noptions ndots:5\n"));
     }

@@ -83,17 +83,17 @@ mod tests {
     }
 
     #[test]
-    fn one_subnet_of_ipv4_needs_no_more() {
-        let found = container_routes(&network(&[("10.0.1.0/24", "10.0.1.1")]), Ipv4Addr::new(10, 0, 1, 5), None).expect("ways");
+    fn a_single_ipv4_subnet_needs_no_routes() {
+        let found = container_routes(&network(&[("10.0.1.0/24", "10.0.1.1")]), Ipv4Addr::new(10, 0, 1, 5), None).expect("routes");
         assert_eq!(found, ContainerRoutes { gateway: Ipv4Addr::new(10, 0, 1, 1), gateway_ipv6: None, routes: vec![] });
     }
 
     #[test]
-    fn other_subnets_and_ipv6_are_behind_the_router_of_the_own() {
+    fn other_subnets_and_ipv6_are_routed_via_the_gateway() {
         let subnets =
             [("10.0.1.0/24", "10.0.1.1"), ("10.0.9.0/24", "10.0.9.9"), ("fd00:1::/64", "fd00:1::1"), ("fd00:2::/64", "fd00:2::1")];
         let network = network(&subnets);
-        let found = container_routes(&network, Ipv4Addr::new(10, 0, 9, 5), Some("fd00:1::5".parse().expect("an address"))).expect("ways");
+        let found = container_routes(&network, Ipv4Addr::new(10, 0, 9, 5), Some("fd00:1::5".parse().expect("an address"))).expect("routes");
         let expected = [
             "10.0.1.0/24 via 10.0.9.9",
             "fd00:1::1/128",

@@ -43,7 +43,7 @@ impl KeyFile {
             Err(error) => return Err(error),
         };
         let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice());
-        let key = key.map_err(|_| io::Error::new(ErrorKind::InvalidData, format!("{} is no key", self.path.display())))?;
+        let key = key.map_err(|_| io::Error::new(ErrorKind::InvalidData, format!("{} is not a valid key", self.path.display())))?;
         Ok(Some(PrivateKey::from_bytes(key)))
     }
 
@@ -52,7 +52,7 @@ impl KeyFile {
         match self.load() {
             Ok(Some(key)) => return Ok(key),
             Ok(None) => {}
-            Err(error) if error.kind() == ErrorKind::InvalidData => tracing::warn!(%error, "a new key for encrypted networks is made"),
+            Err(error) if error.kind() == ErrorKind::InvalidData => tracing::warn!(%error, "generating a new WireGuard key"),
             Err(error) => return Err(error),
         }
         let key = PrivateKey::random();
@@ -75,8 +75,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
-    fn a_key_is_made_once_and_only_its_owner_reads_it() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn the_key_is_generated_once_with_mode_0600() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = KeyFile::new(dir.path());
         assert_eq!(file.load().expect("no error"), None);
         let key = file.ensure().expect("a key");
@@ -87,13 +87,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_replaced_and_never_used() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn an_invalid_key_file_is_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = KeyFile::new(dir.path());
         fs::write(dir.path().join(FILE), b"half a key").expect("a file");
         fs::write(dir.path().join(".tunnel.key.new"), b"left behind").expect("a file");
         assert!(file.load().is_err());
-        file.remove_temp_file().expect("a file that can go");
+        file.remove_temp_file().expect("a file that can be removed");
         assert!(!dir.path().join(".tunnel.key.new").exists());
         fs::write(dir.path().join(".tunnel.key.new"), b"left behind").expect("a file");
         let key = file.ensure().expect("a key");

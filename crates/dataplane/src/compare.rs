@@ -39,7 +39,7 @@ impl Dataplane {
     pub fn compare(&self, desired: &DesiredState) -> BTreeMap<String, Comparison> {
         let compare = |(id, network): (&String, &Network)| {
             let diff = self.compare_network(desired, id, network);
-            (id.clone(), diff.map_err(|error| chain("cannot look at the kernel", &error)))
+            (id.clone(), diff.map_err(|error| chain("could not read the kernel state", &error)))
         };
         desired.networks.iter().map(compare).collect()
     }
@@ -121,7 +121,7 @@ impl Dataplane {
         }
         diff.missing.push(format!("table {family} {name}"));
         if listing.is_some() {
-            diff.unexpected.push(format!("table {family} {name} as others changed it"));
+            diff.unexpected.push(format!("table {family} {name} (modified externally)"));
         }
     }
 }

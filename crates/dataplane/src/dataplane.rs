@@ -253,7 +253,7 @@ impl Dataplane {
         match Tunnel::ensure((self.prefix, &self.userspace_tunnel), &self.host, self.tunnel.take(), (desired, plan), report) {
             Ok(tunnel) => self.tunnel = Some(tunnel),
             Err(error) => {
-                let reason = chain("encrypted networks cannot be carried", &error);
+                let reason = chain("encrypted networks are unavailable", &error);
                 report.warnings.push(reason.clone());
                 report.tunnel_error = Some(reason);
             }

@@ -35,12 +35,12 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("could not follow what others change")]
+    #[error("could not subscribe to netlink notifications")]
     Watch {
         #[source]
         source: io::Error,
     },
-    #[error("another agent of this host carries the routing mesh, by the device {0}")]
+    #[error("another agent on this host runs the routing mesh, with the device {0}")]
     MeshTaken(String),
     #[error("this host has no IPv6")]
     NoIpv6,

@@ -114,7 +114,7 @@ impl Kernel {
         let info = InfoData::Veth(netlink_packet_route::link::InfoVeth::Peer(peer));
         let mut pair = LinkMessageBuilder::<LinkVeth>::new(here.name, there.name).set_info_data(info).mtu(mtu).up().build();
         pair.attributes.extend(with_mac(here.mac));
-        let what = format!("make the devices {} and {}", here.name, there.name);
+        let what = format!("create the devices {} and {}", here.name, there.name);
         self.handle.link().add(pair).execute().await.map_err(Error::netlink(what))
     }
 
@@ -122,7 +122,7 @@ impl Kernel {
     pub(crate) async fn set_ipv6(&self, index: u32, address: Ipv6Addr) -> Result<(), Error> {
         let mut message = LinkUnspec::new_with_index(index).build();
         message.attributes.push(LinkAttribute::IfAlias(address.to_string()));
-        self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("name device {index} after {address}")))
+        self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("set the alias of device {index} to {address}")))
     }
 
     /// Adds or replaces an address. It skips duplicate address detection, so the address is usable immediately.

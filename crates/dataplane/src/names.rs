@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_tells_its_task() {
+    fn a_link_name_encodes_the_task_address() {
         let address = Ipv4Addr::new(10, 0, 1, 5);
         assert_eq!(task_of(&task_link(address)), Some(address));
         assert_eq!(task_of(VXLAN), None);

@@ -51,7 +51,7 @@ impl Netns {
             return Ok((found, false));
         }
         let path = Path::new(NETNS_DIR).join(name);
-        let failed = |source| Error::Namespace { action: "make", path: path.clone(), source };
+        let failed = |source| Error::Namespace { action: "create", path: path.clone(), source };
         // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this mount.
         let _lock = lock_dir().map_err(failed)?;
         File::create(&path).map_err(failed)?;
@@ -102,7 +102,7 @@ impl Netns {
 
     /// The inode number, which is unique among the existing namespaces.
     pub(crate) fn id(&self) -> Result<u64, Error> {
-        let failed = |source| Error::Namespace { action: "look at", path: self.path.clone(), source };
+        let failed = |source| Error::Namespace { action: "inspect", path: self.path.clone(), source };
         Ok(self.file.metadata().map_err(failed)?.ino())
     }
 

@@ -74,7 +74,7 @@ pub(crate) fn generation() -> io::Result<u32> {
     check(&response)?;
     // The first attribute is the number.
     let number = response.get(HEADERS + 4..HEADERS + 8).and_then(|bytes| bytes.try_into().ok());
-    number.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("the kernel did not tell the generation of its rules"))
+    number.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("the kernel did not report the ruleset generation"))
 }
 
 /// A round-robin DNAT rule.
@@ -173,7 +173,7 @@ impl Transaction {
         let all = std::iter::once(begin).chain(self.messages).chain([end]);
         let bytes: Vec<u8> = (0..).zip(all).flat_map(|(number, mut message)| message.set_sequence(number).finish()).collect();
         if bytes.len() > BYTES_MAX {
-            return Err(io::Error::other("too much for one message"));
+            return Err(io::Error::other("the transaction is too large"));
         }
         let socket = open()?;
         socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
@@ -253,13 +253,13 @@ impl Message {
     }
 
     fn finish(&mut self) -> Vec<u8> {
-        let length = u32::try_from(self.0.len()).expect("a message is far smaller");
+        let length = u32::try_from(self.0.len()).expect("the length fits in 32 bits");
         self.0[..4].copy_from_slice(&length.to_ne_bytes());
         std::mem::take(&mut self.0)
     }
 
     fn attribute(&mut self, kind: u16, value: &[u8]) -> &mut Self {
-        let length = u16::try_from(value.len() + 4).expect("an attribute is far smaller");
+        let length = u16::try_from(value.len() + 4).expect("the length fits in 16 bits");
         self.0.extend(length.to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
         self.0.extend(value);
@@ -280,7 +280,7 @@ impl Message {
         self.0.extend([0; 2]);
         self.0.extend((kind | NESTED).to_ne_bytes());
         content(self);
-        let length = u16::try_from(self.0.len() - start).expect("lists are cut into parts");
+        let length = u16::try_from(self.0.len() - start).expect("long lists are split into chunks");
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
         self
     }

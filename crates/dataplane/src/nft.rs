@@ -11,7 +11,7 @@ pub(crate) fn apply(script: &str) -> Result<(), Error> {
     let failed = |source| Error::Run { program: "nft", source };
     let mut child =
         Command::new("nft").args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().map_err(failed)?;
-    let mut input = child.stdin.take().expect("stdin was asked for");
+    let mut input = child.stdin.take().expect("stdin is piped");
     // Report a write error last, because nft's own message is more useful than a broken pipe.
     let written = input.write_all(script.as_bytes());
     drop(input);

@@ -253,7 +253,7 @@ async fn add(kernel: &Kernel, Devices { vxlan, own }: Devices, key: Key, value: 
         (key @ Key::Route(..), value) => {
             handle.route().add(route(key, value)).replace().execute().await.map_err(what)?;
         }
-        (Key::Neighbour(_) | Key::Forwarding(_), _) => unreachable!("{key:?} never says {value:?}"),
+        (Key::Neighbour(_) | Key::Forwarding(_), _) => unreachable!("{key:?} cannot have the value {value:?}"),
     }
     Ok(())
 }
@@ -300,13 +300,15 @@ pub(crate) fn match_any(message: &mut RouteMessage) {
 
 /// Builds the message for a route. Panics if `key` is not a route.
 pub(crate) fn route(key: Key, value: Value) -> RouteMessage {
-    let Key::Route(table, destination, bits) = key else { unreachable!("{key:?} is no route") };
+    let Key::Route(table, destination, bits) = key else { unreachable!("{key:?} is not a route") };
     let builder = RouteMessageBuilder::<IpAddr>::new().table_id(table);
-    let builder = builder.destination_prefix(destination, bits).expect("no address has more bits");
+    let builder = builder.destination_prefix(destination, bits).expect("the prefix length is valid");
     match value {
         // IPv6 next hops are link-local and need no `onlink`.
-        Value::Via(hop @ IpAddr::V6(_), device) => builder.gateway(hop).expect("of the same kind").output_interface(device).build(),
-        Value::Via(hop, device) => builder.gateway(hop).expect("of the same kind").output_interface(device).onlink().build(),
+        Value::Via(hop @ IpAddr::V6(_), device) => {
+            builder.gateway(hop).expect("the address families match").output_interface(device).build()
+        }
+        Value::Via(hop, device) => builder.gateway(hop).expect("the address families match").output_interface(device).onlink().build(),
         Value::Link(device) => builder.output_interface(device).scope(RouteScope::Link).build(),
         _ => builder.kind(RouteType::Unreachable).build(),
     }

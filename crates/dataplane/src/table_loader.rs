@@ -47,7 +47,7 @@ pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, r
                 let changes = before.and_then(|before| table.changes_since(&before.table));
                 let committed = changes.map(|changes| changes.commit(generation));
                 if let Some(Err(error)) = &committed {
-                    tracing::debug!(%error, table = table.name, "a table is loaded anew: its changes were not taken");
+                    tracing::debug!(%error, table = table.name, "the incremental change failed; reloading the table");
                 }
                 let is_full_load = !matches!(committed, Some(Ok(())));
                 if is_full_load {

@@ -52,7 +52,7 @@ async fn configure_ipv6(kernel: &Kernel, index: u32, address: Ipv6Addr, router: 
     kernel.set_ipv6(index, address).await?;
     kernel.add_address(index, router.into(), 128).await?;
     let neighbour = kernel.handle.neighbours().add(index, IpAddr::V6(address)).link_layer_address(&mac).replace();
-    neighbour.execute().await.map_err(Error::netlink(format!("name the MAC of {address}")))?;
+    neighbour.execute().await.map_err(Error::netlink(format!("add a neighbour entry for {address}")))?;
     let what = || format!("route {address}");
     let to_task = route(Key::Route(MAIN, address.into(), 128), Value::Link(index));
     // IPv6 would keep an old route to this address in addition to the new one.

@@ -69,7 +69,7 @@ impl Device {
         };
         let mut message = device.port(port).learning(false).mtu(self.mtu).setns_by_fd(namespace.fd()).build();
         message.attributes.extend([LinkAttribute::Address(self.mac.to_vec()), LinkAttribute::Group(self.group)]);
-        let failed = Error::netlink(format!("make VXLAN {vni} on port {port}"));
+        let failed = Error::netlink(format!("create VXLAN {vni} on port {port}"));
         Kernel::with_connection(async |kernel| kernel.handle.link().add(message).execute().await.map_err(failed))
     }
 }

@@ -197,7 +197,7 @@ async fn forward_events(socket: Arc<AsyncFd<Socket>>, filter: EventFilter, chang
                 }
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "changes of the kernel by others are noticed later");
+                tracing::warn!(%error, "stopped watching for external changes; the periodic pass still repairs them");
                 return;
             }
             // The other reader took the packet.

@@ -83,7 +83,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
         ..NodeDescription::default()
     };
-    let persisted = setup.persisted.lock().expect("nothing panics while holding it").clone();
+    let persisted = setup.persisted.lock().expect("the lock is not poisoned").clone();
     let (managers, managers_rx) = watch::channel(persisted.managers);
     let (_description, description_rx) = watch::channel(Some(description));
     let orders = Arc::new(watch::Sender::new(None));
@@ -94,7 +94,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         worker: worker.clone(),
         network_config: network_config_rx.clone(),
     };
-    *setup.running.lock().expect("nothing panics while holding it") = Some(running.clone());
+    *setup.running.lock().expect("the lock is not poisoned") = Some(running.clone());
     let session = Session {
         node_id: node_id(setup.host_index),
         data_path_addr: None,
@@ -131,7 +131,7 @@ async fn persist_managers(
 ) {
     while orders.changed().await.is_ok() {
         let Some(orders) = orders.borrow_and_update().clone() else { continue };
-        let mut persisted = persisted.lock().expect("nothing panics while holding it");
+        let mut persisted = persisted.lock().expect("the lock is not poisoned");
         persisted.orders = orders.generation;
         if !orders.managers.is_empty() {
             persisted.managers.clone_from(&orders.managers);

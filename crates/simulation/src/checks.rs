@@ -75,9 +75,9 @@ fn addresses(state: &State) -> Result<(), String> {
     }
     let mut held = state.networks().flat_map(|n| state.addresses_of(n.id).map(|(address, _)| (n.id, address)));
     match held.find(|address| taken.remove(address).is_none()) {
-        Some((_, address)) => Err(format!("nobody has the address {address}, and it is taken")),
+        Some((_, address)) => Err(format!("the address {address} is allocated but unused")),
         None if taken.is_empty() => Ok(()),
-        None => Err(format!("addresses are free that somebody has: {taken:?}")),
+        None => Err(format!("addresses are in use but not allocated: {taken:?}")),
     }
 }
 

@@ -97,7 +97,7 @@ impl Disk {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut DiskState) -> T) -> T {
-        work(&mut self.state.lock().expect("nothing panics while holding it"))
+        work(&mut self.state.lock().expect("the lock is not poisoned"))
     }
 
     fn write(&self, changes: impl IntoIterator<Item = Change>) {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_power_takes_what_was_not_synced_and_nothing_else() {
+    fn a_power_failure_loses_only_unsynced_writes() {
         let disk = Disk::new("d", None);
         disk.append(&[record(1), record(2), record(3)]).expect("writes");
         disk.purge(1).expect("purges");

@@ -121,7 +121,7 @@ pub(crate) fn check(operations: &[Operation]) -> Result<(), String> {
         }
         if best.1.is_empty() || order.len() > best.0 {
             let prefix: Vec<String> = order.iter().rev().take(12).rev().map(|(n, _)| operations[*n].to_string()).collect();
-            best = (order.len(), format!("({operation}) fits nowhere after\n    {}", prefix.join("\n    ")));
+            best = (order.len(), format!("({operation}) cannot be linearized after\n    {}", prefix.join("\n    ")));
         }
         let Some((last, before)) = order.pop() else { return Err(best.1) };
         done[last / 64] &= !(1 << (last % 64));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_in_some_order_is_fine() {
+    fn linearizable_histories_pass() {
         assert!(is_linearizable(&[]));
         assert!(is_linearizable(&["->a 1-2", "r=a 3-4", "a>b 5-6", "r=b 7-8"]));
         // A read that is concurrent with a write may return either value.
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_answer_may_happen_late_or_never() {
+    fn an_unacknowledged_write_may_apply_late_or_never() {
         assert!(is_linearizable(&["->a 1-2", "a>b 3-?", "r=a 4-5", "r=a 8-9"]));
         assert!(is_linearizable(&["->a 1-2", "a>b 3-?", "r=a 4-5", "r=b 8-9"]));
         assert!(!is_linearizable(&["->a 1-2", "a>b 3-?", "r=b 4-5", "r=a 8-9"]));

@@ -79,7 +79,7 @@ impl Intruder {
     }
 
     async fn post(&self, to: &str, path: &str, message: &(impl Serialize + Sync)) {
-        let body = rmp_serde::to_vec_named(message).expect("has a form");
+        let body = rmp_serde::to_vec_named(message).expect("the message serializes");
         let request = Request::post(path).body(Body::from(body)).expect("a request");
         drop(self.connector(swarm_pki::Role::Manager).send_one(to, request).await);
     }
@@ -111,7 +111,7 @@ impl Intruder {
         ];
         let (frames, queue) = mpsc::channel::<Bytes>(messages.len());
         for message in &messages {
-            frames.try_send(encode(message).expect("a frame")).expect("the queue has room");
+            frames.try_send(encode(message).expect("a frame")).expect("the queue has capacity");
         }
         let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
         let request = Request::post(paths::SESSION).body(body).expect("a request");

@@ -43,7 +43,7 @@ const SEED_CPU_TIME_MAX: Duration = Duration::from_secs(120);
 const SEED_WALL_TIME_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Parser)]
-#[command(about = "Simulates a cluster in worlds made of seeds")]
+#[command(about = "Runs deterministic simulations of a cluster")]
 struct Args {
     /// Run one seed in this process
     #[arg(long, conflicts_with = "seeds")]
@@ -94,7 +94,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
     // Holds snapshots and keys. They need no real durability, so prefer tmpfs.
     let memory = std::path::Path::new("/dev/shm");
     let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    let dir = dir.expect("a folder can be made");
+    let dir = dir.expect("a temporary directory");
     let path = dir.path().to_owned();
     std::thread::spawn(move || {
         // Count the seconds, because the clocks return virtual time.
@@ -103,7 +103,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
             std::thread::sleep(Duration::from_secs(1));
             seconds += 1;
         }
-        println!("seed {seed} failed: it does not come to an end; the last that happened was\n  {}", world::last_event());
+        println!("seed {seed} failed: it hangs; the last event was\n  {}", world::last_event());
         std::process::exit(1);
     });
     system::enter(seed);

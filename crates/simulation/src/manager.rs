@@ -85,7 +85,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         ..Tuning::default()
     };
     let raft = RaftNode::open_on(log, &setup.dir, &keys, setup.raft_id, Arc::clone(&peers), &tuning).await.expect("consensus");
-    if *setup.joined.lock().expect("nothing panics while holding it") {
+    if *setup.joined.lock().expect("the lock is not poisoned") {
         raft.suspend();
     }
     let store = raft.store();
@@ -117,7 +117,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     tokio::spawn(planner_loop::run(store.clone()));
     tokio::spawn(membership.run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
-    *setup.running.lock().expect("nothing panics while holding it") = Some(RunningManager { raft: raft.clone(), store });
+    *setup.running.lock().expect("the lock is not poisoned") = Some(RunningManager { raft: raft.clone(), store });
     tokio::spawn(panic_on_failure(host_index, raft));
     while let Some(delivery) = deliveries.recv().await {
         tokio::spawn(serve(delivery, router.clone(), docker_api.clone(), setup.net.clone(), host_ip(host_index)));
@@ -160,12 +160,12 @@ async fn serve(delivery: Delivery, port: Router, docker_api: Router, net: Net, o
 
 /// Joins Raft if necessary, then waits until this manager is removed.
 async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) {
-    let is_member = *setup.joined.lock().expect("nothing panics while holding it");
+    let is_member = *setup.joined.lock().expect("the lock is not poisoned");
     let is_member = if is_member { raft.resume_if_member().await } else { become_member(&setup, &raft, &peers).await };
     if is_member {
         wait_until_removed(raft).await;
     }
-    *setup.removed.lock().expect("nothing panics while holding it") = true;
+    *setup.removed.lock().expect("the lock is not poisoned") = true;
 }
 
 /// Returns `false` if the node was demoted in the meantime.
@@ -196,7 +196,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
         }
     }
     raft.until_member().await.expect("consensus");
-    *setup.joined.lock().expect("nothing panics while holding it") = true;
+    *setup.joined.lock().expect("the lock is not poisoned") = true;
     true
 }
 

@@ -79,7 +79,7 @@ impl Net {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> T) -> T {
-        work(&mut self.0.lock().expect("nothing panics while holding it"))
+        work(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 
     pub(crate) fn listen(&self, addr: &str) -> mpsc::UnboundedReceiver<Delivery> {

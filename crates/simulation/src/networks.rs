@@ -21,11 +21,11 @@ pub(crate) struct Kernel(Arc<Mutex<NetworkView>>);
 
 impl Kernel {
     fn view(&self) -> NetworkView {
-        self.0.lock().expect("nothing panics while holding it").clone()
+        self.0.lock().expect("the lock is not poisoned").clone()
     }
 
     pub(crate) fn lose_power(&self) {
-        *self.0.lock().expect("nothing panics while holding it") = NetworkView::default();
+        *self.0.lock().expect("the lock is not poisoned") = NetworkView::default();
     }
 
     /// Applies each config after a random delay and confirms its generation.
@@ -34,7 +34,7 @@ impl Kernel {
             let member = network_config.borrow_and_update().member().cloned();
             if let Some(member) = member {
                 tokio::time::sleep(Duration::from_millis(rand::random_range(1..APPLY_MS_MAX))).await;
-                *self.0.lock().expect("nothing panics while holding it") = member.view;
+                *self.0.lock().expect("the lock is not poisoned") = member.view;
                 applied_generation.send_replace(member.generation);
             }
             if network_config.changed().await.is_err() {
@@ -45,7 +45,7 @@ impl Kernel {
 
     /// Whether new connections may go to the task from here.
     fn routes_to(&self, task: TaskId) -> bool {
-        let view = self.0.lock().expect("nothing panics while holding it");
+        let view = self.0.lock().expect("the lock is not poisoned");
         view.tables.values().any(|table| table.endpoints.get(&task).is_some_and(|endpoint| endpoint.in_service))
     }
 }
@@ -125,19 +125,19 @@ impl World {
         // Tasks that are shutting down must finish and release their addresses.
         let ending = self.newest.tasks().find(|task| !task.status.state.is_terminal() && task.desired_state > TaskState::Running);
         if let Some(task) = ending {
-            return Some(format!("task {} is to be {} and is {}", task.id, task.desired_state, task.status.state));
+            return Some(format!("task {} should be {} but is {}", task.id, task.desired_state, task.status.state));
         }
         for host in &self.hosts {
             let number = host.manager_setup.host_index;
-            let running = host.agent_setup.running.lock().expect("nothing panics while holding it").clone();
+            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
             let network_config = running.and_then(|running| running.network_config.borrow().member().map(|member| member.view.clone()));
-            let Some(network_config) = network_config else { return Some(format!("node {number} was told nothing of networks")) };
+            let Some(network_config) = network_config else { return Some(format!("node {number} has no network config")) };
             let (observed, expected) = (summarize(&network_config), expected_summary(&self.newest, node_id(number)));
             if observed != expected {
-                return Some(format!("node {number} knows of networks {observed:?} and needs {expected:?}"));
+                return Some(format!("node {number} has the networks {observed:?} but should have {expected:?}"));
             }
             if host.agent_setup.kernel.view() != network_config {
-                return Some(format!("the kernel of host {number} is not what node {number} was told"));
+                return Some(format!("the kernel of host {number} differs from its network config"));
             }
         }
         None
@@ -146,9 +146,7 @@ impl World {
     /// Checks that no host still sends new connections to a task that is being stopped.
     pub(crate) fn check_drained(&self, task: TaskId) -> Result<(), String> {
         match self.hosts.iter().find(|host| host.agent_setup.kernel.routes_to(task)) {
-            Some(host) => {
-                Err(format!("task {task} is told to stop while host {} still sends it connections", host.manager_setup.host_index))
-            }
+            Some(host) => Err(format!("task {task} is stopping while host {} still sends it connections", host.manager_setup.host_index)),
             None => Ok(()),
         }
     }

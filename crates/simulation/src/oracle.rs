@@ -49,7 +49,7 @@ pub(crate) struct Oracle(Arc<Mutex<Inner>>);
 
 impl Oracle {
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> T) -> T {
-        work(&mut self.0.lock().expect("nothing panics while holding it"))
+        work(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 
     pub(crate) fn violation(&self) -> Option<String> {
@@ -120,7 +120,7 @@ impl Oracle {
                 w.fail(format!("{client}: a read does not see {lost}, which was stored or seen before it began"));
             }
             if let Some(ghost) = w.refused.intersection(names).next().cloned() {
-                w.fail(format!("{client}: {ghost} was refused for good and is there"));
+                w.fail(format!("{client}: {ghost} was refused but exists"));
             }
             w.known.extend(names.iter().cloned());
         });

@@ -177,11 +177,12 @@ impl World {
         for host_index in 0..INITIAL_MANAGERS {
             self.boot_manager(host_index);
             let joined = Arc::clone(&self.hosts[host_index].manager_setup.joined);
-            self.until(BOOTSTRAP_TIMEOUT, "the founders did not find together", move |_| *joined.lock().expect("not poisoned"))?;
+            self.until(BOOTSTRAP_TIMEOUT, "the initial managers did not join", move |_| *joined.lock().expect("the lock is not poisoned"))?;
         }
         (0..NODES).for_each(|host_index| self.boot_agent(host_index));
-        let knows_all = |host: &Host| host.agent_setup.persisted.lock().expect("not poisoned").managers.len() == INITIAL_MANAGERS;
-        self.until(BOOTSTRAP_TIMEOUT, "not all agents were told of the founders", |w| w.hosts.iter().all(knows_all))?;
+        let knows_all =
+            |host: &Host| host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len() == INITIAL_MANAGERS;
+        self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| w.hosts.iter().all(knows_all))?;
         let (net, oracle, stop) = (self.net.clone(), self.oracle.clone(), Arc::clone(&self.clients_stop));
         let (operator, has_networks) = (self.operator.clone(), self.has_networks);
         self.clients.start(async move {
@@ -216,7 +217,7 @@ impl World {
     pub(crate) fn stop_manager(&mut self, host_index: usize) {
         let host = &mut self.hosts[host_index];
         host.manager.crash();
-        *host.manager_setup.running.lock().expect("not poisoned") = None;
+        *host.manager_setup.running.lock().expect("the lock is not poisoned") = None;
         self.net.close(&addr(host_index));
     }
 
@@ -240,14 +241,14 @@ impl World {
     pub(crate) fn record_event(&mut self, what: String) {
         let line = format!("{:?}: {what}", self.now);
         self.oracle.add_to_trace(&line);
-        line.clone_into(&mut LAST_EVENT.lock().expect("not poisoned"));
+        line.clone_into(&mut LAST_EVENT.lock().expect("the lock is not poisoned"));
         self.events.push(line);
     }
 
     /// Runs every process for one tick, then checks the invariants.
     fn step(&mut self) -> Result<(), String> {
         self.now += TICK;
-        system::set_time(u64::try_from(self.now.as_nanos()).expect("a short life"));
+        system::set_time(u64::try_from(self.now.as_nanos()).expect("the time fits in 64 bits"));
         for host_index in 0..NODES {
             let due = |restart_at: Option<Duration>, now| restart_at.is_some_and(|at| at <= now);
             if due(self.hosts[host_index].agent_restart_at, self.now) {
@@ -285,13 +286,13 @@ impl World {
         if !host.agent.is_up() {
             return;
         }
-        let running = host.agent_setup.running.lock().expect("not poisoned").clone();
+        let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
         if let Some(orders) = running.and_then(|running| running.orders.borrow().clone())
             && orders.generation.index > host.assigned_role.0
         {
             host.assigned_role = (orders.generation.index, orders.role);
         }
-        if std::mem::take(&mut *host.manager_setup.removed.lock().expect("not poisoned")) {
+        if std::mem::take(&mut *host.manager_setup.removed.lock().expect("the lock is not poisoned")) {
             // The manager exits, and a certificate renewal reveals the node's current role.
             if let Some(node) = self.newest.node(node_id(host_index)) {
                 host.assigned_role = (self.newest.applied(), node.role);
@@ -320,12 +321,13 @@ impl World {
         }
         for host_index in 0..NODES {
             let host = &self.hosts[host_index];
-            let running = host.agent_setup.running.lock().expect("not poisoned").clone();
+            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
             let has_session = running.is_some_and(|running| running.session.borrow().manager.is_some());
-            let knows_one = host.agent_setup.persisted.lock().expect("not poisoned").managers.iter().any(|m| managers.contains(m));
+            let knows_one =
+                host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.iter().any(|m| managers.contains(m));
             if host.agent.is_up() && !has_session && !knows_one {
                 self.record_event(format!("agent {host_index} knows none of the managers any more, and is told"));
-                self.hosts[host_index].agent_setup.persisted.lock().expect("not poisoned").managers.clone_from(&managers);
+                self.hosts[host_index].agent_setup.persisted.lock().expect("the lock is not poisoned").managers.clone_from(&managers);
                 self.hosts[host_index].agent.crash();
                 self.boot_agent(host_index);
             }
@@ -337,11 +339,11 @@ impl World {
         self.stop_manager(host_index);
         let host = &mut self.hosts[host_index];
         (host.is_member, host.manager_restart_at) = (false, None);
-        *host.manager_setup.joined.lock().expect("not poisoned") = false;
-        *host.manager_setup.removed.lock().expect("not poisoned") = false;
+        *host.manager_setup.joined.lock().expect("the lock is not poisoned") = false;
+        *host.manager_setup.removed.lock().expect("the lock is not poisoned") = false;
         host.manager_setup.disk.wipe();
-        std::fs::remove_dir_all(&host.manager_setup.dir).expect("its folder is there");
-        std::fs::create_dir_all(&host.manager_setup.dir).expect("a folder");
+        std::fs::remove_dir_all(&host.manager_setup.dir).expect("the directory exists");
+        std::fs::create_dir_all(&host.manager_setup.dir).expect("a directory");
         host.local_manager.send_replace(vec![]);
     }
 
@@ -350,7 +352,7 @@ impl World {
         // As in the daemon, the id is random, so that a sender cannot guess it.
         let raft_id = self.rng.next() >> 1 | 1;
         let host = &mut self.hosts[host_index];
-        let known = host.agent_setup.persisted.lock().expect("not poisoned").managers.iter().map(|m| m.addr.clone()).collect();
+        let known = host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.iter().map(|m| m.addr.clone()).collect();
         (host.manager_setup.raft_id, host.manager_setup.join, host.manager_setup.initial_nodes) = (raft_id, known, None);
         // Any manager issues the certificate after it has caught up.
         host.manager_setup.certificate_from = StateIndex { epoch: 0, index: self.newest.applied() };
@@ -360,7 +362,7 @@ impl World {
 
     fn observe_manager(&mut self, host_index: usize) -> Result<(), String> {
         let host = &self.hosts[host_index];
-        let running = host.manager_setup.running.lock().expect("not poisoned").clone();
+        let running = host.manager_setup.running.lock().expect("the lock is not poisoned").clone();
         if let Some(running) = running {
             if let Leadership::Own { term } = *running.store.leadership().borrow() {
                 self.oracle.record_leader(host.manager_setup.host_index, term);
@@ -377,7 +379,7 @@ impl World {
 
     fn check(&mut self) -> Result<(), String> {
         for host in &mut self.hosts {
-            let running = host.agent_setup.running.lock().expect("not poisoned").clone();
+            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
             if let Some(generation) = running.map(|running| running.worker.generation()) {
                 if generation < host.generation {
                     return Err(format!("node {} went back from {:?} to {generation:?}", host.manager_setup.host_index, host.generation));
@@ -403,7 +405,7 @@ impl World {
     fn check_stop_was_desired(&self, host_index: usize, task: TaskId) -> Result<(), String> {
         match self.newest.task(task) {
             Some(known) if known.desired_state <= TaskState::Running && !known.status.state.is_terminal() => {
-                Err(format!("node {host_index} stopped the container of task {task}, which is to be {}", known.desired_state))
+                Err(format!("node {host_index} stopped the container of task {task}, whose desired state is {}", known.desired_state))
             }
             _ => Ok(()),
         }
@@ -504,7 +506,7 @@ impl World {
     }
 
     fn has_session_with(&self, host_index: usize, manager: usize) -> bool {
-        let running = self.hosts[host_index].agent_setup.running.lock().expect("not poisoned").clone();
+        let running = self.hosts[host_index].agent_setup.running.lock().expect("the lock is not poisoned").clone();
         running.is_some_and(|running| running.session.borrow().manager.as_deref() == Some(&addr(manager)))
     }
 
@@ -514,14 +516,14 @@ impl World {
     }
 
     fn running(&self) -> Vec<RunningManager> {
-        self.hosts.iter().filter_map(|p| p.manager_setup.running.lock().expect("not poisoned").clone()).collect()
+        self.hosts.iter().filter_map(|p| p.manager_setup.running.lock().expect("the lock is not poisoned").clone()).collect()
     }
 }
 
 impl Host {
     fn new(host_index: usize, bug: Option<Bug>, rng: &mut Rng, (net, oracle, addresses): (&Net, &Oracle, &Addresses), dir: &Path) -> Self {
         let host_dir = dir.join(host_index.to_string());
-        std::fs::create_dir_all(&host_dir).expect("a folder");
+        std::fs::create_dir_all(&host_dir).expect("a directory");
         let role = |host_index| if host_index < INITIAL_MANAGERS { Role::Manager } else { Role::Worker };
         let (local_manager, local_manager_rx) = watch::channel(vec![]);
         let lies = (bug == Some(Bug::LyingDisk)).then(|| Rng::new(rng.next()));

@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 /// Seeds per `worlds_heal` test.
 const SEEDS: u64 = 250;
 /// An injected bug must be detected within this many seeds.
-const SEEDS_WITH_FAULT: u64 = 30;
+const SEEDS_WITH_BUG: u64 = 30;
 
 /// Runs at the lowest priority, so that it does not delay the daemons of concurrent tests.
 fn simulate(args: &[&str]) -> Output {
@@ -15,7 +15,7 @@ fn simulate(args: &[&str]) -> Output {
     Command::new("nice").args(["-n", "19"]).arg(program).args(args).output().expect("the simulation starts")
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -23,10 +23,10 @@ fn said(output: &Output) -> String {
 #[track_caller]
 fn heal(part: u64) {
     let output = simulate(&["--seeds", &format!("{}..{}", part * SEEDS, (part + 1) * SEEDS)]);
-    let said = said(&output);
-    println!("{said}");
+    let text = output_text(&output);
+    println!("{text}");
     assert!(output.status.success(), "some worlds failed, see above");
-    assert!(said.contains(&format!("{SEEDS} worlds in ")), "not all worlds were lived in");
+    assert!(text.contains(&format!("{SEEDS} worlds in ")), "not all seeds ran");
 }
 
 #[test]
@@ -50,10 +50,10 @@ fn worlds_heal_3() {
 }
 
 #[test]
-fn a_seed_repeats_itself() {
+fn a_seed_is_deterministic() {
     let seeds = ["3", "4", "5"];
     let traces = seeds.map(|seed| {
-        let [one, two] = [(); 2].map(|()| said(&simulate(&["--seed", seed])));
+        let [one, two] = [(); 2].map(|()| output_text(&simulate(&["--seed", seed])));
         assert!(one.contains("trace "), "{one}");
         assert_eq!(one, two);
         one
@@ -63,37 +63,37 @@ fn a_seed_repeats_itself() {
 
 /// Asserts that a seed fails with one of `words` in its output.
 #[track_caller]
-fn is_noticed(fault: &str, words: &[&str]) {
-    let output = simulate(&["--seeds", &format!("0..{SEEDS_WITH_FAULT}"), "--bug", fault, "--until-failure"]);
-    let said = said(&output);
-    assert!(!output.status.success(), "no world noticed the fault {fault}: {said}");
-    assert!(words.iter().any(|word| said.contains(word)), "{fault} was not what failed: {said}");
+fn assert_detected(bug: &str, words: &[&str]) {
+    let output = simulate(&["--seeds", &format!("0..{SEEDS_WITH_BUG}"), "--bug", bug, "--until-failure"]);
+    let text = output_text(&output);
+    assert!(!output.status.success(), "no world noticed the fault {bug}: {text}");
+    assert!(words.iter().any(|word| text.contains(word)), "{bug} was not what failed: {text}");
 }
 
 #[test]
-fn a_disk_that_forgets_what_it_has_synced_is_noticed() {
+fn detects_a_disk_that_loses_synced_writes() {
     // The clients, openraft's assertions or the comparison of applied entries may detect it first.
-    is_noticed("lying-disk", &["which was stored or seen before", "is not linearizable", "openraft", "both lead in term", "applied"]);
+    assert_detected("lying-disk", &["which was stored or seen before", "is not linearizable", "openraft", "both lead in term", "applied"]);
 }
 
 #[test]
-fn a_manager_that_drops_acknowledged_writes_is_noticed() {
-    is_noticed("dropped-writes", &["which was stored or seen before", "is not linearizable"]);
+fn detects_dropped_writes() {
+    assert_detected("dropped-writes", &["which was stored or seen before", "is not linearizable"]);
 }
 
 #[test]
-fn a_manager_that_reads_what_it_happens_to_have_is_noticed() {
-    is_noticed("stale-reads", &["which was stored or seen before", "is not linearizable"]);
+fn detects_stale_reads() {
+    assert_detected("stale-reads", &["which was stored or seen before", "is not linearizable"]);
 }
 
 #[test]
-fn a_demoted_manager_whose_certificate_is_believed_is_noticed() {
+fn detects_trust_in_a_demoted_managers_certificate() {
     let words =
         ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "openraft", "applied"];
-    is_noticed("believed-certificate", &words);
+    assert_detected("believed-certificate", &words);
 }
 
 #[test]
-fn an_agent_that_stops_a_container_unasked_is_noticed() {
-    is_noticed("nervous-agent", &["stopped the container of task"]);
+fn detects_an_unrequested_container_stop() {
+    assert_detected("nervous-agent", &["stopped the container of task"]);
 }

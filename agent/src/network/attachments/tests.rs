@@ -26,7 +26,7 @@ struct FakeManagers {
 
 impl FakeManagers {
     fn publish(&self) {
-        let allocated = self.allocated.lock().expect("no panic");
+        let allocated = self.allocated.lock().expect("the lock is not poisoned");
         let endpoint = |(task, (container, address)): (&TaskId, &(String, IpNet))| NetworkEndpoint {
             network: network(),
             task: *task,
@@ -54,7 +54,12 @@ impl FakeManagers {
     }
 
     fn containers(&self) -> Vec<String> {
-        self.allocated.lock().expect("no panic").values().map(|(container, address)| format!("{container} {address}")).collect()
+        self.allocated
+            .lock()
+            .expect("the lock is not poisoned")
+            .values()
+            .map(|(container, address)| format!("{container} {address}"))
+            .collect()
     }
 }
 
@@ -66,15 +71,20 @@ impl AttachmentApi for FakeManagers {
     fn attach(&self, request: swarm_protocol::AttachRequest) -> BoxFuture<'_, Result<AttachResponse, ManagersUnavailable>> {
         Box::pin(async move {
             self.check_up()?;
-            let known =
-                self.allocated.lock().expect("no panic").iter().find(|(_, (c, _))| *c == request.container).map(|(t, (_, a))| (*t, *a));
+            let known = self
+                .allocated
+                .lock()
+                .expect("the lock is not poisoned")
+                .iter()
+                .find(|(_, (c, _))| *c == request.container)
+                .map(|(t, (_, a))| (*t, *a));
             let (task, address) = known.unwrap_or_else(|| {
-                let mut count = self.count.lock().expect("no panic");
+                let mut count = self.count.lock().expect("the lock is not poisoned");
                 *count += 1;
                 let address = request.addresses.first().map_or_else(|| format!("10.0.1.{}", *count + 1), ToString::to_string);
                 (TaskId::from_random([*count; 16]), format!("{address}/24").parse().expect("an address"))
             });
-            self.allocated.lock().expect("no panic").insert(task, (request.container, address));
+            self.allocated.lock().expect("the lock is not poisoned").insert(task, (request.container, address));
             self.publish();
             let attachment = TaskAttachment { network: network(), addresses: vec![address], aliases: vec![], driver_opts: BTreeMap::new() };
             Ok(AttachResponse::Attached { task, attachment, network: Box::new(node_network()) })
@@ -84,8 +94,8 @@ impl AttachmentApi for FakeManagers {
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>> {
         Box::pin(async move {
             self.check_up()?;
-            let DetachRequest::AllBut(kept) = request else { panic!("containers are told together") };
-            self.allocated.lock().expect("no panic").retain(|task, _| kept.contains(task));
+            let DetachRequest::AllBut(kept) = request else { panic!("the agent reports the full set") };
+            self.allocated.lock().expect("the lock is not poisoned").retain(|task, _| kept.contains(task));
             self.publish();
             Ok(())
         })
@@ -115,7 +125,7 @@ fn start(dir: &std::path::Path, link: &watch::Sender<ManagerLink>, config: watch
 
 impl Fixture {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let config = watch::Sender::new(NetworkConfig::Unknown);
         let fake = FakeManagers { config, allocated: Mutex::default(), count: Mutex::default(), is_down: AtomicBool::new(false) };
         let managers = Arc::new(fake);
@@ -166,21 +176,21 @@ async fn a_container_has_an_address_as_long_as_it_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_managers_a_container_starts_again_where_it_was() {
+async fn a_container_keeps_its_address_when_it_restarts_without_managers() {
     let fixture = Fixture::new();
     fixture.start_container("e1", "a").await;
     fixture.managers.is_down.store(true, Ordering::Relaxed);
     fixture.stop_container("e1").await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(fixture.start_container("e2", "a").await, "10.0.1.2/24");
-    assert_eq!(fixture.start_container("e3", "new").await, "no manager could be asked: away");
+    assert_eq!(fixture.start_container("e3", "new").await, "no manager is reachable: away");
     fixture.managers.is_down.store(false, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(10)).await;
     fixture.until(&["a 10.0.1.2/24"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
+async fn a_new_session_repairs_interrupted_attachments() {
     let mut fixture = Fixture::new();
     fixture.start_container("e1", "a").await;
     // The agent was killed after the managers allocated an address and before it saved that address.
@@ -196,7 +206,7 @@ async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
     (fixture.driver, fixture.running) = start(fixture.dir.path(), &fixture.link, fixture.managers.config.subscribe());
     fixture.until(&["a 10.0.1.2/24"]).await;
     // The managers released the node's attachments, and the node reconnects.
-    fixture.managers.allocated.lock().expect("no panic").clear();
+    fixture.managers.allocated.lock().expect("the lock is not poisoned").clear();
     fixture.accept();
     fixture.until(&["a 10.0.1.2/24"]).await;
     fixture.stop_container("e1").await;
@@ -204,7 +214,7 @@ async fn what_was_cut_short_is_put_right_when_a_manager_accepts_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_an_old_life_leaves_the_new_one_its_address() {
+async fn deleting_a_stale_endpoint_keeps_the_restarted_containers_address() {
     let fixture = Fixture::new();
     // dockerd was killed, so it never deleted the first endpoint.
     assert_eq!(

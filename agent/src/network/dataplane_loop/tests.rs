@@ -30,7 +30,7 @@ fn dataplane_loop() -> Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn news_that_keep_coming_keep_no_container_waiting() {
+async fn config_changes_do_not_starve_link_requests() {
     let Fixture { config, requests, dataplane_loop } = dataplane_loop();
     let running = tokio::spawn(dataplane_loop.run());
     let stop = Arc::new(AtomicBool::new(false));
@@ -52,25 +52,25 @@ async fn news_that_keep_coming_keep_no_container_waiting() {
     };
     let answered = tokio::time::timeout(LIMIT, asked).await;
     stop.store(true, Ordering::Relaxed);
-    config_tx.join().expect("a teller without complaint");
+    config_tx.join().expect("the sender does not panic");
     running.abort();
-    answered.expect("links are served between two news");
+    answered.expect("link requests are served between config changes");
 }
 
 #[tokio::test]
-async fn what_somebody_else_keeps_is_tried_ever_more_seldom() {
+async fn passes_with_warnings_back_off() {
     let mut dataplane_loop = dataplane_loop().dataplane_loop;
     dataplane_loop.status.send_modify(|status| status.warnings = vec!["taken".into()]);
     let pauses: Vec<_> = (0..6).map(|_| dataplane_loop.next_delay(true).as_secs()).collect();
     assert_eq!(pauses, [2, 4, 8, 16, 30, 30]);
-    assert_eq!(dataplane_loop.next_delay(false), RETRY_AFTER, "what sends traffic to a leaving task is tried at once");
+    assert_eq!(dataplane_loop.next_delay(false), RETRY_AFTER, "errors are retried without back-off");
     assert_eq!(dataplane_loop.next_delay(true), RETRY_AFTER);
     dataplane_loop.status.send_modify(|status| status.warnings.clear());
     assert_eq!(dataplane_loop.next_delay(true), RECONCILE_INTERVAL);
 }
 
 #[tokio::test]
-async fn what_others_do_during_news_is_looked_for_soon() {
+async fn an_incremental_pass_schedules_a_full_pass() {
     let mut dataplane_loop = dataplane_loop().dataplane_loop;
     dataplane_loop.full_pass().await;
     assert_eq!(dataplane_loop.next_full_pass_at, dataplane_loop.last_pass_at + RECONCILE_INTERVAL);
@@ -79,5 +79,5 @@ async fn what_others_do_during_news_is_looked_for_soon() {
     assert_eq!(first, dataplane_loop.last_pass_at + RECONCILE_AFTER_OWN_CHANGE);
     dataplane_loop.incremental_pass().await;
     dataplane_loop.after_own_change();
-    assert_eq!(dataplane_loop.next_full_pass_at, first, "news that keep coming do not put it off");
+    assert_eq!(dataplane_loop.next_full_pass_at, first, "further changes do not postpone the full pass");
 }

@@ -89,7 +89,7 @@ fn client(tables: &Tables, number: u8) -> Client {
 }
 
 #[test]
-fn names_are_those_of_the_table_and_only_tasks_of_this_node_ask() {
+fn zones_match_the_table_and_only_local_tasks_are_clients() {
     let tables = tables_of(&member(vec![table(1, "net", 3, |_| ())], &[]));
     let [zone] = tables.zones.values().collect::<Vec<_>>()[..] else { panic!("one zone") };
     let entries: Vec<_> = zone.entries().into_iter().map(|(name, addresses)| (name, addresses.len())).collect();
@@ -100,7 +100,7 @@ fn names_are_those_of_the_table_and_only_tasks_of_this_node_ask() {
 }
 
 #[test]
-fn a_task_is_found_by_names_of_its_own_unless_a_service_has_them() {
+fn service_names_take_precedence_over_task_aliases() {
     let named = |table: &mut NetworkTable| {
         let task_aliases = |n: &str| ["c0ffee", n, "WEB", "shared"].map(str::to_owned).to_vec();
         let named = |(id, old): (&TaskId, &Arc<NetworkEndpoint>)| {
@@ -123,7 +123,7 @@ fn a_task_is_found_by_names_of_its_own_unless_a_service_has_them() {
 }
 
 #[test]
-fn a_virtual_address_stands_for_its_tasks() {
+fn a_service_name_resolves_to_its_vip() {
     let with_vip = |table: &mut NetworkTable| {
         let vips = || vec![address("10.0.1.2")];
         let with_vip = |service: &NetworkService| NetworkService { mode: EndpointMode::Vip, vips: vips(), ..service.clone() };
@@ -136,7 +136,7 @@ fn a_virtual_address_stands_for_its_tasks() {
 }
 
 #[test]
-fn names_are_looked_for_on_the_ingress_network_last() {
+fn the_ingress_network_is_searched_last() {
     let ingress = table(1, "a", 2, |table| table.network.ingress = true);
     let (second, third) = (table(2, "c", 2, |_| ()), table(3, "b", 2, |_| ()));
     let order = [&third, &second, &ingress].map(|table| table.network.id.to_string());
@@ -146,7 +146,7 @@ fn names_are_looked_for_on_the_ingress_network_last() {
 }
 
 #[test]
-fn other_questions_go_where_the_template_says_and_nowhere_from_inside() {
+fn forwarding_follows_the_spec_and_is_off_for_internal_networks() {
     let internal = |table: &mut NetworkTable| table.network.internal = true;
     let forward = |tables, servers: &[(u8, &str)]| client(&tables_of(&member(tables, servers)), 1).forward;
     let given = Forward::Servers(vec!["192.0.2.1:53".parse().expect("an address")]);
@@ -158,7 +158,7 @@ fn other_questions_go_where_the_template_says_and_nowhere_from_inside() {
 }
 
 #[test]
-fn what_is_told_is_answered_and_zones_of_unchanged_tables_are_kept() {
+fn publishing_reuses_the_zones_of_unchanged_tables() {
     let dns = DnsService::new(Prefix::of("names"), PathBuf::from("/nonexistent"), NameServers::default());
     let (config_tx, config) = watch::channel(NetworkConfig::Unknown);
     dns.publish(&config);

@@ -47,7 +47,7 @@ const SOCKET_MODE: u32 = 0o600;
 /// A failed driver call. The text passes through dockerd into the task's status.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::network) enum DriverError {
-    #[error("networks of this driver are made by the swarm agent only")]
+    #[error("networks of this driver can only be created by the swarm agent")]
     ForeignNetwork,
     #[error("the swarm agent does not know network {0}")]
     NoNetwork(String),
@@ -62,11 +62,11 @@ pub(in crate::network) enum DriverError {
     /// The dataplane failed to create or remove the link.
     #[error("{0}")]
     Link(String),
-    #[error("could not write the network driver's book")]
+    #[error("could not save the network driver's state")]
     SaveState(#[from] io::Error),
-    #[error("the call cannot be read")]
+    #[error("the request is invalid")]
     Call(#[from] serde_json::Error),
-    #[error("the swarm agent has no call {0}")]
+    #[error("the swarm agent does not implement {0}")]
     UnknownCall(String),
     #[error("the swarm agent is stopping")]
     Stopping,
@@ -108,11 +108,11 @@ impl Driver {
         let listener = loop {
             match inherited.take().map_or_else(|| bind(&socket), adopt_listener) {
                 Ok(listener) => break listener,
-                Err(error) if has_warned => tracing::debug!(%error, "the network driver's socket still cannot be made"),
+                Err(error) if has_warned => tracing::debug!(%error, "still cannot bind the network driver's socket"),
                 Err(error) => {
                     has_warned = true;
                     let socket = socket.display();
-                    tracing::warn!(%error, %socket, "the network driver's socket cannot be made: no container can be on a cluster network");
+                    tracing::warn!(%error, %socket, "could not bind the network driver's socket; containers cannot join cluster networks");
                 }
             }
             sleep(RETRY_AFTER).await;
@@ -123,7 +123,7 @@ impl Driver {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => drop(connections.spawn(self.clone().serve_stream(stream))),
                     Err(error) => {
-                        tracing::warn!(%error, "the engine's connection could not be accepted");
+                        tracing::warn!(%error, "could not accept a connection from the engine");
                         sleep(RETRY_AFTER).await;
                     }
                 },
@@ -149,7 +149,7 @@ impl Driver {
             Ok(value) => json_response(&value),
             Err(error) => {
                 let err = chain(&error);
-                tracing::warn!(path, error = err, "the engine is refused a call");
+                tracing::warn!(path, error = err, "a network driver call failed");
                 json_response(&ErrorResponse { err: &err })
             }
         }
@@ -185,7 +185,7 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DriverError> {
 }
 
 fn json_response(body: &impl serde::Serialize) -> Response<Full<Bytes>> {
-    let bytes = serde_json::to_vec(body).expect("answers are plain JSON");
+    let bytes = serde_json::to_vec(body).expect("the response serializes to JSON");
     let mut response = Response::new(Full::new(bytes.into()));
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(MEDIA_TYPE));
     response

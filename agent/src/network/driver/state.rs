@@ -224,7 +224,7 @@ fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
         Err(error) => Err(error),
     };
     content.unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %path.display(), "the network driver's book cannot be read and is begun anew");
+        tracing::warn!(%error, path = %path.display(), "could not read the network driver's state; starting with an empty one");
         T::default()
     })
 }
@@ -264,8 +264,8 @@ mod tests {
     }
 
     #[test]
-    fn a_book_is_read_as_it_was_written() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn the_state_round_trips_and_tolerates_corrupt_files() {
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("driver.json");
         let mut state = DriverState::open(&path);
         state.add_network("n", endpoint(3).network).expect("writes");
@@ -283,20 +283,20 @@ mod tests {
 
     #[test]
     fn a_network_that_could_not_be_written_is_not_known() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let parent = dir.path().join("later");
         let mut state = DriverState::open(&parent.join("driver.json"));
         let network = endpoint(3).network;
-        state.add_network("n", network).expect_err("there is no folder");
+        state.add_network("n", network).expect_err("there is no directory");
         assert_eq!(state.network("n"), None);
-        fs::create_dir(&parent).expect("a folder");
+        fs::create_dir(&parent).expect("a directory");
         state.add_network("n", network).expect("writes");
         assert_eq!(DriverState::open(&parent.join("driver.json")).network("n"), Some(network));
     }
 
     #[test]
-    fn a_late_leave_does_not_take_the_link_of_who_has_the_address_now() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn a_late_leave_keeps_the_link_of_the_current_owner() {
+        let dir = tempfile::tempdir().expect("a directory");
         let mut state = DriverState::open(&dir.path().join("driver.json"));
         for id in ["old", "new", "other"] {
             state.add_endpoint(id, endpoint(if id == "other" { 4 } else { 3 })).expect("writes");

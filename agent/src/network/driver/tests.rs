@@ -28,7 +28,7 @@ fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
         while let Some(request) = requests_rx.recv().await {
             match request {
                 Request::CreateLink(LinkSpec { address, ipv6, endpoint, .. }, reply) => {
-                    calls_tx.try_send(format!("plug {address} for {endpoint}")).expect("room");
+                    calls_tx.try_send(format!("plug {address} for {endpoint}")).expect("free capacity");
                     let gateway_ipv6 = ipv6.map(|_| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1));
                     let router = |gateway: Ipv6Addr| Route { destination: IpAddr::from(gateway).into(), next_hop: None };
                     let behind =
@@ -40,11 +40,11 @@ fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
                         internal: address.octets()[3] == 5,
                         ingress: address.octets()[3] == 6,
                     };
-                    reply.send(if address.octets()[3] == 9 { Err("no room".into()) } else { Ok(link) }).ok();
+                    reply.send(if address.octets()[3] == 9 { Err("no space".into()) } else { Ok(link) }).ok();
                 }
                 Request::Compare(..) => unreachable!("the driver compares nothing"),
                 Request::RemoveLink(_, address, reply) => {
-                    calls_tx.try_send(format!("unplug {address}")).expect("room");
+                    calls_tx.try_send(format!("unplug {address}")).expect("free capacity");
                     reply.send(Ok(())).ok();
                 }
             }
@@ -58,7 +58,7 @@ fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
 
 impl Fixture {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (driver, calls) = start(dir.path());
         Self { driver, dir, calls }
     }
@@ -90,7 +90,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_container_gets_the_place_that_came_with_it() {
+async fn a_container_gets_the_address_from_its_options() {
     let mut fixture = Fixture::new();
     fixture.network().await;
     let created = fixture.endpoint("e", "10.0.1.3/24").await;
@@ -103,7 +103,7 @@ async fn a_container_gets_the_place_that_came_with_it() {
 }
 
 #[tokio::test]
-async fn the_way_out_depends_on_the_network() {
+async fn the_default_gateway_depends_on_the_network() {
     let fixture = Fixture::new();
     fixture.network().await;
     fixture.endpoint("internal", "10.0.1.5/24").await;
@@ -113,7 +113,7 @@ async fn the_way_out_depends_on_the_network() {
 }
 
 #[tokio::test]
-async fn a_container_gets_both_its_addresses_and_the_ways_to_others() {
+async fn a_dual_stack_container_gets_both_addresses_and_routes() {
     let fixture = Fixture::new();
     fixture.network().await;
     let options = json!({"swarm.address": "10.0.1.6/24", "swarm.address.ipv6": "fd00::6/64"});
@@ -126,7 +126,7 @@ async fn a_container_gets_both_its_addresses_and_the_ways_to_others() {
 }
 
 #[tokio::test]
-async fn what_the_engine_decided_is_not_decided_again() {
+async fn the_response_omits_values_that_dockerd_chose() {
     let fixture = Fixture::new();
     fixture.network().await;
     let interface = json!({"Address": "10.0.1.7/24", "MacAddress": "02:00:00:00:00:01"});
@@ -135,7 +135,7 @@ async fn what_the_engine_decided_is_not_decided_again() {
 }
 
 #[tokio::test]
-async fn another_life_of_the_agent_goes_on_where_the_last_was_killed() {
+async fn a_restarted_agent_resumes_from_the_saved_state() {
     let mut fixture = Fixture::new();
     fixture.network().await;
     fixture.endpoint("e", "10.0.1.3/24").await;
@@ -161,18 +161,18 @@ async fn a_link_that_was_taken_over_is_left_alone() {
 }
 
 #[tokio::test]
-async fn refusals_say_why() {
+async fn errors_state_their_reason() {
     let fixture = Fixture::new();
     assert_eq!(fixture.endpoint("e", "10.0.1.3/24").await, "the swarm agent does not know network n");
     let foreign = fixture.call("CreateNetwork", json!({"NetworkID": "x", "Options": {}})).await;
-    assert_eq!(foreign, "networks of this driver are made by the swarm agent only");
+    assert_eq!(foreign, "networks of this driver can only be created by the swarm agent");
     fixture.network().await;
     let bare = fixture.call("CreateEndpoint", json!({"NetworkID": "n", "EndpointID": "e"})).await;
     assert_eq!(bare, "the swarm has not given this container an address");
     fixture.endpoint("e", "10.0.1.9/24").await;
-    assert_eq!(fixture.on("Join", "e").await, "no room");
+    assert_eq!(fixture.on("Join", "e").await, "no space");
     assert_eq!(fixture.on("Join", "nobody").await, "the swarm agent does not know endpoint nobody");
-    assert_eq!(fixture.call("Dance", json!({})).await, "the swarm agent has no call NetworkDriver.Dance");
+    assert_eq!(fixture.call("Dance", json!({})).await, "the swarm agent does not implement NetworkDriver.Dance");
 }
 
 /// systemd creates the socket before the agent runs, so the unit file hard-codes its name.

@@ -58,14 +58,14 @@ fn numbers(mesh: &NetworkTable, address: Ipv4Addr) -> Vec<u32> {
 }
 
 #[test]
-fn tasks_of_a_usual_network_have_numbers_of_their_own() {
+fn tasks_in_a_small_subnet_get_distinct_ports() {
     let all: Vec<_> = (1..=254).flat_map(|last| numbers(&mesh(), Ipv4Addr::new(10, 0, 0, last))).filter(|number| *number != 8080).collect();
     assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 2 * 254);
     assert!(all.iter().all(|number| (FIRST_PORT..=65_535).contains(number)), "{all:?}");
 }
 
 #[test]
-fn tasks_of_a_large_network_do_not_meet_whether_they_run_or_start_together() {
+fn tasks_that_prefer_the_same_block_get_distinct_ports() {
     // These addresses all prefer the same block.
     let addresses: Vec<_> = (1..=5).map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * BLOCKS)).collect();
     let (mut running, mut starting) = (mesh(), mesh());

@@ -93,7 +93,7 @@ fn end() -> Result<LocalTunnel, String> {
 }
 
 #[test]
-fn tasks_are_here_or_behind_their_node_and_only_those_in_service_get_connections() {
+fn all_tasks_are_routed_but_only_those_in_service_are_backends() {
     let plan = plan(node(1), &view(|_| ()), 1500, end()).expect("plans");
     let v4 = |last: u8| address(&format!("10.0.1.{last}"));
     let network = only(&plan);
@@ -123,7 +123,7 @@ fn the_ingress_network_publishes_ports() {
 }
 
 #[test]
-fn ports_of_one_task_are_open_on_its_node_alone() {
+fn host_ports_are_published_only_on_the_tasks_node() {
     let port = |published_port| PortConfig { published_port, target_port: 81, publish_mode: PublishMode::Host, ..PortConfig::default() };
     let ingress = view(|table| {
         table.network.ingress = true;
@@ -140,7 +140,7 @@ fn ports_of_one_task_are_open_on_its_node_alone() {
 }
 
 #[test]
-fn what_cannot_be_kept_secret_is_not_carried() {
+fn the_tunnel_needs_a_key_and_includes_only_sharing_nodes() {
     let encrypted = view(|table| table.network.encrypted = true);
     let without = plan(node(1), &encrypted, 1500, Err("no key".into())).expect("plans");
     assert_eq!((without.desired.tunnel, without.key_error), (None, Some("no key".into())));
@@ -171,7 +171,7 @@ fn the_operators_mtu_wins_over_the_device() {
 }
 
 #[test]
-fn a_node_without_a_place_plans_nothing() {
+fn planning_fails_without_a_data_path_index() {
     assert_eq!(plan(node(7), &view(|_| ()), 1500, end()), Err(PlanError::NotInDataPath));
 }
 
@@ -200,7 +200,7 @@ fn dual(mtu: Option<u32>) -> NetworkView {
 }
 
 #[test]
-fn virtual_addresses_lead_to_addresses_of_their_own_kind() {
+fn vips_have_backends_of_the_same_family() {
     let plan = plan(node(1), &dual(None), 1500, end()).expect("plans");
     let network = only(&plan);
     assert_eq!(network.subnets.len(), 3);
@@ -212,12 +212,12 @@ fn virtual_addresses_lead_to_addresses_of_their_own_kind() {
 #[test]
 fn a_network_whose_packets_are_too_small_for_ipv6_is_refused() {
     let refused = plan(node(1), &dual(Some(1329)), 1500, end()).expect("plans").refused;
-    assert_eq!(refused.values().collect::<Vec<_>>(), ["network net takes packets of 1279 bytes on this node, and IPv6 needs 1280"]);
+    assert_eq!(refused.values().collect::<Vec<_>>(), ["network net has an MTU of 1279 bytes on this node, and IPv6 needs 1280"]);
     assert!(plan(node(1), &dual(Some(1330)), 1500, end()).expect("plans").refused.is_empty());
 }
 
 #[test]
-fn nodes_are_reached_by_addresses_of_the_same_kind_as_the_own() {
+fn nodes_of_the_other_address_family_are_unreachable() {
     let mut view = view(|_| ());
     for peer in Arc::make_mut(&mut view.nodes).values_mut() {
         peer.vtep = address(&format!("2001:db8::{}", peer.index));
@@ -230,7 +230,7 @@ fn nodes_are_reached_by_addresses_of_the_same_kind_as_the_own() {
     let reason = mixed.unreachable_warning.expect("a reason");
     assert_eq!(
         reason,
-        "cluster networks lead from 2001:db8::1 to no node with an address like 192.0.2.2 (1 nodes): all need IPv4, or all IPv6"
+        "cluster networks on 2001:db8::1 cannot reach nodes with an address like 192.0.2.2 (1 nodes): all need IPv4, or all IPv6"
     );
 }
 
@@ -246,5 +246,5 @@ fn tasks_of_another_agent_on_this_host_are_out_of_reach() {
     assert!(plan.desired.nodes.is_empty());
     assert_eq!(only(&plan).services, BTreeMap::from([(address("10.0.1.2"), BTreeSet::from([address("10.0.1.3")]))]));
     let reason = plan.unreachable_warning.clone().expect("a reason");
-    assert_eq!(reason, format!("cluster networks do not lead to other agents on this host, at {own} (1 nodes)"));
+    assert_eq!(reason, format!("cluster networks cannot reach other agents on this host, at {own} (1 nodes)"));
 }

@@ -53,15 +53,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_greedy_client_leaves_room_for_others() {
+    fn one_client_cannot_starve_others() {
         let limits = Limits::new(8, 10);
         let [greedy, modest] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
         let taken: Vec<_> = std::iter::from_fn(|| limits.take(greedy)).collect();
         assert_eq!(taken.len(), 5);
-        let other = limits.take(modest).expect("room");
+        let other = limits.take(modest).expect("free capacity");
         drop(taken);
         assert!(limits.take(greedy).is_some());
         drop(other);
-        assert!(limits.in_flight.lock().expect("no panic").is_empty());
+        assert!(limits.in_flight.lock().expect("the lock is not poisoned").is_empty());
     }
 }

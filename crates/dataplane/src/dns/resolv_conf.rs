@@ -89,6 +89,6 @@ mod tests {
             let servers = conf.servers().expect("servers");
             assert_eq!(servers.iter().map(ToString::to_string).collect::<Vec<_>>(), [expected]);
         }
-        fs::remove_file(&path).expect("a file that can go");
+        fs::remove_file(&path).expect("a file that can be removed");
     }
 }

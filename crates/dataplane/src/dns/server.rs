@@ -244,7 +244,7 @@ async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSock
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                tracing::warn!(%network, %error, "cannot receive questions about names");
+                tracing::warn!(%network, %error, "cannot receive DNS queries");
                 time::sleep(PAUSE_AFTER_ERROR).await;
                 continue;
             }
@@ -282,7 +282,7 @@ async fn serve_streams(shared: Arc<Shared>, network: Arc<str>, listener: TcpList
                 }
             }
             Err(error) => {
-                tracing::warn!(%network, %error, "cannot accept questions about names");
+                tracing::warn!(%network, %error, "cannot accept DNS queries");
                 time::sleep(PAUSE_AFTER_ERROR).await;
             }
         }

@@ -73,7 +73,7 @@ fn resolve(network: &str, from: &str, name: &str, kind: RecordType) -> String {
 }
 
 #[test]
-fn names_lead_to_virtual_addresses_or_to_the_tasks_in_service() {
+fn names_resolve_to_vips_or_to_tasks_in_service() {
     let resolve = |name| resolve("n1", "10.0.1.9", name, RecordType::A);
     for name in ["web", "WEB", "www", "web.front", "wWw.FRONT"] {
         assert_eq!(resolve(name), "NoError 10.0.1.2", "{name}");
@@ -105,7 +105,7 @@ fn only_the_networks_of_the_client_are_seen() {
 }
 
 #[test]
-fn other_kinds_of_kntask_aliases_are_empty() {
+fn other_record_types_of_known_names_are_empty() {
     let resolve = |name, kind| resolve("n1", "10.0.1.9", name, kind);
     assert_eq!(resolve("web", RecordType::AAAA), "NoError ");
     assert_eq!(resolve("db", RecordType::AAAA), "NoError fd00:2::3");
@@ -116,7 +116,7 @@ fn other_kinds_of_kntask_aliases_are_empty() {
 }
 
 #[test]
-fn addresses_lead_back_to_names() {
+fn reverse_lookups_return_names() {
     let resolve = |name| resolve("n1", "10.0.1.9", name, RecordType::PTR);
     assert_eq!(resolve("2.1.0.10.in-addr.arpa"), "NoError Web.front.");
     assert_eq!(resolve("3.1.0.10.IN-ADDR.arpa"), "NoError Web.1.abc.front.");
@@ -130,7 +130,7 @@ fn addresses_lead_back_to_names() {
 }
 
 #[test]
-fn a_client_without_a_way_out_gets_no_name_from_outside() {
+fn an_internal_client_cannot_resolve_external_names() {
     for (go_on, expected) in [(false, "NXDomain"), (true, "ServFail")] {
         let mut tables = tables();
         let client = Arc::new(Client { networks: vec!["n1".into()], forward: Forward::Nowhere(go_on) });
@@ -143,7 +143,7 @@ fn a_client_without_a_way_out_gets_no_name_from_outside() {
 }
 
 #[test]
-fn what_is_no_question_gets_no_answer_or_a_reason() {
+fn invalid_queries_are_ignored_or_rejected() {
     let send = |bytes: &[u8]| decide(&tables(), "n1", ip("10.0.1.9"), bytes, Transport::Udp, 0);
     let good = question("web", RecordType::A).to_vec().expect("a message");
     let code = |change: &dyn Fn(&mut Vec<u8>)| {
@@ -188,7 +188,7 @@ fn large_tables(count: u32) -> Tables {
 }
 
 #[test]
-fn large_answers_are_cut_to_what_the_client_takes() {
+fn large_answers_are_truncated_to_the_clients_limit() {
     let tables = large_tables(5000);
     let answers = |payload: Option<u16>, transport| {
         let mut message = question("many", RecordType::A);
@@ -215,7 +215,7 @@ fn large_answers_are_cut_to_what_the_client_takes() {
 }
 
 #[test]
-fn every_address_comes_first_now_and_then() {
+fn answers_are_shuffled_evenly() {
     let tables = large_tables(5);
     let query = question("many", RecordType::A).to_vec().expect("a message");
     let mut first = BTreeMap::<String, u32>::new();
@@ -287,7 +287,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_are_survived_and_answers_fit(bytes in proptest::collection::vec(any::<u8>(), 0..600), udp: bool) {
+    fn arbitrary_bytes_cause_no_panic_or_oversized_answer(bytes in proptest::collection::vec(any::<u8>(), 0..600), udp: bool) {
         let transport = if udp { Transport::Udp } else { Transport::Tcp };
         match decide(&tables(), "n1", ip("10.0.1.9"), &bytes, transport, 1) {
             Decision::Reply(reply) => {
@@ -301,7 +301,7 @@ proptest! {
     }
 
     #[test]
-    fn a_broken_question_is_survived(at in 0_usize..60, byte: u8, cut in 12_usize..60) {
+    fn a_corrupt_query_gets_a_valid_response(at in 0_usize..60, byte: u8, cut in 12_usize..60) {
         let mut message = question("web.back.end", RecordType::A);
         message.set_edns(Edns::new());
         let mut bytes = message.to_vec().expect("a message");
@@ -317,7 +317,7 @@ proptest! {
     }
 
     #[test]
-    fn names_lead_only_to_tasks_in_service_on_networks_of_the_client(
+    fn names_resolve_only_to_tasks_in_service_on_the_clients_networks(
         tasks in proptest::collection::vec((0_usize..3, 0_usize..4, any::<bool>()), 0..40),
         dnsrr: bool,
         service in 0_usize..5,
@@ -351,7 +351,7 @@ proptest! {
     }
 
     #[test]
-    fn forwards_never_lead_into_a_network_of_the_client(last in any::<[u8; 4]>()) {
+    fn queries_are_never_forwarded_into_the_clients_networks(last in any::<[u8; 4]>()) {
         let mut tables = tables();
         let server = SocketAddr::from((last, 53));
         let inside = SocketAddr::from(([10, 0, 1, last[3]], 53));

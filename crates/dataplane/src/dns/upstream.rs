@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_answer_to_the_question_is_one() {
+    fn only_a_matching_response_is_accepted() {
         assert_eq!(answer(|_| ()).expect("an answer")[..2], [7, 8]);
         assert!(answer(|bytes| bytes[13] = b'W').is_some(), "case does not matter");
         assert!(answer(|bytes| bytes[13] = b'x').is_none(), "another name");

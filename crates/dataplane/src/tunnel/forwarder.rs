@@ -98,7 +98,7 @@ impl Forwarder {
         });
         let (stop, stopped) = UnixStream::pair()?;
         let mut forwarder = Self { shared, stop: Some(stop), threads: Vec::new() };
-        for (name, work) in [("seal", encrypt as fn(&Shared, &UnixStream)), ("unseal", decrypt), ("tunnel-timer", run_timers)] {
+        for (name, work) in [("encrypt", encrypt as fn(&Shared, &UnixStream)), ("decrypt", decrypt), ("tunnel-timer", run_timers)] {
             let (shared, stopped) = (Arc::clone(&forwarder.shared), stopped.try_clone()?);
             forwarder.threads.push(thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?);
         }
@@ -177,7 +177,7 @@ impl Shared {
         if let Err(error) = self.socket.send_to(packet, to)
             && error.kind() != io::ErrorKind::WouldBlock
         {
-            tracing::trace!(%error, %to, "a sealed packet was not sent");
+            tracing::trace!(%error, %to, "could not send an encrypted packet");
         }
     }
 
@@ -234,7 +234,7 @@ impl Shared {
 
     fn deliver(&self, packet: &[u8]) {
         if let Err(error) = (&self.device).write(packet) {
-            tracing::trace!(%error, "an unsealed packet was not delivered");
+            tracing::trace!(%error, "could not deliver a decrypted packet");
         }
     }
 }
@@ -280,7 +280,7 @@ fn decrypt(shared: &Shared, stopped: &UnixStream) {
                 Ok((length, from)) => shared.decrypt(&datagram[..length], from, &mut out),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // An ICMP error for an earlier packet, such as port unreachable.
-                Err(error) => tracing::trace!(%error, "a sealed packet was not taken"),
+                Err(error) => tracing::trace!(%error, "could not receive an encrypted packet"),
             }
         }
     }

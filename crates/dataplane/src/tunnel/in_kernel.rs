@@ -57,7 +57,7 @@ impl KernelTunnel {
                 let message = LinkWireguard::new(TUNNEL).setns_by_fd(namespace.fd()).build();
                 match kernel.handle.link().add(message).execute().await {
                     Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code().abs() == nix::libc::EOPNOTSUPP => Ok(false),
-                    other => other.map(|()| true).map_err(Error::netlink("make a WireGuard device")),
+                    other => other.map(|()| true).map_err(Error::netlink("create a WireGuard device")),
                 }
             })
         })?;
@@ -69,26 +69,26 @@ impl KernelTunnel {
             WireguardAttribute::ListenPort(identity.port),
             WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers),
         ];
-        namespace.enter(|| Wireguard::open().and_then(|kernel| kernel.set(device)).map_err(Error::tunnel("give the tunnel its key")))?;
+        namespace.enter(|| Wireguard::open().and_then(|kernel| kernel.set(device)).map_err(Error::tunnel("set the tunnel's key")))?;
         Ok(Some(Self::default()))
     }
 
     /// Whether the device has this key and port. Runs in the tunnel's namespace.
     pub(super) fn has_identity(identity: &TunnelIdentity) -> Result<bool, Error> {
-        let observed = Wireguard::open().and_then(|kernel| kernel.get()).map_err(Error::tunnel("look at the tunnel"))?;
+        let observed = Wireguard::open().and_then(|kernel| kernel.get()).map_err(Error::tunnel("inspect the tunnel"))?;
         Ok(observed.public_key == Some(identity.key.public()) && observed.port == Some(identity.port))
     }
 
     /// Replaces the peers and starts a handshake with the new ones. Returns the numbers of added or changed and of removed peers. Runs in
     /// the tunnel's namespace, with the device up.
     pub(super) fn set_peers(&mut self, own: Ipv4Addr, desired: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
-        let (added, removed) = self.sync_peers(desired).map_err(Error::tunnel("tell the tunnel its peers"))?;
+        let (added, removed) = self.sync_peers(desired).map_err(Error::tunnel("set the tunnel's peers"))?;
         if !added.is_empty() {
             // Otherwise a peer would keep using its session with the previous device for 15 s.
             let socket = UdpSocket::bind((own, 0)).map_err(Error::tunnel("open sessions"))?;
             for peer in &added {
                 if let Err(error) = socket.send_to(&[], (*peer, DISCARD)) {
-                    tracing::debug!(%error, %peer, "a session is opened later, by the first packet");
+                    tracing::debug!(%error, %peer, "could not start a handshake; the first packet will start it");
                 }
             }
         }

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_stays_itself_and_shows_in_no_text() {
+    fn a_key_round_trips_and_is_never_printed() {
         let key = PrivateKey::random();
         let again = PrivateKey::from_bytes(key.to_bytes());
         assert_eq!(key, again);
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_public_key_is_that_of_the_curve() {
+    fn the_public_key_matches_a_reference_value() {
         // The expected value for the bytes 1 to 32 comes from an independent implementation.
         let key = PrivateKey::from_bytes(std::array::from_fn(|at| u8::try_from(at + 1).expect("a small number")));
         assert_eq!(

@@ -122,19 +122,19 @@ impl Backend {
         });
         let reason = match in_kernel {
             Ok(Some(backend)) => {
-                tracing::info!(port = identity.port, "the kernel's WireGuard seals encrypted networks");
+                tracing::info!(port = identity.port, "encrypted networks use kernel WireGuard");
                 return Ok(Self::Kernel(backend));
             }
-            Ok(None) => "this kernel has none".to_owned(),
+            Ok(None) => "the kernel has no WireGuard".to_owned(),
             Err(error) => {
                 // A partly configured device would block the name.
                 namespace.enter(|| Kernel::with_connection(async |kernel| kernel.delete_link_named(TUNNEL).await))?;
-                chain("it cannot be used", &error)
+                chain("kernel WireGuard failed", &error)
             }
         };
         userspace_tunnel.start(host, name, identity)?;
         // Log only on success, because failures are retried indefinitely.
-        tracing::info!(port = identity.port, reason, "a process seals encrypted networks, not the kernel's WireGuard");
+        tracing::info!(port = identity.port, reason, "encrypted networks use userspace WireGuard");
         Ok(Self::Userspace)
     }
 }

@@ -102,7 +102,7 @@ impl UserspaceTunnel {
 
     /// Spawns the process in the host namespace and starts its tunnel.
     pub(super) fn start(&self, host: &Netns, namespace: &str, identity: &TunnelIdentity) -> Result<(), Error> {
-        let listener = UnixListener::bind(&self.socket).map_err(Error::tunnel(&format!("make {}", self.socket.display())))?;
+        let listener = UnixListener::bind(&self.socket).map_err(Error::tunnel(&format!("create {}", self.socket.display())))?;
         let spawned = host.enter(|| self.spawn(listener).map_err(Error::tunnel(&format!("start {}", self.program.display()))));
         let request = StartRequest {
             namespace: namespace.into(),
@@ -132,17 +132,17 @@ impl UserspaceTunnel {
         command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID").process_group(0);
         let mut child = command.spawn()?;
         let log = self.log.clone();
-        thread::Builder::new().name("sealer".into()).spawn(move || match child.wait() {
+        thread::Builder::new().name("tunnel-wait".into()).spawn(move || match child.wait() {
             Ok(status) if status.success() => {}
-            Ok(status) => tracing::warn!(%status, log = %log.display(), "the process that seals encrypted networks ended"),
-            Err(error) => tracing::warn!(%error, "could not wait for the process that seals encrypted networks"),
+            Ok(status) => tracing::warn!(%status, log = %log.display(), "the userspace WireGuard process exited"),
+            Err(error) => tracing::warn!(%error, "could not wait for the userspace WireGuard process"),
         })?;
         Ok(())
     }
 
     /// Replaces the peers. Returns the numbers of added and of removed peers.
     pub(super) fn set_peers(&self, peers: &BTreeMap<u16, TunnelPeer>) -> Result<(usize, usize), Error> {
-        match self.call(&Request::SetPeers(peers.clone())).map_err(Error::tunnel("tell the tunnel its peers"))? {
+        match self.call(&Request::SetPeers(peers.clone())).map_err(Error::tunnel("set the tunnel's peers"))? {
             Response::Changed(added, removed) => Ok((added, removed)),
             Response::Failed(reason) => Err(Error::UserspaceTunnel(reason)),
             response @ (Response::Running(_) | Response::Idle) => Err(Error::UserspaceTunnel(format!("{response:?}"))),
@@ -154,7 +154,7 @@ impl UserspaceTunnel {
         match self.call(&Request::Stop) {
             Ok(_) => {}
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
-            Err(error) => tracing::warn!(%error, "the process that seals encrypted networks does not answer and is left alone"),
+            Err(error) => tracing::warn!(%error, "the userspace WireGuard process does not respond; removing its socket"),
         }
         match fs::remove_file(&self.socket) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -215,7 +215,7 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
         let should_exit = matches!(request, Request::Stop);
         let response = handle(&mut tunnel, request);
         if let Err(error) = send(&mut stream, &response) {
-            tracing::warn!(%error, "an answer was not taken");
+            tracing::warn!(%error, "could not send a response");
         }
         if should_exit {
             break;
@@ -260,8 +260,8 @@ fn text(error: &Error) -> String {
 fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
     let (key, address) = (PrivateKey::from_bytes(request.key), request.address);
     let namespace = Netns::find(&request.namespace)?.ok_or_else(|| Error::NoNetwork(request.namespace.clone()))?;
-    let device = namespace.enter(|| tun::open(TUNNEL).map_err(Error::tunnel("make a device for encrypted networks")))?;
-    let socket = listen(address).map_err(Error::tunnel(&format!("take packets of encrypted networks at UDP {address}")))?;
+    let device = namespace.enter(|| tun::open(TUNNEL).map_err(Error::tunnel("create a device for encrypted networks")))?;
+    let socket = listen(address).map_err(Error::tunnel(&format!("listen for encrypted networks on UDP {address}")))?;
     let forwarder = Forwarder::start(&key, tunnel_address(request.node), device, socket);
     let forwarder = forwarder.map_err(Error::tunnel("start the tunnel of encrypted networks"))?;
     let version = env!("CARGO_PKG_VERSION").to_owned();

@@ -35,7 +35,7 @@ impl DnsFixture {
         // Lives as long as the test's process.
         let entered = Box::leak(Box::new(runtime)).enter();
         let mut bed = Testbed::new();
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let server = Server::new(dir.path().join("resolv.conf"));
         assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, ONE)], &[])).errors, Vec::<String>::new());
         let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
@@ -83,7 +83,7 @@ fn query_in(namespace: &Netns, message: &Message) -> Message {
 }
 
 fn exchange(socket: &UdpSocket, message: &Message) -> Message {
-    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket.send(&message.to_vec().expect("a message")).expect("a question sent");
     let mut buffer = [0; 65_535];
     let length = socket.recv(&mut buffer).expect("an answer");
@@ -95,7 +95,7 @@ fn exchange(socket: &UdpSocket, message: &Message) -> Message {
 fn query_by_tcp(namespace: &Netns, message: &Message) -> Message {
     let result = namespace.enter(|| {
         let mut stream = TcpStream::connect_timeout(&SocketAddr::from((GATEWAY, 53)), TIMEOUT).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let bytes = message.to_vec().expect("a message");
         stream.write_all(&u16::try_from(bytes.len()).expect("short").to_be_bytes()).expect("a length sent");
         stream.write_all(&bytes).expect("a question sent");
@@ -179,7 +179,7 @@ fn is_long(message: &mut Message, is_udp: bool) {
 }
 
 #[test]
-fn containers_ask_by_udp_and_tcp_and_changes_count_at_once() {
+fn serves_udp_and_tcp_and_applies_changes_immediately() {
     let fixture = DnsFixture::new();
     fixture.publish(600, Forward::Host);
     assert_eq!(addresses(&fixture.query("WEB")), ["10.0.1.2"]);
@@ -194,7 +194,7 @@ fn containers_ask_by_udp_and_tcp_and_changes_count_at_once() {
 }
 
 #[test]
-fn nobody_but_the_tasks_is_answered() {
+fn unknown_clients_are_refused() {
     let mut fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);
     let two = Ipv4Addr::new(10, 0, 1, 4);
@@ -208,7 +208,7 @@ fn nobody_but_the_tasks_is_answered() {
 }
 
 #[test]
-fn other_names_are_asked_of_others_until_one_knows() {
+fn forwarding_fails_over_between_upstream_servers() {
     let fixture = DnsFixture::new();
     let (knowing, asked) = upstream(1, Some(knows));
     let (failing, failed) = upstream(2, Some(fails));
@@ -232,7 +232,7 @@ fn other_names_are_asked_of_others_until_one_knows() {
 }
 
 #[test]
-fn long_answers_of_others_come_by_tcp() {
+fn long_upstream_answers_use_tcp() {
     let fixture = DnsFixture::new();
     let (server, _) = upstream(5, Some(is_long));
     fixture.publish(1, Forward::Servers(vec![server]));
@@ -242,7 +242,7 @@ fn long_answers_of_others_come_by_tcp() {
 }
 
 #[test]
-fn the_servers_of_the_host_are_asked_as_its_file_says_now() {
+fn forwarding_uses_the_hosts_current_resolv_conf() {
     let fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);
     assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);

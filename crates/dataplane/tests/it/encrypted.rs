@@ -18,7 +18,7 @@ const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 const TWO: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 const PORT: u16 = 51_820;
 /// A payload that must never appear in the capture.
-const SECRET: &str = "what-nobody-may-read";
+const SECRET: &str = "confidential-payload";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Captures the frames on all devices of a host.
@@ -28,7 +28,7 @@ impl Capture {
     fn new(host: &Netns) -> Self {
         let open = || {
             let all = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_NONBLOCK, SockProtocol::EthAll).expect("a raw socket");
-            setsockopt(&all, sockopt::RcvBufForce, &(16 << 20)).expect("room for packets");
+            setsockopt(&all, sockopt::RcvBufForce, &(16 << 20)).expect("a larger buffer");
             Ok(all)
         };
         Self(host.enter(open).expect("a namespace"))
@@ -117,7 +117,7 @@ fn ensure(plane: &mut Dataplane, desired: &DesiredState) {
 }
 
 #[test]
-fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
+fn an_encrypted_network_never_sends_plaintext() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let wire = Capture::new(&host);
@@ -134,11 +134,11 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     let two = bed.container(2, TWO);
     let server = serve(&two, SECRET, 80, 5);
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
-    assert!(wire.count_encrypted() >= 4, "the answer came another way");
+    assert!(wire.count_encrypted() >= 4, "the response bypassed the tunnel");
     // The VXLAN port is closed on the host.
     let stranger = host.enter(|| Ok(UdpSocket::bind((vtep(1), 0)).expect("a port"))).expect("a namespace");
     stranger.connect((vtep(2), 4789)).expect("an address");
-    stranger.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+    stranger.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stranger.send(b"?").expect("a packet");
     let refused = stranger.recv(&mut [0; 8]).expect_err("a refusal");
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
@@ -150,12 +150,12 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
     let index = device_index(prefix);
     ensure(&mut bed.planes[0], &encrypted(1, keys));
-    assert_eq!(device_index(prefix), index, "the tunnel was made anew");
+    assert_eq!(device_index(prefix), index, "the tunnel was recreated");
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
 
     // Killing the tunnel process stops the traffic until the next pass.
     if kill_userspace_tunnel(prefix) {
-        assert!(!connects(&one, (TWO, 80)), "packets pass while nobody seals them");
+        assert!(!connects(&one, (TWO, 80)), "packets pass without the tunnel process");
         // The peer may still send encrypted packets to close the previous connection.
         wire.count_encrypted();
     }
@@ -170,26 +170,26 @@ fn nothing_of_an_encrypted_network_is_on_the_wire_in_clear() {
     until("the loss is noticed", || bed.planes[0].ensure(&encrypted(1, keys)).added > 0);
     ensure(&mut bed.planes[0], &encrypted(1, keys));
     assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
-    server.join().expect("a server without complaint");
+    server.join().expect("a server that does not panic");
     assert!(wire.count_encrypted() > 0);
 }
 
 #[test]
-fn only_keys_that_the_managers_told_are_let_in() {
+fn only_configured_peer_keys_are_accepted() {
     let mut bed = Testbed::new();
     let (own, other, stranger) = (PrivateKey::random(), PrivateKey::random(), PrivateKey::random());
     ensure(&mut bed.planes[0], &encrypted(1, [&own, &other]));
     ensure(&mut bed.planes[1], &encrypted(2, [&own, &stranger]));
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     let listener = one.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a port"))).expect("a namespace");
-    assert!(!connects(&two, (ONE, 80)), "a stranger was let in");
+    assert!(!connects(&two, (ONE, 80)), "an unknown key was accepted");
     ensure(&mut bed.planes[1], &encrypted(2, [&own, &other]));
-    until("who has the right key is let in", || connects(&two, (ONE, 80)));
+    until("the configured key is accepted", || connects(&two, (ONE, 80)));
     drop(listener);
 }
 
 #[test]
-fn a_port_that_another_has_is_named_and_nothing_leaves() {
+fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let taken = host.enter(|| Ok(UdpSocket::bind((vtep(1), PORT)).expect("a port"))).expect("a namespace");
@@ -208,7 +208,7 @@ fn a_port_that_another_has_is_named_and_nothing_leaves() {
 /// `scripts/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker file exists.
 #[test]
 #[ignore = "needs a kernel with WireGuard"]
-fn the_kernel_and_a_process_understand_each_other() {
+fn the_kernel_and_a_process_interoperate() {
     let hidden = Path::new("/run/no-wireguard");
     fs::write(hidden, "").expect("a file");
     let mut bed = Testbed::new();
@@ -234,10 +234,10 @@ fn the_kernel_and_a_process_understand_each_other() {
         bed.planes[0] = bed.plane(1, host.clone());
         ensure(&mut bed.planes[0], &encrypted(1, keys));
     }
-    servers.into_iter().for_each(|server| server.join().expect("a server without complaint"));
+    servers.into_iter().for_each(|server| server.join().expect("a server that does not panic"));
     let encrypted = wire.count_encrypted();
-    assert!(encrypted >= 16, "the answers came another way");
-    println!("{encrypted} sealed packets between the kernel and a process, none in clear");
+    assert!(encrypted >= 16, "the responses bypassed the tunnel");
+    println!("{encrypted} encrypted packets between the kernel and a process, none in clear");
 }
 
 /// Prints the throughput of one TCP stream. It saturates the CPU for several seconds.
@@ -272,7 +272,7 @@ fn throughput() {
             }
         }
         let megabits = total * 8 / u64::try_from(begin.elapsed().as_micros()).expect("a short time");
-        sender.join().expect("a sender without complaint");
-        eprintln!("{}: {megabits} Mbit/s", if is_encrypted { "sealed" } else { "plain" });
+        sender.join().expect("a sender that does not panic");
+        eprintln!("{}: {megabits} Mbit/s", if is_encrypted { "encrypted" } else { "plain" });
     }
 }

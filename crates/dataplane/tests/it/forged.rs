@@ -28,8 +28,8 @@ fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
 fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr)) -> bool {
     let open = |namespace: &Netns, at: SocketAddr| namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace");
     let (ours, theirs) = (open(sender, (from, 0).into()), open(receiver, to));
-    theirs.set_read_timeout(Some(Duration::from_millis(300))).expect("a limit");
-    ours.send_to(b"?", to).expect("a way");
+    theirs.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
+    ours.send_to(b"?", to).expect("a route");
     match theirs.recv(&mut [0]) {
         Ok(_) => true,
         Err(error) if error.kind() == ErrorKind::WouldBlock => false,
@@ -38,7 +38,7 @@ fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr
 }
 
 #[test]
-fn packets_that_somebody_makes_up_reach_nothing() {
+fn forged_packets_are_dropped() {
     let mut bed = Testbed::new();
     let prefix = bed.prefix(1).to_string();
     let (host, other, behind) = (bed.pin("h1"), bed.pin("h2"), bed.pin("behind"));
@@ -69,10 +69,10 @@ fn packets_that_somebody_makes_up_reach_nothing() {
         reaches((&other, sender), (receiver, (to, port).into()))
     };
     let paths = [
-        ("by the entry", foreign, INNER, 80),
-        ("by the entry, as a task", TASK.into(), INNER, 80),
+        ("through the mesh device", foreign, INNER, 80),
+        ("through the mesh device, as a task", TASK.into(), INNER, 80),
         // The VXLAN port is exempt from conntrack on other devices.
-        ("by the entry, as a packet between hosts", TASK.into(), BEHIND, 4789),
+        ("through the mesh device, as a packet between hosts", TASK.into(), BEHIND, 4789),
         ("by the ingress network", foreign, Ipv4Addr::new(203, 0, 113, 10), 80),
     ];
     for (path, sender, to, port) in paths {
@@ -80,7 +80,7 @@ fn packets_that_somebody_makes_up_reach_nothing() {
     }
     // IPv6 is off on the mesh device, which prevents neighbour discovery and router advertisements.
     let is_off = host.enter(|| Ok(std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{prefix}in/disable_ipv6"))));
-    assert!(is_off.expect("a namespace").is_ok_and(|is_off| is_off.trim() == "1"), "the entry takes IPv6");
+    assert!(is_off.expect("a namespace").is_ok_and(|is_off| is_off.trim() == "1"), "IPv6 is enabled on the mesh device");
     // Control: without the rules the packets arrive.
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
     for (namespace, table) in [(&host, prefix.as_str()), (&network, "swarm")] {

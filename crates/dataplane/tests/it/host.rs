@@ -30,7 +30,7 @@ fn task(bed: &mut Testbed) -> Netns {
 }
 
 #[test]
-fn a_port_that_somebody_has_on_loopback_alone_is_open_to_all_others() {
+fn a_port_in_use_on_loopback_is_published_on_other_addresses() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let loopback = Ipv4Addr::new(127, 0, 0, 53);
@@ -42,12 +42,12 @@ fn a_port_that_somebody_has_on_loopback_alone_is_open_to_all_others() {
     let server = serve(&task, "one", 80, 2);
     assert_eq!(query(&host, (HOST, 8080)), "one 192.0.2.1");
     assert_eq!(query(&host, (loopback, 8080)), "own 127.0.0.1");
-    own.join().expect("a server without complaint");
+    own.join().expect("a server that does not panic");
     // The loopback listener has closed.
     let report = bed.planes[0].ensure(&published());
     assert!(report.errors.is_empty() && report.warnings.is_empty() && report.added > 0, "{report:?}");
     assert!(query(&host, (loopback, 8080)).starts_with("one "));
-    server.join().expect("a server without complaint");
+    server.join().expect("a server that does not panic");
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
 }
 
@@ -69,12 +69,12 @@ fn a_connection_from_a_published_port_does_not_close_it() {
     let task = task(&mut bed);
     let server = serve(&task, "one", 80, 1);
     assert_eq!(query(&host, (HOST, 8080)), "one 192.0.2.1");
-    server.join().expect("a server without complaint");
+    server.join().expect("a server that does not panic");
     drop((connection, listener));
 }
 
 #[test]
-fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
+fn mesh_rules_come_after_docker_user_and_before_a_final_reject() {
     let mut bed = Testbed::new();
     let (client, host) = (bed.external_client(), bed.pin("h1"));
     let iptables = |arguments: &str| {
@@ -121,7 +121,7 @@ fn an_operators_rules_decide_before_ours_and_a_refusal_of_everything_after() {
     iptables("-D FORWARD -j REJECT");
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
     assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
-    server.join().expect("a server without complaint");
+    server.join().expect("a server that does not panic");
     bed.planes[0].clear().expect("an empty host");
     assert!(!iptables("-S").contains(&up));
 }

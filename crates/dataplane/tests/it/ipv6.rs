@@ -58,7 +58,7 @@ fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
 }
 
 #[test]
-fn tasks_reach_each_other_by_both_kinds_and_between_subnets() {
+fn tasks_reach_each_other_in_both_families_and_across_subnets() {
     let (mut bed, one, two) = dual_stack_testbed();
     let servers = [serve_at(&one, ANY, "one", 80, 4), serve_at(&two, ANY, "two", 80, 6)];
     assert_eq!(query(&one, (TWO, 80)), "two 10.0.1.3");
@@ -76,12 +76,12 @@ fn tasks_reach_each_other_by_both_kinds_and_between_subnets() {
     assert_eq!((report.added, report.errors), (1, vec![]));
     assert_eq!([query(&one, (v6(2), 80)), query(&one, (v6(2), 80))], ["two fd00::3", "two fd00::3"]);
     for server in servers {
-        server.join().expect("a server without complaint");
+        server.join().expect("a server that does not panic");
     }
 }
 
 #[test]
-fn what_others_break_is_repaired() {
+fn external_changes_are_repaired() {
     let (mut bed, ..) = dual_stack_testbed();
     assert_eq!(ensure(&mut bed), vec![Report::default(); 2]);
     let namespace = bed.planes[0].namespace(NET).expect("the network's namespace");
@@ -94,19 +94,19 @@ fn what_others_break_is_repaired() {
     run("ip -6 route add fd00::77/128 dev lo");
     run("ip addr del fd00::1/128 dev t0a000103");
     run("nft flush chain ip6 swarm pre");
-    let compared = bed.planes[0].compare(&dual(1)).remove(NET).expect("the network").expect("a kernel that can be looked at");
+    let compared = bed.planes[0].compare(&dual(1)).remove(NET).expect("the network").expect("the kernel state is readable");
     let wrong = |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
     let text = |missing: &str, unexpected: &str| (missing.to_owned(), unexpected.to_owned());
     assert_eq!(wrong("routes"), text("fd00::4/128 via fe80::fe:ff:fe00:2 dev vx0", "fd00::77/128 dev lo"));
     assert_eq!(wrong("addresses"), text("fd00::1/128 dev t0a000103", ""));
-    assert_eq!(wrong("nftables"), text("table ip6 swarm", "table ip6 swarm as others changed it"));
+    assert_eq!(wrong("nftables"), text("table ip6 swarm", "table ip6 swarm (modified externally)"));
     let report = ensure(&mut bed).remove(0);
     assert_eq!((report.added, report.removed, report.repaired), (3, 1, 4), "{report:?}");
     assert_eq!(ensure(&mut bed), vec![Report::default(); 2]);
 }
 
 #[test]
-fn a_published_port_shows_the_client_by_ipv6() {
+fn a_published_port_preserves_the_ipv6_client_address() {
     let (mut bed, one, two) = dual_stack_testbed();
     let client = bed.pin("client");
     let (entry, external_client) = (bed.full_name("h1"), bed.full_name("client"));
@@ -126,6 +126,6 @@ fn a_published_port_shows_the_client_by_ipv6() {
     answers.sort();
     assert!(answers[0].starts_with("one fdfe:7377:72") && answers[1].starts_with("two fdfe:7377:72"), "{answers:?}");
     for server in servers {
-        server.join().expect("a server without complaint");
+        server.join().expect("a server that does not panic");
     }
 }

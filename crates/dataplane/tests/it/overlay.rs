@@ -24,7 +24,7 @@ fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &
 }
 
 #[test]
-fn tasks_reach_each_other_and_a_virtual_address_spreads() {
+fn tasks_reach_each_other_and_a_vip_balances_connections() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
@@ -39,12 +39,12 @@ fn tasks_reach_each_other_and_a_virtual_address_spreads() {
     let count = |state: &str| answers.iter().filter(|answer| *answer == state).count();
     assert_eq!((count("one 10.0.1.1"), count("two 10.0.1.3")), (5, 5), "{answers:?}");
     for server in servers {
-        server.join().expect("a server without complaint");
+        server.join().expect("a server that does not panic");
     }
 }
 
 #[test]
-fn ensuring_twice_changes_nothing_and_what_others_break_is_repaired() {
+fn ensure_is_idempotent_and_repairs_external_changes() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
@@ -62,23 +62,23 @@ fn ensuring_twice_changes_nothing_and_what_others_break_is_repaired() {
     run("ip neigh flush dev vx0 nud permanent");
     run("nft flush chain ip swarm vip_0a000102");
     let state = desired(1, &tasks, &services);
-    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("a kernel that can be looked at");
+    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("the kernel state is readable");
     let wrong = |kind: &str| (compared[kind].missing.join(", "), compared[kind].unexpected.join(", "));
     let text = |missing: &str, unexpected: &str| (missing.to_owned(), unexpected.to_owned());
     assert_eq!(wrong("routes"), text("10.0.1.4/32 via 169.254.0.2 dev vx0", "10.0.1.77/32 dev lo"));
     assert_eq!(wrong("neighbours"), text("169.254.0.2 dev vx0 lladdr 02:fe:00:00:00:02", ""));
-    assert_eq!(wrong("nftables"), text("table ip swarm", "table ip swarm as others changed it"));
+    assert_eq!(wrong("nftables"), text("table ip swarm", "table ip swarm (modified externally)"));
     assert_eq!((wrong("devices"), wrong("forwarding"), wrong("addresses")), (text("", ""), text("", ""), text("", "")));
     let report = ensure(&mut bed, &tasks, &services).remove(0);
     assert_eq!((report.added, report.removed, report.repaired), (3, 1, 4), "{report:?}");
     assert_eq!(ensure(&mut bed, &tasks, &services), vec![Report::default(); 2]);
-    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("a kernel that can be looked at");
+    let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("the kernel state is readable");
     assert!(compared.values().all(|it| it.desired == it.actual && it.missing.is_empty() && it.unexpected.is_empty()), "{compared:?}");
     assert_eq!((compared["addresses"].desired, compared["routes"].desired), (2, 2));
 }
 
 #[test]
-fn an_update_looks_only_at_networks_with_news() {
+fn update_skips_unchanged_networks() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
@@ -105,7 +105,7 @@ fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
     for _ in 0..4 {
         assert_eq!(query(&one, (VIP, 80)), "two 10.0.1.3");
     }
-    server.join().expect("a server without complaint");
+    server.join().expect("a server that does not panic");
     // The flows to a removed task are purged, so that their clients get another backend.
     let reports = ensure(&mut bed, &[(1, ONE)], &[(VIP, &[ONE])]);
     assert!(reports[0].purged >= 4, "{reports:?}");
@@ -139,7 +139,7 @@ fn a_connection_lasts_as_long_as_its_backend() {
     ensure(&mut bed, &tasks, &[(VIP, &[ONE])]);
     let server = serve(&one, "one", 80, 1);
     assert_eq!(query(&client, (VIP, 80)), "one 10.0.1.5");
-    server.join().expect("a server without complaint");
+    server.join().expect("a server that does not panic");
     talk().expect("a connection that lives on");
     // After the backend is removed, the client gets a reset.
     ensure(&mut bed, &[(1, ONE), (1, CLIENT)], &[(VIP, &[ONE])]);
@@ -148,7 +148,7 @@ fn a_connection_lasts_as_long_as_its_backend() {
 }
 
 #[test]
-fn a_published_port_that_somebody_has_is_named_and_had_as_soon_as_it_is_free() {
+fn a_port_in_use_is_reported_and_published_once_it_is_free() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let holder = host.enter(|| Ok(std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a listener");
@@ -165,25 +165,25 @@ fn a_published_port_that_somebody_has_is_named_and_had_as_soon_as_it_is_free() {
 }
 
 #[test]
-fn a_namespace_can_go_after_ip_netns_was_used() {
+fn a_namespace_can_be_removed_after_ip_netns_ran() {
     // Use a new mount namespace, in which `/run/netns` is not a mount point yet.
     let alone = std::thread::spawn(|| {
         use nix::mount::{MsFlags, mount};
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("a mount namespace (these tests need root)");
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private mounts");
-        std::fs::create_dir_all("/run/netns").expect("a folder");
-        mount(Some("none"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("an empty folder");
+        std::fs::create_dir_all("/run/netns").expect("a directory");
+        mount(Some("none"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("an empty directory");
         swarm_dataplane::Netns::ensure("ours").expect("a namespace");
         ip("netns add theirs");
-        swarm_dataplane::Netns::remove("ours").expect("a namespace that can go");
-        assert!(swarm_dataplane::Netns::find("theirs").expect("a look").is_some());
+        swarm_dataplane::Netns::remove("ours").expect("a namespace that can be removed");
+        assert!(swarm_dataplane::Netns::find("theirs").expect("a lookup").is_some());
         ip("netns del theirs");
     });
-    alone.join().expect("a namespace that went");
+    alone.join().expect("the thread does not panic");
 }
 
 #[test]
-fn a_published_port_shows_the_client_to_tasks_of_either_node() {
+fn a_published_port_preserves_the_client_address_on_both_nodes() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
     let external_client = bed.full_name("client");
@@ -236,7 +236,7 @@ fn a_published_port_shows_the_client_to_tasks_of_either_node() {
     }
     assert_eq!(answers(), ["one 192.0.2.1", "one 192.0.2.1", "two 192.0.2.1", "two 192.0.2.1"]);
     for server in servers {
-        server.join().expect("a server without complaint");
+        server.join().expect("a server that does not panic");
     }
 }
 
@@ -258,7 +258,7 @@ fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
 }
 
 #[test]
-fn a_client_with_one_port_towards_two_nodes_is_two_clients_of_a_task() {
+fn one_source_port_towards_two_nodes_yields_two_connections() {
     let mut bed = Testbed::new();
     let client = bed.pin("client");
     let external_client = bed.full_name("client");
@@ -303,15 +303,15 @@ fn a_client_with_one_port_towards_two_nodes_is_two_clients_of_a_task() {
     assert!(ports.len() == 2 && ports.contains(&40_000), "{ports:?}");
     for (ours, theirs) in &talks {
         for (mut from, mut to) in [(ours, theirs), (theirs, ours)] {
-            to.set_read_timeout(Some(TIMEOUT)).expect("a limit");
-            from.write_all(b"?").expect("a way");
-            to.read_exact(&mut [0]).expect("what was said");
+            to.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+            from.write_all(b"?").expect("a route");
+            to.read_exact(&mut [0]).expect("the sent byte");
         }
     }
 }
 
 #[test]
-fn the_mesh_leads_to_others_where_packets_are_too_small_for_ipv6() {
+fn the_mesh_works_with_an_mtu_below_the_ipv6_minimum() {
     let mut bed = Testbed::new();
     let mut state = desired(1, &[(2, TWO)], &[]);
     state.networks.get_mut(NET).expect("the network").mtu = 1200;

@@ -29,14 +29,14 @@ fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &
 
 fn socket_in(namespace: &Netns, port: u16) -> UdpSocket {
     let socket = namespace.enter(|| Ok(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a free port"))).expect("a namespace");
-    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }
 
 /// Replies to each datagram with `name` and the sender's address.
 fn echo(namespace: &Netns, name: &'static str) {
     let socket = socket_in(namespace, 53);
-    socket.set_read_timeout(None).expect("no limit");
+    socket.set_read_timeout(None).expect("no timeout");
     std::thread::spawn(move || {
         while let Ok((_, from)) = socket.recv_from(&mut [0; 64]) {
             socket.send_to(format!("{name} {}", from.ip()).as_bytes(), from).expect("an answer");
@@ -45,14 +45,14 @@ fn echo(namespace: &Netns, name: &'static str) {
 }
 
 fn query(socket: &UdpSocket, to: impl Into<SocketAddr>) -> String {
-    socket.send_to(b"?", to.into()).expect("a way");
+    socket.send_to(b"?", to.into()).expect("a route");
     let mut answer = [0; 64];
     let (length, _) = socket.recv_from(&mut answer).expect("an answer");
     String::from_utf8_lossy(&answer[..length]).into_owned()
 }
 
 #[test]
-fn datagrams_are_spread_and_leave_a_backend_that_is_gone() {
+fn udp_flows_are_balanced_and_leave_a_removed_backend() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE, TWO])]);
@@ -72,14 +72,14 @@ fn datagrams_are_spread_and_leave_a_backend_that_is_gone() {
 }
 
 #[test]
-fn who_kept_sending_datagrams_while_there_was_no_backend_is_heard_by_the_first() {
+fn a_udp_flow_without_a_backend_reaches_the_first_new_one() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
     ensure(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[])]);
     let task = bed.container(1, CLIENT);
     let senders = [(socket_in(&task, 4000), VIP, 53), (socket_in(&client, 4000), Ipv4Addr::new(198, 51, 100, 1), 5353)];
     for (socket, address, port) in &senders {
-        socket.send_to(b"?", (*address, *port)).expect("a way");
+        socket.send_to(b"?", (*address, *port)).expect("a route");
     }
     ensure(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[TWO])]);
     let two = bed.container(2, TWO);
@@ -90,7 +90,7 @@ fn who_kept_sending_datagrams_while_there_was_no_backend_is_heard_by_the_first()
 }
 
 #[test]
-fn vxlan_packets_of_others_are_translated_on_their_way() {
+fn forwarded_vxlan_packets_still_get_nat() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
     // The other host has no VXLAN device, so that its port is free.
@@ -104,13 +104,13 @@ fn vxlan_packets_of_others_are_translated_on_their_way() {
     assert!(loaded.expect("a namespace").expect("nft").success());
     ip(&format!("-n {} route add 192.0.2.0/24 via 198.51.100.1", bed.full_name("client")));
     let receiver = socket_in(&other, 4789);
-    socket_in(&client, 0).send_to(b"?", (Ipv4Addr::new(192, 0, 2, 2), 4789)).expect("a way");
+    socket_in(&client, 0).send_to(b"?", (Ipv4Addr::new(192, 0, 2, 2), 4789)).expect("a route");
     let (_, from) = receiver.recv_from(&mut [0; 64]).expect("a packet");
     assert_eq!(from.ip(), Ipv4Addr::new(192, 0, 2, 1));
 }
 
 #[test]
-fn a_published_port_of_udp_shows_the_client() {
+fn a_published_udp_port_preserves_the_client_address() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
     ensure(&mut bed, &[(1, ONE), (2, TWO)], &[(VIP, &[ONE, TWO])]);
@@ -134,7 +134,7 @@ fn sctp_in(namespace: &Netns) -> UdpSocket {
         Ok(unsafe { UdpSocket::from_raw_fd(descriptor) })
     });
     let socket = made.expect("a namespace");
-    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }
 
@@ -153,13 +153,13 @@ fn init(port: u16) -> Vec<u8> {
 }
 
 #[test]
-fn associations_of_sctp_are_spread() {
+fn sctp_associations_are_balanced() {
     let mut bed = Testbed::new();
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO])]);
     let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
     let (client, backends) = (sctp_in(&client), [(sctp_in(&one), ONE), (sctp_in(&two), TWO)]);
     for port in [5001, 5002] {
-        client.send_to(&init(port), (VIP, 0)).expect("a way");
+        client.send_to(&init(port), (VIP, 0)).expect("a route");
     }
     for (backend, own) in backends {
         let mut packet = [0; 128];

@@ -26,7 +26,7 @@ pub(crate) struct Testbed {
 
 /// Not a test: the entry point of the userspace tunnel process.
 #[test]
-#[ignore = "the others start it"]
+#[ignore = "other tests start it"]
 fn userspace_tunnel() {
     swarm_dataplane::run_userspace_tunnel().expect("a socket");
 }
@@ -34,7 +34,7 @@ fn userspace_tunnel() {
 impl Testbed {
     pub(crate) fn new() -> Self {
         let name = format!("dp{}x{}", std::process::id(), TESTBEDS.fetch_add(1, Ordering::Relaxed));
-        let mut bed = Self { name, planes: Vec::new(), pinned: Vec::new(), dir: tempfile::tempdir().expect("a folder") };
+        let mut bed = Self { name, planes: Vec::new(), pinned: Vec::new(), dir: tempfile::tempdir().expect("a directory") };
         for host in [1, 2] {
             let namespace = bed.pin(&format!("h{host}"));
             bed.planes.push(bed.plane(host, namespace));
@@ -134,7 +134,7 @@ impl Drop for Testbed {
             plane.clear().expect("an empty host");
         }
         for name in &self.pinned {
-            Netns::remove(name).expect("a namespace that can go");
+            Netns::remove(name).expect("a namespace that can be removed");
         }
     }
 }
@@ -194,7 +194,7 @@ pub(crate) fn query(namespace: &Netns, to: (impl Into<IpAddr>, u16)) -> String {
     let result = namespace.enter(|| {
         let mut answer = String::new();
         let mut stream = TcpStream::connect_timeout(&to, TIMEOUT).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.read_to_string(&mut answer).expect("an answer");
         Ok(answer)
     });

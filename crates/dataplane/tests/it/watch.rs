@@ -17,7 +17,7 @@ async fn settle(watch: &swarm_dataplane::KernelWatch) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_change_is_heard_and_what_containers_do_is_not() {
+async fn detects_external_changes_and_ignores_container_links() {
     let mut bed = Testbed::new();
     let (one, two) = (Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(10, 0, 1, 4));
     let mut state = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 2), &[one, two])]);
@@ -25,7 +25,7 @@ async fn what_others_change_is_heard_and_what_containers_do_is_not() {
     assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
     let host = bed.pin("h1");
     let mut watch = bed.planes[0].watch();
-    watch.set_networks([NET].into_iter()).expect("ears");
+    watch.set_networks([NET].into_iter()).expect("a subscription");
 
     bed.container(1, one);
     settle(&watch).await;
@@ -40,7 +40,7 @@ async fn what_others_change_is_heard_and_what_containers_do_is_not() {
     run(&host, "nft add table ip other");
     run(&network, "ip link set t0a000103 mtu 1400");
     let changed = tokio::time::timeout(Duration::from_millis(200), watch.changed()).await;
-    assert!(changed.is_err(), "that was not ours");
+    assert!(changed.is_err(), "an unrelated change was reported");
 
     let prefix = bed.prefix(1).to_string();
     let ours = [
@@ -58,38 +58,38 @@ async fn what_others_change_is_heard_and_what_containers_do_is_not() {
     ];
     for (namespace, command) in ours {
         run(namespace, &command);
-        tokio::time::timeout(SOON, watch.changed()).await.unwrap_or_else(|_| panic!("nobody heard of {command}"));
+        tokio::time::timeout(SOON, watch.changed()).await.unwrap_or_else(|_| panic!("the watcher missed {command}"));
         watch.discard_events();
     }
-    assert!(!watch.take_changed(), "all of it was told or forgotten");
+    assert!(!watch.take_changed(), "all events were consumed");
     run(&network, "ip route add 10.0.1.99/32 dev lo");
     let asked = async {
         while !watch.take_changed() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(SOON, asked).await.expect("who asks hears of it");
+    tokio::time::timeout(SOON, asked).await.expect("polling detects the change");
     let report = bed.planes[0].ensure(&state);
     assert!(report.repaired >= 9 && report.errors.is_empty(), "{report:?}");
-    watch.set_networks([NET].into_iter()).expect("ears");
+    watch.set_networks([NET].into_iter()).expect("a subscription");
     settle(&watch).await;
     let mut other = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 9), &[two])]);
     other.mesh = state.mesh;
     assert!(bed.planes[0].ensure(&other).added > 0);
-    watch.set_networks([NET].into_iter()).expect("ears");
+    watch.set_networks([NET].into_iter()).expect("a subscription");
     let changed = tokio::time::timeout(Duration::from_millis(200), watch.changed()).await;
-    assert!(changed.is_err(), "what the agent does itself is no news");
+    assert!(changed.is_err(), "the agent's own change was reported");
     watch.close();
     ip(&format!("-n {} link del other", bed.full_name("h1")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn news_may_be_read_by_two_at_a_time() {
+async fn two_readers_can_read_events_concurrently() {
     let mut bed = Testbed::new();
     let (one, two) = (Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(10, 0, 1, 4));
     assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, one), (2, two)], &[])).errors, Vec::<String>::new());
     let mut watch = bed.planes[0].watch();
-    watch.set_networks([NET].into_iter()).expect("ears");
+    watch.set_networks([NET].into_iter()).expect("a subscription");
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
     // Messages of several lengths, one after the other.
     let changes =

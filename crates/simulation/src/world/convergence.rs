@@ -22,7 +22,7 @@ impl World {
             .collect();
         let observed: Vec<usize> = (0..NODES).filter(|host_index| self.hosts[*host_index].is_member).collect();
         if desired != observed {
-            return Some(format!("managers are to be on {desired:?} and are on {observed:?}"));
+            return Some(format!("managers should be on {desired:?} but are on {observed:?}"));
         }
         for member in &running {
             let (raft_id, store) = (member.raft.raft_id, &member.store);
@@ -43,7 +43,7 @@ impl World {
     fn nodes_differ(&self) -> Option<String> {
         for host in &self.hosts {
             let number = host.manager_setup.host_index;
-            let running = host.agent_setup.running.lock().expect("not poisoned").clone();
+            let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
             if running.is_none_or(|running| running.session.borrow().manager.is_none()) {
                 return Some(format!("node {number} has no session"));
             }
@@ -55,7 +55,7 @@ impl World {
             let desired: BTreeSet<TaskId> = self.newest.tasks_of_node(node.id()).filter(runs).map(|t| t.id).collect();
             let observed: BTreeSet<TaskId> = host.agent_setup.engine.running().into_iter().collect();
             if desired != observed {
-                return Some(format!("on node {number} are to run {desired:?}, and run {observed:?}"));
+                return Some(format!("node {number} should run {desired:?} but runs {observed:?}"));
             }
         }
         None

@@ -67,7 +67,7 @@ impl World {
         host.manager_setup.disk.lose_power(&mut self.rng);
         host.agent_setup.engine.lose_power();
         host.agent_setup.kernel.lose_power();
-        *host.agent_setup.running.lock().expect("not poisoned") = None;
+        *host.agent_setup.running.lock().expect("the lock is not poisoned") = None;
         (host.agent_restart_at, host.manager_restart_at) = (Some(restart_at), Some(restart_at));
         self.net.set_power(&host_ip(host_index), false);
         self.crashes += 1;
@@ -89,7 +89,7 @@ impl World {
             let restart_at = self.restart_time();
             let host = &mut self.hosts[host_index];
             host.agent.crash();
-            *host.agent_setup.running.lock().expect("not poisoned") = None;
+            *host.agent_setup.running.lock().expect("the lock is not poisoned") = None;
             host.agent_restart_at = Some(restart_at);
             self.record_event(format!("agent {host_index} is killed until {restart_at:?}"));
         }
