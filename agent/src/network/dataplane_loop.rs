@@ -48,7 +48,7 @@ const MTU_DEFAULT: u32 = 1500;
 pub struct NetworkStatus {
     pub generation: Generation,
     /// The ids of the networks that exist on this node. Those that are also in `refused` reach no other node.
-    pub carried: BTreeSet<String>,
+    pub present: BTreeSet<String>,
     /// The networks that this node cannot provide, by id, with the reason.
     pub refused: BTreeMap<String, String>,
     /// Failures after which traffic may still reach a task that is out of service.
@@ -274,7 +274,7 @@ impl DataplaneLoop {
                 let succeeded = report.errors.is_empty();
                 status.generation = generation;
                 status.refused = refused(&plan, &report);
-                status.carried = plan.desired.networks.keys().cloned().collect();
+                status.present = plan.desired.networks.keys().cloned().collect();
                 status.errors = report.errors;
                 status.warnings =
                     plan.refused.values().chain(&plan.key_error).chain(&plan.unreachable_warning).cloned().chain(report.warnings).collect();
@@ -333,13 +333,13 @@ impl DataplaneLoop {
 
     async fn create_link(&mut self, spec: LinkSpec) -> Result<ContainerLink, String> {
         let id = spec.network.to_string();
-        let is_carried = |plan: &Option<Plan>| plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id));
+        let is_planned = |plan: &Option<Plan>| plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id));
         let has_namespace = self.blocking({
             let id = id.clone();
             move |dataplane| dataplane.namespace(&id).is_ok()
         });
         // After a reboot the network does not exist yet.
-        if !has_namespace.await || !is_carried(&self.plan) {
+        if !has_namespace.await || !is_planned(&self.plan) {
             self.full_pass().await;
         }
         // The task could reach no other node. Fail it, so that it is scheduled elsewhere.

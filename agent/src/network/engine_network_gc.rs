@@ -295,7 +295,7 @@ mod tests {
         assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown"]);
 
         driver.state().add_endpoint("of an engine that died", serde_json::from_value(endpoint(5)).expect("an endpoint")).expect("writes");
-        driver.call("/Plugin.Activate", b"").await.expect("an answer");
+        driver.call("/Plugin.Activate", b"").await.expect("a response");
         driver.state().add_endpoint("starting", serde_json::from_value(endpoint(6)).expect("an endpoint")).expect("writes");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown", "starting"]);

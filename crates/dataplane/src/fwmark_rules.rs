@@ -132,6 +132,6 @@ mod tests {
             let (table, tried) = walk(&rules, mark);
             assert!(table == Some(mark) && tried <= 65, "node {node}: {table:?} after {tried} rules");
         }
-        assert_eq!(walk(&rules, NODE_MARKS + 2000).0, None, "a node that is gone has no way back");
+        assert_eq!(walk(&rules, NODE_MARKS + 2000).0, None, "an unknown node has no return route");
     }
 }

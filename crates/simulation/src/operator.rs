@@ -28,7 +28,7 @@ pub(crate) struct Operator {
     /// Requests a service update. The operator clears it on success.
     pub(crate) update: Arc<AtomicBool>,
     /// Counts the accepted role changes.
-    pub(crate) changes: Arc<AtomicUsize>,
+    pub(crate) role_changes: Arc<AtomicUsize>,
 }
 
 impl Operator {
@@ -82,7 +82,7 @@ impl Operator {
         } else {
             let other = if role == "manager" { "worker" } else { "manager" };
             if self.update(connector, &to, node, other, availability).await? {
-                self.changes.fetch_add(1, Ordering::Relaxed);
+                self.role_changes.fetch_add(1, Ordering::Relaxed);
             }
         }
         None

@@ -170,7 +170,7 @@ impl Oracle {
             for (key, history) in &w.histories {
                 let open = w.open.iter().filter(|((of, _), _)| of == key).map(|(_, operation)| operation.clone());
                 let all: Vec<Operation> = history.iter().cloned().chain(open).collect();
-                history::check(&all).map_err(|why| format!("{key} is not linearizable: {why}"))?;
+                history::check(&all).map_err(|reason| format!("{key} is not linearizable: {reason}"))?;
             }
             Ok(())
         })

@@ -90,7 +90,7 @@ pub(crate) struct Report {
     acknowledged: usize,
     reads: usize,
     crashes: usize,
-    changes: usize,
+    role_changes: usize,
     applied: u64,
     elapsed: Duration,
     trace: u64,
@@ -98,10 +98,10 @@ pub(crate) struct Report {
 
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { acknowledged, reads, crashes, changes, applied, elapsed, trace } = self;
+        let Self { acknowledged, reads, crashes, role_changes, applied, elapsed, trace } = self;
         write!(
             f,
-            "{acknowledged} writes stored, {reads} reads, {crashes} crashes, {changes} changes of roles, {applied} entries in \
+            "{acknowledged} writes stored, {reads} reads, {crashes} crashes, {role_changes} changes of roles, {applied} entries in \
              {elapsed:.1?}, trace {trace:016x}"
         )
     }
@@ -140,11 +140,11 @@ impl World {
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
         let hosts = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, (&net, &oracle, &addresses), dir)).collect();
-        let (heal, all_active, changes, update) = Default::default();
+        let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
             rng,
-            operator: Operator { nodes: NODES, net: net.clone(), heal, all_active, changes, update },
+            operator: Operator { nodes: NODES, net: net.clone(), heal, all_active, role_changes, update },
             net,
             oracle,
             clients: Process::default(),
@@ -167,8 +167,8 @@ impl World {
         result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", self.now, self.events.join("\n  ")))?;
         let (acknowledged, reads) = self.oracle.counts();
         let (applied, trace) = (self.newest.applied(), self.oracle.trace());
-        let changes = self.operator.changes.load(Ordering::Relaxed);
-        Ok(Report { acknowledged, reads, crashes: self.crashes, changes, applied, elapsed: self.now, trace })
+        let role_changes = self.operator.role_changes.load(Ordering::Relaxed);
+        Ok(Report { acknowledged, reads, crashes: self.crashes, role_changes, applied, elapsed: self.now, trace })
     }
 
     fn bootstrap(&mut self) -> Result<(), String> {

@@ -56,7 +56,7 @@ impl DockerExecutor {
         for attachment in config.attachments.iter().filter(|attachment| attachment.encrypted) {
             let id = attachment.network.to_string();
             let mut applied = applied.clone();
-            let status = applied.wait_for(|applied| applied.refused.contains_key(&id) || applied.carried.contains(&id));
+            let status = applied.wait_for(|applied| applied.refused.contains_key(&id) || applied.present.contains(&id));
             // A timeout has another cause than encryption. The network driver reports it when the container starts.
             let Ok(Ok(status)) = tokio::time::timeout(NETWORK_READY_TIMEOUT, status).await else { continue };
             if let Some(reason) = status.refused.get(&id) {

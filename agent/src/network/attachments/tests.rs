@@ -149,7 +149,7 @@ impl Fixture {
         self.driver
             .call("/NetworkDriver.CreateEndpoint", call.to_string().as_bytes())
             .await
-            .map_or_else(|error| error.to_string().into(), |made| made["Interface"]["Address"].clone())
+            .map_or_else(|error| error.to_string().into(), |created| created["Interface"]["Address"].clone())
     }
 
     async fn stop_container(&self, endpoint: &str) {
@@ -201,7 +201,7 @@ async fn a_new_session_repairs_interrupted_attachments() {
         addresses: vec![],
         aliases: vec![],
     };
-    fixture.managers.attach(lost).await.expect("an answer");
+    fixture.managers.attach(lost).await.expect("a response");
     fixture.running.abort();
     (fixture.driver, fixture.running) = start(fixture.dir.path(), &fixture.link, fixture.managers.config.subscribe());
     fixture.until(&["a 10.0.1.2/24"]).await;

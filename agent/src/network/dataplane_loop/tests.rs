@@ -42,19 +42,19 @@ async fn config_changes_do_not_starve_link_requests() {
             }
         }
     });
-    let asked = async {
+    let attempt = async {
         for _ in 0..20 {
             let (reply, reply_rx) = oneshot::channel();
             let remove_link = Request::RemoveLink(NetworkId::from_random([1; 16]), Ipv4Addr::new(10, 0, 1, 3), reply);
             requests.send(remove_link).await.expect("a loop that runs");
-            assert_eq!(reply_rx.await.expect("an answer"), Ok(()));
+            assert_eq!(reply_rx.await.expect("a response"), Ok(()));
         }
     };
-    let answered = tokio::time::timeout(LIMIT, asked).await;
+    let result = tokio::time::timeout(LIMIT, attempt).await;
     stop.store(true, Ordering::Relaxed);
     config_tx.join().expect("the sender does not panic");
     running.abort();
-    answered.expect("link requests are served between config changes");
+    result.expect("link requests are served between config changes");
 }
 
 #[tokio::test]

@@ -124,7 +124,7 @@ fn upstream(last: u8, behaviour: Option<Behaviour>) -> (SocketAddr, Arc<AtomicUs
     let socket = UdpSocket::bind((Ipv4Addr::new(127, 0, 77, last), 0)).expect("a socket");
     let address = socket.local_addr().expect("an address");
     let listener = TcpListener::bind(address).expect("the same port");
-    let asked = Arc::new(AtomicUsize::new(0));
+    let attempt = Arc::new(AtomicUsize::new(0));
     let reply = move |bytes: &[u8], is_udp: bool| {
         let mut message = Message::from_vec(bytes).expect("a question").into_response();
         behaviour.map(|behaviour| {
@@ -132,7 +132,7 @@ fn upstream(last: u8, behaviour: Option<Behaviour>) -> (SocketAddr, Arc<AtomicUs
             message.to_vec().expect("a message")
         })
     };
-    let count = Arc::clone(&asked);
+    let count = Arc::clone(&attempt);
     let reply = move |bytes: &[u8], is_udp: bool| {
         count.fetch_add(1, Ordering::Relaxed);
         reply(bytes, is_udp)
@@ -154,7 +154,7 @@ fn upstream(last: u8, behaviour: Option<Behaviour>) -> (SocketAddr, Arc<AtomicUs
             }
         }
     });
-    (address, asked)
+    (address, attempt)
 }
 
 fn answer_with(message: &mut Message, address: [u8; 4]) {
@@ -210,13 +210,13 @@ fn unknown_clients_are_refused() {
 #[test]
 fn forwarding_fails_over_between_upstream_servers() {
     let fixture = DnsFixture::new();
-    let (knowing, asked) = upstream(1, Some(knows));
+    let (knowing, attempt) = upstream(1, Some(knows));
     let (failing, failed) = upstream(2, Some(fails));
     let (silent, waited_for) = upstream(3, None);
     let closed = SocketAddr::from(([127, 0, 77, 4], 9));
     fixture.publish(1, Forward::Servers(vec![failing, closed, knowing]));
     assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);
-    assert_eq!((failed.load(Ordering::Relaxed), asked.load(Ordering::Relaxed)), (1, 1));
+    assert_eq!((failed.load(Ordering::Relaxed), attempt.load(Ordering::Relaxed)), (1, 1));
     // A silent server delays one query and then moves to the end of the order.
     fixture.publish(1, Forward::Servers(vec![silent, knowing]));
     assert_eq!(addresses(&fixture.query("example.com")), ["192.0.2.80"]);

@@ -196,8 +196,8 @@ fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
     let wire = Capture::new(&host);
     let keys = [&PrivateKey::random(), &PrivateKey::random()];
     let report = bed.planes[0].ensure(&encrypted(1, keys));
-    let why = report.tunnel_error.expect("a reason");
-    assert!(why.contains("192.0.2.1:51820") && why.contains("in use"), "{why}");
+    let reason = report.tunnel_error.expect("a reason");
+    assert!(reason.contains("192.0.2.1:51820") && reason.contains("in use"), "{reason}");
     let one = bed.container(1, ONE);
     assert!(!connects(&one, (TWO, 80)));
     assert_eq!(wire.count_encrypted(), 0);

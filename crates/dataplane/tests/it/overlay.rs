@@ -242,7 +242,7 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
 
 /// Like [`query`], from a fixed source port.
 fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
-    let asked = namespace.enter(|| {
+    let attempt = namespace.enter(|| {
         let query = || {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
             socket.set_reuse_address(true)?;
@@ -254,7 +254,7 @@ fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
         };
         Ok(query())
     });
-    asked.expect("a namespace").unwrap_or_else(|error| panic!("no answer from {to:?} at port {port}: {error}"))
+    attempt.expect("a namespace").unwrap_or_else(|error| panic!("no answer from {to:?} at port {port}: {error}"))
 }
 
 #[test]

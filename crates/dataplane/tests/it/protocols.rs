@@ -126,14 +126,14 @@ fn a_published_udp_port_preserves_the_client_address() {
 
 /// Opens a raw SCTP socket. The kernel may support SCTP NAT without supporting SCTP sockets.
 fn sctp_in(namespace: &Netns) -> UdpSocket {
-    let made = namespace.enter(|| {
+    let created = namespace.enter(|| {
         // SAFETY: the call takes no pointer, and the returned descriptor has no other owner.
         let descriptor = unsafe { nix::libc::socket(nix::libc::AF_INET, nix::libc::SOCK_RAW | nix::libc::SOCK_CLOEXEC, SCTP) };
         assert!(descriptor >= 0, "{}", std::io::Error::last_os_error());
         // SAFETY: as above. Sending to and receiving from addresses is the same for both kinds of sockets.
         Ok(unsafe { UdpSocket::from_raw_fd(descriptor) })
     });
-    let socket = made.expect("a namespace");
+    let socket = created.expect("a namespace");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }

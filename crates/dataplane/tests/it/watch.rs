@@ -63,12 +63,12 @@ async fn detects_external_changes_and_ignores_container_links() {
     }
     assert!(!watch.take_changed(), "all events were consumed");
     run(&network, "ip route add 10.0.1.99/32 dev lo");
-    let asked = async {
+    let attempt = async {
         while !watch.take_changed() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(SOON, asked).await.expect("polling detects the change");
+    tokio::time::timeout(SOON, attempt).await.expect("polling detects the change");
     let report = bed.planes[0].ensure(&state);
     assert!(report.repaired >= 9 && report.errors.is_empty(), "{report:?}");
     watch.set_networks([NET].into_iter()).expect("a subscription");
