@@ -19,7 +19,7 @@ use std::{collections::HashMap, convert::Infallible, sync::Arc};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{FrameDecoder, FrameError, LogCommand, LogMessage, LogSubscription, TaskLog, encode, headers, logs::cost, paths};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
-use swarm_types::{NodeId, ReadingId, RemoteManager, TaskId};
+use swarm_types::{NodeId, RemoteManager, SubscriptionId, TaskId};
 use tokio::{
     sync::{Semaphore, mpsc, watch},
     task::{Id as LoopId, JoinError, JoinSet},
@@ -27,9 +27,9 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Further subscriptions are ignored. The manager resends them for a few seconds.
-const READINGS_MAX: usize = 1024;
+const SUBSCRIPTIONS_MAX: usize = 1024;
 /// Per subscription; followed logs do not count. More would not be faster.
-const LOGS_AT_ONCE_MAX: usize = 8;
+const CONCURRENT_LOGS_MAX: usize = 8;
 /// In chunks.
 const SEND_QUEUE: usize = 4;
 
@@ -40,17 +40,17 @@ pub(crate) struct LogReader {
     pub(crate) identity: Arc<LiveIdentity>,
     pub(crate) roots: watch::Receiver<RootBundle>,
     /// In order of preference.
-    pub(crate) own: watch::Receiver<Vec<String>>,
+    pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum ReadingError {
+enum SubscriptionError {
     #[error("no connection to the manager")]
     Call(#[from] RpcError),
     #[error("the connection to the manager broke")]
     Broken(#[from] hyper::Error),
-    #[error("the manager's order is not readable")]
-    Order(#[from] FrameError),
+    #[error("could not decode the manager's command")]
+    Decode(#[from] FrameError),
     /// The manager subscribes again and resumes after the last entry that it received.
     #[error("a log cannot be read now")]
     Engine(#[from] ExecutorError),
@@ -62,31 +62,31 @@ type Outgoing = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>
 
 impl LogReader {
     /// Serves subscriptions until the channel closes.
-    pub(crate) async fn run(self, mut calls: mpsc::Receiver<LogSubscription>) {
+    pub(crate) async fn run(self, mut subscriptions_rx: mpsc::Receiver<LogSubscription>) {
         let reader = Arc::new(self);
-        let mut readings = JoinSet::new();
-        let mut open: HashMap<LoopId, ReadingId> = HashMap::new();
+        let mut loops = JoinSet::new();
+        let mut open: HashMap<LoopId, SubscriptionId> = HashMap::new();
         loop {
             tokio::select! {
-                call = calls.recv() => match call {
+                subscription = subscriptions_rx.recv() => match subscription {
                     None => return,
                     // The manager resends a subscription until the node has connected.
-                    Some(call) if open.values().any(|reading| *reading == call.reading) => {}
-                    Some(call) if open.len() >= READINGS_MAX => {
-                        tracing::warn!(reading = %call.reading, "too many clients read logs of this node; another one has to wait");
+                    Some(subscription) if open.values().any(|id| *id == subscription.id) => {}
+                    Some(subscription) if open.len() >= SUBSCRIPTIONS_MAX => {
+                        tracing::warn!(subscription_id = %subscription.id, "too many clients read logs of this node; another one has to wait");
                     }
-                    Some(call) => {
+                    Some(subscription) => {
                         let reader = Arc::clone(&reader);
-                        let reading = call.reading;
-                        let id = readings.spawn(async move {
-                            if let Err(error) = reader.answer(&call).await {
-                                tracing::debug!(reading = %call.reading, error = %chain(&error), "a reading of logs broke off");
+                        let subscription_id = subscription.id;
+                        let id = loops.spawn(async move {
+                            if let Err(error) = reader.serve(&subscription).await {
+                                tracing::debug!(subscription_id = %subscription.id, error = %chain(&error), "a log subscription failed");
                             }
                         });
-                        open.insert(id.id(), reading);
+                        open.insert(id.id(), subscription_id);
                     }
                 },
-                Some(ended) = readings.join_next_with_id() => {
+                Some(ended) = loops.join_next_with_id() => {
                     open.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
                 }
             }
@@ -94,32 +94,33 @@ impl LogReader {
     }
 
     /// Serves one subscription until the manager ends it.
-    async fn answer(&self, call: &LogSubscription) -> Result<(), ReadingError> {
-        let mut connection = self.connect(&call.manager).await?;
-        let (news, queue) = mpsc::channel::<Bytes>(SEND_QUEUE);
-        let frames = ReceiverStream::new(queue).map(|piece| Ok(Frame::data(piece))).boxed();
-        let path = format!("{}?reading={}", paths::LOGS, call.reading);
-        let mut orders = connection.send(Method::POST, &path, headers::MSGPACK, StreamBody::new(frames)).await?.into_body();
+    async fn serve(&self, subscription: &LogSubscription) -> Result<(), SubscriptionError> {
+        let mut connection = self.connect(&subscription.manager).await?;
+        let (frames_tx, frames_rx) = mpsc::channel::<Bytes>(SEND_QUEUE);
+        let frames = ReceiverStream::new(frames_rx).map(|chunk| Ok(Frame::data(chunk))).boxed();
+        let path = format!("{}?id={}", paths::LOGS, subscription.id);
+        let mut commands = connection.send(Method::POST, &path, headers::MSGPACK, StreamBody::new(frames)).await?.into_body();
         let mut decoder = FrameDecoder::default();
-        let out = Out { news, allowed: Arc::new(Semaphore::new(0)), turns: Arc::new(Semaphore::new(LOGS_AT_ONCE_MAX)) };
+        let sender =
+            LogSender { frames_tx, credit: Arc::new(Semaphore::new(0)), concurrency: Arc::new(Semaphore::new(CONCURRENT_LOGS_MAX)) };
         let mut logs: JoinSet<Result<(), ExecutorError>> = JoinSet::new();
         loop {
             // Both are cancel-safe: a partial frame stays in the decoder.
-            let order = tokio::select! {
-                order = next(&mut decoder, &mut orders) => order?,
+            let command = tokio::select! {
+                command = next_command(&mut decoder, &mut commands) => command?,
                 Some(read) = logs.join_next() => {
                     read??;
                     continue;
                 }
             };
-            match order {
+            match command {
                 None => return Ok(()),
-                Some(LogCommand::Credit(bytes)) => out.allowed.add_permits(bytes as usize),
-                Some(LogCommand::Read(wanted)) => {
-                    let mut containers = self.worker.containers(wanted.iter().map(|log| log.task).collect()).await;
-                    for log in wanted {
+                Some(LogCommand::Credit(bytes)) => sender.credit.add_permits(bytes as usize),
+                Some(LogCommand::Read(requested)) => {
+                    let mut containers = self.worker.containers(requested.iter().map(|log| log.task).collect()).await;
+                    for log in requested {
                         let container = containers.remove(&log.task);
-                        logs.spawn(copy(Arc::clone(&self.executor), log, container, out.clone()));
+                        logs.spawn(send_log(Arc::clone(&self.executor), log, container, sender.clone()));
                     }
                 }
             }
@@ -127,51 +128,56 @@ impl LogReader {
     }
 
     async fn connect(&self, manager: &RemoteManager) -> Result<Connection<Outgoing>, RpcError> {
-        let is_own = manager.node_id == self.node_id;
-        let mut addrs = if is_own { self.own.borrow().clone() } else { Vec::new() };
+        let is_local = manager.node_id == self.node_id;
+        let mut addrs = if is_local { self.local_manager_addrs.borrow().clone() } else { Vec::new() };
         addrs.retain(|addr| *addr != manager.addr);
         addrs.push(manager.addr.clone());
-        let mut failed = None;
+        let mut last_error = None;
         for addr in addrs {
             let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
             match Connection::open(&addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await {
                 Ok(connection) => return Ok(connection),
-                Err(error) => failed = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        Err(failed.expect("there is at least one address"))
+        Err(last_error.expect("there is at least one address"))
     }
 }
 
 /// The flow-controlled sender that all logs of one subscription share.
 #[derive(Clone)]
-struct Out {
-    news: mpsc::Sender<Bytes>,
+struct LogSender {
+    frames_tx: mpsc::Sender<Bytes>,
     /// One permit per byte that the manager accepts.
-    allowed: Arc<Semaphore>,
+    credit: Arc<Semaphore>,
     /// Limits the logs that are read concurrently.
-    turns: Arc<Semaphore>,
+    concurrency: Arc<Semaphore>,
 }
 
-impl Out {
+impl LogSender {
     /// Waits for credit, then sends the chunk. Returns `false` if the connection has closed.
-    async fn entries(&self, task: TaskId, piece: &Bytes) -> bool {
-        let Ok(allowed) = self.allowed.acquire_many(cost(piece.len())).await else { return false };
-        allowed.forget();
-        self.say(&LogMessage::Entries { task, entries: piece.to_vec() }).await
+    async fn send_entries(&self, task: TaskId, chunk: &Bytes) -> bool {
+        let Ok(credit) = self.credit.acquire_many(cost(chunk.len())).await else { return false };
+        credit.forget();
+        self.send(&LogMessage::Entries { task, entries: chunk.to_vec() }).await
     }
 
-    async fn say(&self, news: &LogMessage) -> bool {
-        let frame = encode(news).expect("pieces are smaller than a frame may be");
-        self.news.send(frame).await.is_ok()
+    async fn send(&self, message: &LogMessage) -> bool {
+        let frame = encode(message).expect("a chunk fits into a frame");
+        self.frames_tx.send(frame).await.is_ok()
     }
 }
 
 /// Sends the log of one task. Returns temporary engine errors, which the client must not see. Other errors go to the manager.
-async fn copy(executor: Arc<dyn Executor>, log: TaskLog, container: Option<ContainerId>, out: Out) -> Result<(), ExecutorError> {
-    let _turn = if log.options.follow { None } else { out.turns.acquire().await.ok() };
+async fn send_log(
+    executor: Arc<dyn Executor>,
+    log: TaskLog,
+    container: Option<ContainerId>,
+    sender: LogSender,
+) -> Result<(), ExecutorError> {
+    let _permit = if log.options.follow { None } else { sender.concurrency.acquire().await.ok() };
     let error = match container {
-        Some(container) => match send_pieces(&*executor, &log, &container, &out).await {
+        Some(container) => match send_chunks(&*executor, &log, &container, &sender).await {
             Ok(()) => String::new(),
             Err(error) if error.is_temporary() => return Err(error),
             Err(error) => chain(&error),
@@ -179,14 +185,14 @@ async fn copy(executor: Arc<dyn Executor>, log: TaskLog, container: Option<Conta
         // The container was removed.
         None => String::new(),
     };
-    out.say(&LogMessage::Ended { task: log.task, error }).await;
+    sender.send(&LogMessage::Ended { task: log.task, error }).await;
     Ok(())
 }
 
-async fn send_pieces(executor: &dyn Executor, log: &TaskLog, container: &ContainerId, out: &Out) -> Result<(), ExecutorError> {
-    let mut pieces = executor.logs(container, &log.options).await?;
-    while let Some(piece) = pieces.next().await {
-        if !out.entries(log.task, &piece?).await {
+async fn send_chunks(executor: &dyn Executor, log: &TaskLog, container: &ContainerId, sender: &LogSender) -> Result<(), ExecutorError> {
+    let mut chunks = executor.logs(container, &log.options).await?;
+    while let Some(chunk) = chunks.next().await {
+        if !sender.send_entries(log.task, &chunk?).await {
             break;
         }
     }
@@ -194,12 +200,12 @@ async fn send_pieces(executor: &dyn Executor, log: &TaskLog, container: &Contain
 }
 
 /// Returns `None` when the manager has ended the subscription.
-async fn next(decoder: &mut FrameDecoder, orders: &mut Incoming) -> Result<Option<LogCommand>, ReadingError> {
+async fn next_command(decoder: &mut FrameDecoder, commands: &mut Incoming) -> Result<Option<LogCommand>, SubscriptionError> {
     loop {
-        if let Some(order) = decoder.next_value()? {
-            return Ok(Some(order));
+        if let Some(command) = decoder.next_value()? {
+            return Ok(Some(command));
         }
-        match orders.frame().await {
+        match commands.frame().await {
             Some(frame) => {
                 if let Ok(data) = frame?.into_data() {
                     decoder.extend(&data);

@@ -10,10 +10,7 @@ use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
-use swarm_agent::{
-    identity::ca_calls::{self},
-    supervisor::MALLOC_TUNABLES,
-};
+use swarm_agent::{identity::manager_requests, supervisor::MALLOC_TUNABLES};
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::{IssueRequest, IssueResponse, paths};
 use swarm_types::{Availability, NodeId};
@@ -190,7 +187,7 @@ fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
 
 /// Requests a certificate from the manager at `addr`, as a joining agent does.
 pub async fn admit(addr: SocketAddr, token: &str) -> Result<NodeIdentity> {
-    let pem = ca_calls::fetch_roots(&addr.to_string()).await?;
+    let pem = manager_requests::fetch_roots(&addr.to_string()).await?;
     let roots = RootBundle::from_pem(std::str::from_utf8(&pem)?)?;
     admit_with(addr, token, &roots).await
 }
@@ -199,7 +196,7 @@ pub async fn admit(addr: SocketAddr, token: &str) -> Result<NodeIdentity> {
 pub async fn admit_with(addr: SocketAddr, token: &str, roots: &RootBundle) -> Result<NodeIdentity> {
     let key = NodeKey::generate()?;
     let request = IssueRequest { csr: key.csr_pem()?, token: token.to_owned(), availability: Availability::Active };
-    let (issued, _) = ca_calls::issue(&addr.to_string(), roots, &request).await?;
+    let (issued, _) = manager_requests::issue(&addr.to_string(), roots, &request).await?;
     let credentials = Credentials::new(&issued.certificate, key)?;
     Ok(NodeIdentity { issued, credentials, roots: roots.clone() })
 }

@@ -7,7 +7,7 @@ use crate::{
     server::CallError,
     store::{Leadership, Store},
 };
-use axum::{Json, Router, extract::State as Held, routing::get, routing::post};
+use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::CertStore;
@@ -52,7 +52,7 @@ pub fn router(control: Control) -> Router {
         .with_state(control)
 }
 
-async fn status(Held(control): Held<Control>) -> Json<ManagerStatus> {
+async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
     let phase = control.phase.borrow().clone();
     let raft = control.raft.borrow().clone();
     let store = raft.as_ref().map(RaftNode::store);
@@ -74,7 +74,7 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerS
         node_id: Some(control.node_id),
         cluster_id: Some(control.cluster_id),
         certificate_seal: control.certs.active_wrapping_key().unwrap_or_else(|error| {
-            tracing::warn!(error = crate::chain(&error), "it is not known how this node's key is to be sealed");
+            tracing::warn!(error = crate::chain(&error), "could not read which key must wrap this node's private key");
             None
         }),
         ..ManagerStatus::default()
@@ -94,24 +94,24 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerS
     status
 }
 
-async fn stop(Held(control): Held<Control>) {
+async fn stop(State(control): State<Control>) {
     control.stop.notify_one();
 }
 
-async fn certs_changed(Held(control): Held<Control>) {
+async fn certs_changed(State(control): State<Control>) {
     control.certs_changed.notify_one();
 }
 
 /// Renews this node's certificate even if it has expired, as all have after a long shutdown of the cluster. The route needs no
 /// authentication: a process with access to this socket can also read the cluster's keys.
-async fn renew(Held(control): Held<Control>, Json(request): Json<RenewRequest>) -> Result<Json<RenewResponse>, CallError> {
+async fn renew(State(control): State<Control>, Json(request): Json<RenewRequest>) -> Result<Json<RenewResponse>, CallError> {
     control.authority.renew(control.node_id.as_str(), &request.csr).await.map(Json)
 }
 
 /// Removes this manager from Raft, so that it no longer counts towards the quorum. Fails for the last manager.
-async fn leave(Held(control): Held<Control>) -> Result<(), (StatusCode, String)> {
-    let left = control.leader_client.leave_group(control.node_id).await;
-    left.map_err(|error| {
+async fn leave(State(control): State<Control>) -> Result<(), (StatusCode, String)> {
+    let removal = control.leader_client.leave_raft(control.node_id).await;
+    removal.map_err(|error| {
         let status = match &error {
             MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::CONFLICT,
             _ => StatusCode::SERVICE_UNAVAILABLE,

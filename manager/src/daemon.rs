@@ -8,7 +8,6 @@ use crate::{
     control::{self, Control, Phase},
     disk_space::DiskSpace,
     dispatcher::{Dispatcher, Timing},
-    dispatcher_routes::DispatcherRoutes,
     events::EventLog,
     force_new, known_managers,
     leader_client::LeaderClient,
@@ -193,7 +192,7 @@ async fn start(
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: identity.node_id },
         ca: authority.clone(),
-        dispatcher: DispatcherRoutes { dispatcher: dispatcher.clone() },
+        dispatcher: dispatcher.clone(),
         logs,
         api: docker_api.clone(),
         store: store.clone(),

@@ -20,14 +20,14 @@ use swarm_protocol::{
     DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay, paths,
 };
 use swarm_rpc::RpcError;
-use swarm_types::{NetworkId, NodeDiagnosis, NodeId, ReadingId, RemoteManager, Timestamp};
+use swarm_types::{NetworkId, NodeDiagnosis, NodeId, RemoteManager, SubscriptionId, Timestamp};
 
 /// The time that a former leader has to respond to a forwarded request.
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 /// Callers retry after each of these timeouts.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-const IS_LED_TIMEOUT: Duration = Duration::from_secs(1);
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const HAS_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct LeaderClient {
     store: Store,
@@ -52,7 +52,7 @@ impl LeaderClient {
     }
 
     /// Removes a manager from the Raft membership through the leader.
-    pub async fn leave_group(&self, node_id: NodeId) -> Result<(), MembershipError> {
+    pub async fn leave_raft(&self, node_id: NodeId) -> Result<(), MembershipError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
             Leadership::Own { .. } => {
@@ -60,8 +60,8 @@ impl LeaderClient {
                 self.membership.leave(node_id, now).await
             }
             Leadership::Other(leader) => {
-                let answer = self.peers.call::<_, ()>(&leader.addr, paths::RAFT_LEAVE, &node_id).await;
-                answer.map_err(|error| match error {
+                let response = self.peers.call::<_, ()>(&leader.addr, paths::RAFT_LEAVE, &node_id).await;
+                response.map_err(|error| match error {
                     RpcError::Status { code: Some(ErrorCode::LastManager), .. } => MembershipError::LastManager,
                     RpcError::Status { code: Some(ErrorCode::QuorumLoss), .. } => MembershipError::LosesQuorum,
                     error => MembershipError::Raft(crate::chain(&error)),
@@ -74,9 +74,9 @@ impl LeaderClient {
     /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership. Raft replaces a hung leader long before its connection fails.
     async fn deposed(&self, leader: &RemoteManager) {
         let mut leadership = self.store.leadership();
-        let still = |l: &Leadership| matches!(l, Leadership::Other(other) if other.node_id == leader.node_id);
+        let is_still_leader = |l: &Leadership| matches!(l, Leadership::Other(other) if other.node_id == leader.node_id);
         // An error means that Raft has stopped, so there is no leader either.
-        let _ = leadership.wait_for(|l| !still(l)).await;
+        let _ = leadership.wait_for(|l| !is_still_leader(l)).await;
         tokio::time::sleep(DEPOSED_GRACE).await;
     }
 
@@ -91,9 +91,9 @@ impl LeaderClient {
             Leadership::Other(leader) => {
                 let call = self.peers.call::<_, LeaderResponse>(&leader.addr, paths::DISPATCH_LEADER_MESSAGE, &message);
                 match tokio::time::timeout(SEND_TIMEOUT, call).await {
-                    Ok(Ok(answer)) => Ok(answer),
+                    Ok(Ok(response)) => Ok(response),
                     Ok(Err(error)) => Err(LinkError::Failed(crate::chain(&error))),
-                    Err(_) => Err(LinkError::Failed(format!("{} did not answer in time", leader.addr))),
+                    Err(_) => Err(LinkError::Failed(format!("{} did not respond in time", leader.addr))),
                 }
             }
         }
@@ -102,28 +102,28 @@ impl LeaderClient {
     /// Returns whether a quorum of voters knows no leader. Any two quorums overlap, so one of these voters would know an existing leader.
     async fn has_no_leader(&self) -> bool {
         let voters: Vec<_> = self.store.peers().into_iter().filter(|p| p.voter).collect();
-        let majority = voters.len() / 2 + 1;
-        let is_led = *self.store.leadership().borrow() != Leadership::None;
-        let (own, others): (Vec<_>, Vec<_>) = voters.into_iter().partition(|p| p.node_id == self.node_id);
-        let mut answers: FuturesUnordered<_> = others.into_iter().map(|p| self.ask_is_led(p.addr)).collect();
-        let (mut unled, mut known) = (own.len(), is_led);
-        while unled < majority && !known {
-            match answers.next().await {
-                Some(Some(is_led)) => (unled, known) = (unled + 1, is_led),
+        let quorum = voters.len() / 2 + 1;
+        let has_leader = *self.store.leadership().borrow() != Leadership::None;
+        let (local, others): (Vec<_>, Vec<_>) = voters.into_iter().partition(|p| p.node_id == self.node_id);
+        let mut responses: FuturesUnordered<_> = others.into_iter().map(|p| self.query_has_leader(p.addr)).collect();
+        let (mut response_count, mut is_leader_known) = (local.len(), has_leader);
+        while response_count < quorum && !is_leader_known {
+            match responses.next().await {
+                Some(Some(has_leader)) => (response_count, is_leader_known) = (response_count + 1, has_leader),
                 Some(None) => {}
                 None => return false,
             }
         }
-        !known
+        !is_leader_known
     }
 
     /// Returns `None` if the manager does not respond.
-    async fn ask_is_led(&self, addr: String) -> Option<bool> {
-        let asked = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
-        match tokio::time::timeout(IS_LED_TIMEOUT, asked).await {
-            Ok(Ok(is_led)) => Some(is_led),
+    async fn query_has_leader(&self, addr: String) -> Option<bool> {
+        let request = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
+        match tokio::time::timeout(HAS_LEADER_TIMEOUT, request).await {
+            Ok(Ok(has_leader)) => Some(has_leader),
             Ok(Err(error)) => {
-                tracing::debug!(error = crate::chain(&error), "a manager does not say whether it knows a leader");
+                tracing::debug!(error = crate::chain(&error), "could not query whether a manager knows a leader");
                 None
             }
             Err(_) => None,
@@ -148,41 +148,41 @@ impl LeaderLink for LeaderClient {
         self.membership.clock_fault().is_none().then(|| Timestamp::from_system(std::time::SystemTime::now()))
     }
 
-    fn wait_for_remote_drain<'a>(&'a self, left: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
+    fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
         let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
-        let asked = others.map(|other| async move {
-            if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, left).await {
+        let requests = others.map(|other| async move {
+            if let Err(error) = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_ENDPOINTS_REMOVED, removal).await {
                 // The agents of that manager are reconnecting, and cannot receive the change anyway.
-                tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not ask what the nodes of another manager know");
+                tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not confirm the removal of endpoints");
             }
         });
-        let asked: Vec<_> = asked.collect();
-        Box::pin(async { drop(futures_util::future::join_all(asked).await) })
+        let requests: Vec<_> = requests.collect();
+        Box::pin(async { drop(futures_util::future::join_all(requests).await) })
     }
 }
 
 impl NodeNotifier for LeaderClient {
-    fn notify<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
+    fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (own, others): (Vec<_>, Vec<_>) = self.store.peers().into_iter().partition(|peer| peer.node_id == self.node_id);
-            let (Some(own), Some(dispatcher)) = (own.into_iter().next(), self.dispatcher.get()) else { return };
-            let call = LogSubscription { reading, manager: RemoteManager { node_id: own.node_id, addr: own.addr } };
-            let nodes = dispatcher.request_logs(nodes, &call);
+            let (local, others): (Vec<_>, Vec<_>) = self.store.peers().into_iter().partition(|peer| peer.node_id == self.node_id);
+            let (Some(local), Some(dispatcher)) = (local.into_iter().next(), self.dispatcher.get()) else { return };
+            let subscription = LogSubscription { id: subscription_id, manager: RemoteManager { node_id: local.node_id, addr: local.addr } };
+            let nodes = dispatcher.request_logs(nodes, &subscription);
             if nodes.is_empty() {
                 return;
             }
-            let message = LogSubscriptionRelay { nodes, subscription: call };
-            let asked = others.iter().map(|other| async {
-                let called = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_LOGS, &message);
-                match tokio::time::timeout(CALL_TIMEOUT, called).await {
+            let message = LogSubscriptionRelay { nodes, subscription };
+            let requests = others.iter().map(|other| async {
+                let request = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_LOGS, &message);
+                match tokio::time::timeout(RELAY_TIMEOUT, request).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
-                        tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not have nodes called")
+                        tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not relay a log subscription")
                     }
-                    Err(_) => tracing::debug!(manager = %other.node_id, "was not told in time that its nodes are called"),
+                    Err(_) => tracing::debug!(manager = %other.node_id, "relaying a log subscription timed out"),
                 }
             });
-            futures_util::future::join_all(asked).await;
+            futures_util::future::join_all(requests).await;
         })
     }
 }
@@ -190,23 +190,23 @@ impl NodeNotifier for LeaderClient {
 impl api::Forwarder for LeaderClient {
     fn diagnose(&self, network: Option<NetworkId>) -> api::DiagnosesFuture<'_> {
         Box::pin(async move {
-            let asked = DiagnoseRequest { network };
+            let request = DiagnoseRequest { network };
             let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
             let others = others.map(|other| async move {
-                let answer = self.peers.call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &asked).await;
-                answer.unwrap_or_else(|error| {
-                    tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not ask what the nodes of another manager hold");
+                let response = self.peers.call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &request).await;
+                response.unwrap_or_else(|error| {
+                    tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not fetch network diagnoses");
                     Vec::new()
                 })
             });
-            let own = async {
+            let local = async {
                 match self.dispatcher.get() {
-                    Some(dispatcher) => dispatcher.diagnose(asked).await,
+                    Some(dispatcher) => dispatcher.diagnose(request).await,
                     None => Vec::new(),
                 }
             };
-            let (own, others) = tokio::join!(own, futures_util::future::join_all(others));
-            own.into_iter().chain(others.into_iter().flatten()).collect()
+            let (local, others) = tokio::join!(local, futures_util::future::join_all(others));
+            local.into_iter().chain(others.into_iter().flatten()).collect()
         })
     }
 
@@ -223,7 +223,7 @@ impl api::Forwarder for LeaderClient {
             }
             let response = tokio::select! {
                 response = self.peers.send(&to.addr, request) => response.map_err(|e| failed(crate::chain(&e), !e.is_unreachable()))?,
-                () = self.deposed(to) => return Err(failed("it does not lead any more and did not answer".into(), true)),
+                () = self.deposed(to) => return Err(failed("it lost the leadership before it responded".into(), true)),
             };
             Ok(response.map(Body::new))
         })
@@ -246,14 +246,14 @@ mod tests {
 
     /// Whether each manager knows a leader. Managers without an entry never respond.
     #[derive(Default)]
-    struct Others(Mutex<BTreeMap<String, bool>>);
+    struct FakeManagers(Mutex<BTreeMap<String, bool>>);
 
-    impl Transport for Others {
+    impl Transport for FakeManagers {
         fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
-            let said = self.0.lock().expect("no test panics while holding it").get(addr).copied();
+            let configured = self.0.lock().expect("the lock is not poisoned").get(addr).copied();
             Box::pin(async move {
-                match said {
-                    Some(is_led) => Ok(Msgpack(is_led).into_response()),
+                match configured {
+                    Some(has_leader) => Ok(Msgpack(has_leader).into_response()),
                     None => std::future::pending().await,
                 }
             })
@@ -265,10 +265,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_leads_if_a_majority_says_so_and_none_contradicts() {
-        let dir = tempfile::tempdir().expect("a folder");
+    async fn the_cluster_is_leaderless_if_a_quorum_knows_no_leader() {
+        let dir = tempfile::tempdir().expect("a directory");
         let keys = Keys::open(dir.path(), None).expect("keys");
-        let others = Arc::new(Others::default());
+        let others = Arc::new(FakeManagers::default());
         let peers = Arc::new(Peers::with_transport(Arc::clone(&others) as Arc<_>));
         let node = RaftNode::open(dir.path(), &keys, 1, Arc::clone(&peers), &Tuning::default()).await.expect("opens");
         let (store, log, leadership) = LocalLog::store(swarm_state::State::default());
@@ -279,12 +279,12 @@ mod tests {
         // The sixth manager is a learner.
         log.set_peers((1..=6).map(manager).collect());
         let leader_client = LeaderClient::new(store, peers, manager(1).node_id, Membership::new(node.clone()));
-        let is_leaderless = async |answers: &[(u8, bool)]| {
-            let said = answers.iter().map(|(n, is_led)| (manager(*n).addr, *is_led)).collect();
-            *others.0.lock().expect("no test panics while holding it") = said;
+        let is_leaderless = async |responses: &[(u8, bool)]| {
+            let configured = responses.iter().map(|(n, has_leader)| (manager(*n).addr, *has_leader)).collect();
+            *others.0.lock().expect("the lock is not poisoned") = configured;
             leader_client.is_leaderless().await
         };
-        assert!(!is_leaderless(&[(2, false), (3, false)]).await, "this one leads");
+        assert!(!is_leaderless(&[(2, false), (3, false)]).await, "this manager is the leader");
         leadership.send_replace(Leadership::None);
         assert!(is_leaderless(&[(2, false), (3, false)]).await);
         assert!(!is_leaderless(&[(2, false), (6, false)]).await, "the others may have elected one");

@@ -202,7 +202,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn a_manager_that_stands_still_takes_connections_and_one_that_is_gone_does_not() {
+    async fn a_hung_manager_accepts_connections_and_a_stopped_one_does_not() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let addr = listener.local_addr().expect("an address").to_string();
         // The listener never calls `accept`, like a hung manager.

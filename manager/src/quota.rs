@@ -34,7 +34,7 @@ impl<K: Hash + Eq + Clone> Quota<K> {
     }
 
     fn used(&self) -> MutexGuard<'_, HashMap<K, usize>> {
-        self.used.lock().expect("nothing panics while holding it")
+        self.used.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -5,8 +5,10 @@
 //! limits the bytes and the duration of requests for all callers except managers.
 
 mod connections;
+mod dispatcher_routes;
 mod extract;
 mod host_pool;
+mod logs_routes;
 mod request_limits;
 
 pub use connections::{LiveTls, serve};
@@ -14,9 +16,9 @@ pub use extract::{CallError, Msgpack, PeerAddr};
 pub(crate) use extract::{caller, node_of};
 
 use crate::{
-    ca, dispatcher_routes,
+    ca,
+    dispatcher::Dispatcher,
     logs::Logs,
-    logs_routes,
     raft::routes::{self as raft_routes, RaftRoutes},
     store::Store,
 };
@@ -43,7 +45,7 @@ const STREAM_PATHS: [&str; 2] = [paths::SESSION, paths::LOGS];
 pub struct Handlers {
     pub raft: RaftRoutes,
     pub ca: ca::Authority,
-    pub dispatcher: dispatcher_routes::DispatcherRoutes,
+    pub dispatcher: Dispatcher,
     pub logs: Logs,
     /// The Docker API, for requests that other managers forward.
     pub api: Router,
@@ -55,31 +57,39 @@ pub struct Handlers {
 
 struct Route {
     path: &'static str,
-    allow: Permission,
+    permission: Permission,
     handler: MethodRouter,
 }
 
 fn table(handlers: &Handlers) -> Vec<Route> {
     let raft = handlers.raft.clone();
     let ca = handlers.ca.clone();
-    let agents = handlers.dispatcher.clone();
-    let route = |path, allow, handler| Route { path, allow, handler };
+    let dispatcher = handlers.dispatcher.clone();
+    let route = |path, permission, handler| Route { path, permission, handler };
     vec![
         route(paths::CA_ROOT, Permission::Anyone, get(ca::root).with_state(ca.clone())),
         route(paths::CA_ISSUE, Permission::Anyone, post(ca::issue).with_state(ca.clone())),
         route(paths::CA_RENEW, Permission::Node, post(ca::renew).with_state(ca.clone())),
         route(paths::CA_RECORD_EXPIRY, Permission::ManagerOnly, post(ca::record_expiry).with_state(ca)),
-        route(paths::SESSION, Permission::Node, post(dispatcher_routes::session).with_state(agents.clone())),
-        route(paths::NETWORKS_FIND, Permission::Node, post(dispatcher_routes::find_network).with_state(agents.clone())),
-        route(paths::NETWORKS_ATTACH, Permission::Node, post(dispatcher_routes::attach).with_state(agents.clone())),
-        route(paths::NETWORKS_DETACH, Permission::Node, post(dispatcher_routes::detach).with_state(agents.clone())),
-        route(paths::LOGS, Permission::Node, post(logs_routes::arrive).with_state(handlers.logs.clone())),
-        route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(agents.clone())),
-        route(paths::DISPATCH_LEADER_MESSAGE, Permission::ManagerOnly, post(dispatcher_routes::take).with_state(agents.clone())),
-        route(paths::DISPATCH_HAS_LEADER, Permission::ManagerOnly, post(dispatcher_routes::is_led).with_state(agents.clone())),
-        route(paths::DISPATCH_DIAGNOSE, Permission::ManagerOnly, post(dispatcher_routes::diagnose).with_state(agents.clone())),
-        route(paths::DISPATCH_ENDPOINTS_REMOVED, Permission::ManagerOnly, post(dispatcher_routes::left).with_state(agents.clone())),
-        route(paths::DISPATCH_LOGS, Permission::ManagerOnly, post(dispatcher_routes::call_for_logs).with_state(agents)),
+        route(paths::SESSION, Permission::Node, post(dispatcher_routes::session).with_state(dispatcher.clone())),
+        route(paths::NETWORKS_FIND, Permission::Node, post(dispatcher_routes::find_network).with_state(dispatcher.clone())),
+        route(paths::NETWORKS_ATTACH, Permission::Node, post(dispatcher_routes::attach).with_state(dispatcher.clone())),
+        route(paths::NETWORKS_DETACH, Permission::Node, post(dispatcher_routes::detach).with_state(dispatcher.clone())),
+        route(paths::LOGS, Permission::Node, post(logs_routes::stream_logs).with_state(handlers.logs.clone())),
+        route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(dispatcher.clone())),
+        route(
+            paths::DISPATCH_LEADER_MESSAGE,
+            Permission::ManagerOnly,
+            post(dispatcher_routes::leader_message).with_state(dispatcher.clone()),
+        ),
+        route(paths::DISPATCH_HAS_LEADER, Permission::ManagerOnly, post(dispatcher_routes::has_leader).with_state(dispatcher.clone())),
+        route(paths::DISPATCH_DIAGNOSE, Permission::ManagerOnly, post(dispatcher_routes::diagnose).with_state(dispatcher.clone())),
+        route(
+            paths::DISPATCH_ENDPOINTS_REMOVED,
+            Permission::ManagerOnly,
+            post(dispatcher_routes::endpoints_removed).with_state(dispatcher.clone()),
+        ),
+        route(paths::DISPATCH_LOGS, Permission::ManagerOnly, post(dispatcher_routes::relay_log_subscription).with_state(dispatcher)),
         route(paths::RAFT_APPEND, Permission::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
         route(paths::RAFT_VOTE, Permission::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),
         route(paths::RAFT_SNAPSHOT, Permission::ManagerOnly, post(raft_routes::snapshot).with_state(raft.clone())),
@@ -95,7 +105,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
 /// Returns the path and permission of each route, for tests. The forward prefix stands for all paths below it.
 #[must_use]
 pub fn route_permissions(handlers: &Handlers) -> Vec<(&'static str, Permission)> {
-    let routes = table(handlers).into_iter().map(|r| (r.path, r.allow));
+    let routes = table(handlers).into_iter().map(|r| (r.path, r.permission));
     routes.chain([(paths::FORWARD_PREFIX, Permission::ManagerOnly)]).collect()
 }
 
@@ -103,15 +113,15 @@ pub fn route_permissions(handlers: &Handlers) -> Vec<(&'static str, Permission)>
 pub fn router(handlers: &Handlers) -> Router {
     let admission =
         Arc::new(Admission { store: handlers.store.clone(), cluster_id: handlers.cluster_id.clone(), limits: RequestLimits::new() });
-    let admit = |allow| {
+    let admit = |permission| {
         let admission = Arc::clone(&admission);
         axum::middleware::from_fn(move |Extension(peer): Extension<Peer>, request: Request, next: Next| {
-            Arc::clone(&admission).admit(allow, peer, request, next)
+            Arc::clone(&admission).admit(permission, peer, request, next)
         })
     };
     let mut router = Router::new();
-    for Route { path, allow, handler } in table(handlers) {
-        router = router.route(path, handler.layer(admit(allow)));
+    for Route { path, permission, handler } in table(handlers) {
+        router = router.route(path, handler.layer(admit(permission)));
     }
     // A nested router would respond with 404 before the permission check.
     let api = handlers.api.clone();
@@ -141,19 +151,19 @@ struct Admission {
 }
 
 impl Admission {
-    async fn admit(self: Arc<Self>, allow: Permission, peer: Peer, mut request: Request, next: Next) -> Result<Response, CallError> {
-        let check = |allow| permits(allow, &peer, &self.cluster_id, |identity| ca::role_in_state(&self.store, identity));
+    async fn admit(self: Arc<Self>, permission: Permission, peer: Peer, mut request: Request, next: Next) -> Result<Response, CallError> {
+        let check = |permission| permits(permission, &peer, &self.cluster_id, |identity| ca::role_in_state(&self.store, identity));
         // A manager may call every route.
         if check(Permission::ManagerOnly).is_ok() {
             // Only Raft must trust a certificate that is newer than the local state, because its messages deliver that state.
-            if allow == Permission::ManagerOnly && !request.uri().path().starts_with(paths::RAFT_PREFIX) {
+            if permission == Permission::ManagerOnly && !request.uri().path().starts_with(paths::RAFT_PREFIX) {
                 self.require_recorded_manager(node_of(caller(&peer)?)?).await?;
             }
             return Ok(next.run(request).await);
         }
         let mut reservation = peer.identity().map(|identity| self.limits.reserve(&identity.node_id)).transpose()?;
         let response = async {
-            check(allow)?;
+            check(permission)?;
             if !STREAM_PATHS.contains(&request.uri().path()) {
                 buffer_body(request.body_mut(), reservation.as_mut()).await?;
             }

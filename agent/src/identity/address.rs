@@ -46,7 +46,7 @@ pub fn complete(field: &'static str, addr: &str) -> Result<String, AddressError>
 pub fn listen(addr: &str, interfaces: &[Interface]) -> Result<HostPort, AddressError> {
     let (host, port) = split(addr).ok_or_else(|| AddressError::ListenForm(addr.to_owned()))?;
     let port = port.parse().map_err(|_| AddressError::ListenForm(addr.to_owned()))?;
-    let host = match of_interface(host, interfaces)? {
+    let host = match interface_address(host, interfaces)? {
         Some(ip) => ip,
         None => host.parse().map_err(|_| AddressError::Listen)?,
     };
@@ -56,8 +56,8 @@ pub fn listen(addr: &str, interfaces: &[Interface]) -> Result<HostPort, AddressE
 /// Widens `0.0.0.0` to `[::]` if the advertised address is IPv6, as Docker does. Docker's clients send `0.0.0.0` by default.
 #[must_use]
 pub fn listen_for(listen: &HostPort, advertised: IpAddr) -> HostPort {
-    let is_deaf = listen.host == Ipv4Addr::UNSPECIFIED && advertised.is_ipv6();
-    HostPort { host: if is_deaf { Ipv6Addr::UNSPECIFIED.into() } else { listen.host }, port: listen.port }
+    let needs_ipv6 = listen.host == Ipv4Addr::UNSPECIFIED && advertised.is_ipv6();
+    HostPort { host: if needs_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { listen.host }, port: listen.port }
 }
 
 /// Resolves the advertise address: `addr`, else `configured`, else the only address of this host. The port defaults to `listen_port`.
@@ -68,13 +68,13 @@ pub fn advertise(addr: &str, configured: &str, listen_port: u16, interfaces: &[I
             Some((host, _)) => (host, listen_port),
             None => (addr, listen_port),
         };
-        let host = usable(host, interfaces)?.ok_or(AddressError::Advertise)?;
+        let host = resolve_host(host, interfaces)?.ok_or(AddressError::Advertise)?;
         return Ok(HostPort { host, port });
     }
     let host = if configured.is_empty() {
-        of_system(interfaces)?
+        system_address(interfaces)?
     } else {
-        usable(configured, interfaces)?.ok_or(AddressError::DefaultAdvertise)?
+        resolve_host(configured, interfaces)?.ok_or(AddressError::DefaultAdvertise)?
     };
     Ok(HostPort { host, port: listen_port })
 }
@@ -84,7 +84,7 @@ pub fn data_path(addr: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>,
     if addr.is_empty() {
         return Ok(None);
     }
-    usable(addr, interfaces)?.ok_or(AddressError::DataPath).map(Some)
+    resolve_host(addr, interfaces)?.ok_or(AddressError::DataPath).map(Some)
 }
 
 /// Checks that the first manager can identify its local address: a specific listen address, a local advertise address, or the only address
@@ -93,7 +93,7 @@ pub fn check_local(listen: &HostPort, advertise: &HostPort, interfaces: &[Interf
     if !listen.host.is_unspecified() || is_local(advertise.host, interfaces) {
         return Ok(());
     }
-    of_system(interfaces).map(|_| ()).map_err(|_| AddressError::MustListen)
+    system_address(interfaces).map(|_| ()).map_err(|_| AddressError::MustListen)
 }
 
 #[must_use]
@@ -119,21 +119,21 @@ fn split(addr: &str) -> Option<(&str, &str)> {
 }
 
 /// Resolves an interface name or an IP address. An unspecified address yields `None`.
-fn usable(host: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
-    if let Some(ip) = of_interface(host, interfaces)? {
+fn resolve_host(host: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
+    if let Some(ip) = interface_address(host, interfaces)? {
         return Ok(Some(ip));
     }
     Ok(host.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified()))
 }
 
 /// Returns the only IPv4 address of the named interface, else its only IPv6 address.
-fn of_interface(name: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
+fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, AddressError> {
     let Some(interface) = interfaces.iter().find(|i| i.name == name) else {
         return Ok(None);
     };
-    let only = |family, is_wanted: fn(&IpAddr) -> bool| {
-        let mut wanted = interface.addresses.iter().filter(|ip| is_wanted(ip));
-        match (wanted.next(), wanted.next()) {
+    let only = |family, is_family: fn(&IpAddr) -> bool| {
+        let mut candidates = interface.addresses.iter().filter(|ip| is_family(ip));
+        match (candidates.next(), candidates.next()) {
             (Some(first), Some(second)) => Err(AddressError::InterfaceAmbiguous {
                 name: name.to_owned(),
                 family,
@@ -150,29 +150,29 @@ fn of_interface(name: &str, interfaces: &[Interface]) -> Result<Option<IpAddr>, 
 
 /// Returns the only global unicast address of the physical interfaces. A host without one (a container, a network namespace) uses its
 /// virtual interfaces, except Docker's bridges.
-fn of_system(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
+fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     let up = || interfaces.iter().filter(|i| i.is_up);
-    let has_hardware = up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
-    if has_hardware {
-        return single(up().filter(|i| i.kind.is_none()));
+    let has_physical = up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
+    if has_physical {
+        return single_address(up().filter(|i| i.kind.is_none()));
     }
-    single(up().filter(|i| !i.is_loopback && !is_dockers(&i.name)))
+    single_address(up().filter(|i| !i.is_loopback && !is_docker_bridge(&i.name)))
 }
 
-fn is_dockers(name: &str) -> bool {
+fn is_docker_bridge(name: &str) -> bool {
     let is_network = |id: &str| id.len() == 12 && id.bytes().all(|b| b.is_ascii_hexdigit());
     name == "docker0" || name == "docker_gwbridge" || name.strip_prefix("br-").is_some_and(is_network)
 }
 
-fn single<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Result<IpAddr, AddressError> {
+fn single_address<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Result<IpAddr, AddressError> {
     let mut found: Option<(&str, IpAddr)> = None;
     for interface in interfaces {
-        let Some(ip) = favourite(interface)? else {
+        let Some(ip) = global_address(interface)? else {
             continue;
         };
         if let Some((name, other)) = found {
-            let places = format!("different interfaces ({other} on {name} and {ip} on {})", interface.name);
-            return Err(AddressError::Ambiguous(places));
+            let conflict = format!("different interfaces ({other} on {name} and {ip} on {})", interface.name);
+            return Err(AddressError::Ambiguous(conflict));
         }
         found = Some((&interface.name, ip));
     }
@@ -180,10 +180,10 @@ fn single<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Result<IpAddr,
 }
 
 /// Returns the only global unicast IPv4 address of the interface, else the only such IPv6 address.
-fn favourite(interface: &Interface) -> Result<Option<IpAddr>, AddressError> {
-    let only = |is_wanted: fn(&IpAddr) -> bool| {
-        let mut wanted = interface.addresses.iter().filter(|ip| is_global_unicast(**ip) && is_wanted(ip));
-        match (wanted.next(), wanted.next()) {
+fn global_address(interface: &Interface) -> Result<Option<IpAddr>, AddressError> {
+    let only = |is_family: fn(&IpAddr) -> bool| {
+        let mut candidates = interface.addresses.iter().filter(|ip| is_global_unicast(**ip) && is_family(ip));
+        match (candidates.next(), candidates.next()) {
             (Some(first), Some(second)) => Err(AddressError::Ambiguous(format!("interface {} ({first} and {second})", interface.name))),
             (first, _) => Ok(first.copied()),
         }
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn listening_takes_interfaces_first_then_addresses() {
+    fn a_listen_address_is_an_interface_or_an_ip() {
         let listen = |addr| text(super::listen(addr, &plain_host()));
         assert_eq!(listen("eth0:99"), "10.0.0.5:99");
         assert_eq!(listen("0.0.0.0:2377"), "0.0.0.0:2377");
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_address_of_hardware_is_advertised() {
+    fn the_only_physical_address_is_advertised() {
         assert_eq!(advertised("", "", &plain_host()), "10.0.0.5:2377");
         let mut two = plain_host();
         two.push(interface("eth1", None, &["10.1.0.5"]));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_without_hardware_looks_at_made_up_interfaces() {
+    fn a_host_without_physical_interfaces_uses_virtual_ones() {
         let namespace = [lo(), interface("eth0", Some("veth"), &["10.9.0.2"]), interface("docker0", Some("bridge"), &["172.17.0.1"])];
         assert_eq!(advertised("", "", &namespace), "10.9.0.2:2377");
         assert_eq!(advertised("", "", &[lo()]), "! could not find the system's IP address");
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configured_address_stands_in() {
+    fn the_configured_address_is_the_default() {
         let host = plain_host();
         assert_eq!(advertised("", "192.0.2.7", &host), "192.0.2.7:2377");
         assert_eq!(advertised("10.0.0.5", "192.0.2.7", &host), "10.0.0.5:2377");
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_path_is_free_of_ports() {
+    fn the_data_path_address_has_no_port() {
         let path = |addr| data_path(addr, &[interface("eth0", None, &["10.0.0.5"])]);
         assert_eq!(path(""), Ok(None));
         assert_eq!(path("eth0"), Ok(Some("10.0.0.5".parse().expect("an address"))));

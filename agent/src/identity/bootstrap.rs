@@ -2,7 +2,7 @@
 
 use super::{
     address::{HostPort, listen_for},
-    ca_calls::{self},
+    manager_requests,
     record::{NodeRecord, Phase, RecordError, RecordFile},
     request::JoinPlan,
     role_of,
@@ -19,52 +19,52 @@ use swarm_types::Backoff;
 
 /// The number of attempts to fetch the root certificate, and the delay between them, are Docker's.
 const ROOT_ATTEMPTS_MAX: u32 = 5;
-const ROOT_PAUSE: Duration = Duration::from_secs(2);
+const ROOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Applies while the cluster cannot issue a certificate, for example without a leader.
 const ISSUE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 
 /// A verified first certificate that is not saved yet.
 #[derive(Debug)]
-pub struct Joined {
+pub struct JoinOutcome {
     pub issued: IssueResponse,
     pub credentials: Credentials,
     pub roots: RootBundle,
     /// The local address of the connection to the manager.
-    pub local: SocketAddr,
+    pub local_addr: SocketAddr,
 }
 
 /// Obtains a certificate. Once the root is verified, temporary errors are retried without limit. Writes nothing, so the future may be
 /// dropped at any time.
-pub async fn bootstrap(plan: &JoinPlan) -> Result<Joined, JoinError> {
-    let roots = trusted_roots(&plan.remote, &plan.token).await?;
+pub async fn bootstrap(plan: &JoinPlan) -> Result<JoinOutcome, JoinError> {
+    let roots = fetch_verified_roots(&plan.remote, &plan.token).await?;
     let unusable = |error: swarm_pki::KeyError| JoinError::State(error.to_string());
     let key = NodeKey::generate().map_err(unusable)?;
     let csr = key.csr_pem().map_err(unusable)?;
     let request = IssueRequest { csr, token: plan.token.to_string(), availability: plan.availability };
-    let (issued, local) = issue(&plan.remote, &roots, &request).await?;
-    check(issued, key, local, SystemTime::now())
+    let (issued, local_addr) = issue(&plan.remote, &roots, &request).await?;
+    verify_certificate(issued, key, local_addr, SystemTime::now())
 }
 
 /// Fetches the root bundle and verifies it against the digest in the token.
-async fn trusted_roots(remote: &str, token: &JoinToken) -> Result<RootBundle, JoinError> {
+async fn fetch_verified_roots(remote: &str, token: &JoinToken) -> Result<RootBundle, JoinError> {
     let mut attempt = 1;
     let pem = loop {
-        match ca_calls::fetch_roots(remote).await {
+        match manager_requests::fetch_roots(remote).await {
             Ok(pem) => break pem,
-            Err(error) if attempt == ROOT_ATTEMPTS_MAX => return Err(final_error(error)),
+            Err(error) if attempt == ROOT_ATTEMPTS_MAX => return Err(join_error(error)),
             Err(error) => {
                 tracing::warn!(%error, attempt, "could not get the root certificate of the swarm")
             }
         }
         attempt += 1;
-        tokio::time::sleep(ROOT_PAUSE).await;
+        tokio::time::sleep(ROOT_RETRY_DELAY).await;
     };
     let expected = token.root_digest();
     if RootDigest::of(&pem) != expected {
         return Err(JoinError::Token(swarm_pki::DigestMismatch { expected: expected.hex() }.to_string()));
     }
-    let unreadable = |what: String| JoinError::NotManager(format!("the root certificate of the swarm cannot be used: {what}"));
+    let unreadable = |reason: String| JoinError::NotManager(format!("the root certificate of the swarm cannot be used: {reason}"));
     let text = std::str::from_utf8(&pem).map_err(|error| unreadable(error.to_string()))?;
     RootBundle::from_pem(text).map_err(|error| unreadable(error.to_string()))
 }
@@ -72,18 +72,18 @@ async fn trusted_roots(remote: &str, token: &JoinToken) -> Result<RootBundle, Jo
 async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, SocketAddr), JoinError> {
     let mut backoff = ISSUE_BACKOFF;
     loop {
-        match ca_calls::issue(remote, roots, request).await {
+        match manager_requests::issue(remote, roots, request).await {
             Ok(issued) => return Ok(issued),
-            Err(error) if is_passing(&error) => {
+            Err(error) if is_retryable(&error) => {
                 tracing::warn!(%error, "the swarm cannot issue a certificate yet");
             }
-            Err(error) => return Err(final_error(error)),
+            Err(error) => return Err(join_error(error)),
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
-fn is_passing(error: &RpcError) -> bool {
+fn is_retryable(error: &RpcError) -> bool {
     match error {
         RpcError::Connect { .. } | RpcError::Broken { .. } | RpcError::Timeout { .. } => true,
         RpcError::Status { status, .. } => status.is_server_error(),
@@ -91,7 +91,7 @@ fn is_passing(error: &RpcError) -> bool {
     }
 }
 
-fn final_error(error: RpcError) -> JoinError {
+fn join_error(error: RpcError) -> JoinError {
     match error {
         RpcError::Status { status, message, .. } => JoinError::Refused { status: status.as_u16(), message },
         RpcError::Connect { .. } | RpcError::Timeout { .. } => JoinError::Unavailable(error.to_string()),
@@ -101,8 +101,8 @@ fn final_error(error: RpcError) -> JoinError {
 }
 
 /// Verifies that the certificate matches our key, chains to the roots, and names the node, cluster and role of the response.
-fn check(issued: IssueResponse, key: NodeKey, local: SocketAddr, now: SystemTime) -> Result<Joined, JoinError> {
-    let refused = |what: String| JoinError::NotManager(format!("the swarm issued a certificate that cannot be used: {what}"));
+fn verify_certificate(issued: IssueResponse, key: NodeKey, local_addr: SocketAddr, now: SystemTime) -> Result<JoinOutcome, JoinError> {
+    let refused = |reason: String| JoinError::NotManager(format!("the swarm issued a certificate that cannot be used: {reason}"));
     let roots = RootBundle::from_pem(&issued.root_ca).map_err(|error| refused(error.to_string()))?;
     let credentials = Credentials::new(&issued.certificate, key).map_err(|error| refused(error.to_string()))?;
     let identity = credentials.identity();
@@ -111,13 +111,13 @@ fn check(issued: IssueResponse, key: NodeKey, local: SocketAddr, now: SystemTime
         ChainError::Expired => JoinError::Clock(ClockFault::differs_from_managers(now, identity.signed_at())),
         error => refused(error.to_string()),
     })?;
-    let is_as_said = identity.node_id == issued.node_id.as_str()
+    let matches_response = identity.node_id == issued.node_id.as_str()
         && identity.cluster_id == issued.cluster_id.as_str()
         && role_of(identity.role) == issued.role;
-    if !is_as_said {
+    if !matches_response {
         return Err(refused("it is for another node".to_owned()));
     }
-    Ok(Joined { issued, credentials, roots, local })
+    Ok(JoinOutcome { issued, credentials, roots, local_addr })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -130,9 +130,9 @@ pub enum SaveError {
 
 /// Saves the membership. The record names the node first; the certificate is the commit point. A crash therefore leaves a complete
 /// membership or none. After an error the caller must wipe the state.
-pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined: &Joined) -> Result<NodeRecord, SaveError> {
-    let own = || HostPort { host: joined.local.ip(), port: plan.listen.port };
-    let advertise = plan.advertise.clone().unwrap_or_else(own);
+pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined: &JoinOutcome) -> Result<NodeRecord, SaveError> {
+    let default_advertise = || HostPort { host: joined.local_addr.ip(), port: plan.listen.port };
+    let advertise = plan.advertise.clone().unwrap_or_else(default_advertise);
     let mut record = NodeRecord {
         phase: Phase::Joining,
         node_id: Some(joined.issued.node_id),
@@ -140,7 +140,7 @@ pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined
         listen_addr: listen_for(&plan.listen, advertise.host).to_string(),
         advertise_addr: advertise.to_string(),
         managers: joined.issued.managers.clone(),
-        ..started(plan)
+        ..initial_record(plan)
     };
     file.save(&record)?;
     certificates.save_roots(&joined.roots)?;
@@ -152,7 +152,7 @@ pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined
 
 /// Returns the record of a join that has no certificate yet.
 #[must_use]
-pub fn started(plan: &JoinPlan) -> NodeRecord {
+pub fn initial_record(plan: &JoinPlan) -> NodeRecord {
     NodeRecord {
         phase: Phase::Joining,
         node_id: None,

@@ -20,19 +20,19 @@ use std::{
 };
 
 /// The kernel sends at most 32 KiB per datagram.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
 /// The kernel responds immediately or never.
-const ANSWER_SECONDS_MAX: i64 = 5;
+const RECEIVE_TIMEOUT_SECONDS: i64 = 5;
 
 /// Returns the interfaces in the kernel's order.
 pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
     let system = |error: io::Error| AddressError::System(error.to_string());
     let kinds = kinds().map_err(system)?;
     let mut order = Vec::new();
-    let mut found: HashMap<String, Interface> = HashMap::new();
+    let mut by_name: HashMap<String, Interface> = HashMap::new();
     for entry in getifaddrs().map_err(|errno| system(errno.into()))? {
-        let interface = found.entry(entry.interface_name.clone()).or_insert_with(|| {
+        let interface = by_name.entry(entry.interface_name.clone()).or_insert_with(|| {
             order.push(entry.interface_name.clone());
             Interface {
                 is_up: entry.flags.contains(InterfaceFlags::IFF_UP),
@@ -48,17 +48,17 @@ pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
             interface.addresses.extend(v4.or(v6));
         }
     }
-    Ok(order.into_iter().filter_map(|name| found.remove(&name)).collect())
+    Ok(order.into_iter().filter_map(|name| by_name.remove(&name)).collect())
 }
 
 /// Returns the kind of each virtual interface, by name.
 fn kinds() -> io::Result<BTreeMap<String, String>> {
     let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
-    let wait = TimeVal::new(ANSWER_SECONDS_MAX, 0);
+    let wait = TimeVal::new(RECEIVE_TIMEOUT_SECONDS, 0);
     nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::ReceiveTimeout, &wait)?;
-    sendto(socket.as_raw_fd(), &list_links(), &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+    sendto(socket.as_raw_fd(), &dump_links_request(), &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let mut kinds = BTreeMap::new();
-    let mut buffer = vec![0; ANSWER_BYTES_MAX];
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let length = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
         if read_links(&buffer[..length], &mut kinds)? {
@@ -72,7 +72,7 @@ const HEADER: usize = 16;
 const LINK_HEADER: usize = 16;
 
 /// Builds an `RTM_GETLINK` dump request.
-fn list_links() -> [u8; HEADER + LINK_HEADER] {
+fn dump_links_request() -> [u8; HEADER + LINK_HEADER] {
     const REQUEST_AND_DUMP: u16 = (libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16;
     let mut message = [0; HEADER + LINK_HEADER];
     message[..4].copy_from_slice(&32u32.to_ne_bytes());
@@ -113,13 +113,13 @@ fn next_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
 }
 
 /// Returns the payload of the first attribute of this type.
-fn attribute(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
+fn attribute(mut attributes: &[u8], attribute_type: u16) -> Option<&[u8]> {
     const TYPE_MASK: u16 = 0x3fff;
     loop {
         let length = usize::from(u16::from_ne_bytes(*attributes.first_chunk::<2>()?));
         let kind = u16::from_ne_bytes(attributes.get(2..4)?.try_into().ok()?) & TYPE_MASK;
         let content = attributes.get(4..length)?;
-        if kind == wanted {
+        if kind == attribute_type {
             return Some(content);
         }
         attributes = attributes.get(length.next_multiple_of(4)..)?;
@@ -136,8 +136,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_loopback_is_there_and_no_made_up_interface() {
-        let interfaces = interfaces().expect("the system tells its interfaces");
+    fn the_loopback_is_listed_without_a_link_kind() {
+        let interfaces = interfaces().expect("the kernel lists the interfaces");
         let lo = interfaces.iter().find(|i| i.is_loopback).expect("every host has a loopback");
         assert_eq!(lo.kind, None);
     }
@@ -146,7 +146,7 @@ mod tests {
     fn broken_messages_end_the_list() {
         let mut kinds = BTreeMap::new();
         for bytes in [&[][..], &[1], &[255; 16], &[0; 40], &[4, 0, 0, 0, 16, 0]] {
-            assert!(!read_links(bytes, &mut kinds).expect("is no refusal"));
+            assert!(!read_links(bytes, &mut kinds).expect("is not a netlink error"));
         }
         assert_eq!(attribute(&[0; 8], 3), None);
         assert_eq!(attribute(&[255, 255, 3, 0], 3), None);

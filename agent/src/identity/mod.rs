@@ -6,8 +6,8 @@
 
 pub mod address;
 pub mod bootstrap;
-pub mod ca_calls;
 pub mod interfaces;
+pub mod manager_requests;
 pub mod record;
 pub mod renewal;
 pub mod request;

@@ -89,7 +89,7 @@ impl RecordFile {
         let text = match fs::read(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(self.failed("read", source)),
+            Err(source) => return Err(self.io_error("read", source)),
         };
         let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
         serde_json::from_slice(&text).map(Some).map_err(damaged)
@@ -97,7 +97,7 @@ impl RecordFile {
 
     pub fn save(&self, record: &NodeRecord) -> Result<(), RecordError> {
         let text = serde_json::to_vec_pretty(record).expect("a record is plain JSON");
-        self.place(&text).map_err(|source| self.failed("write", source))
+        self.write_atomically(&text).map_err(|source| self.io_error("write", source))
     }
 
     pub fn remove(&self) -> Result<(), RecordError> {
@@ -105,10 +105,10 @@ impl RecordFile {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             other => other,
         };
-        removed.and_then(|()| File::open(&self.dir)?.sync_all()).map_err(|source| self.failed("remove", source))
+        removed.and_then(|()| File::open(&self.dir)?.sync_all()).map_err(|source| self.io_error("remove", source))
     }
 
-    fn place(&self, text: &[u8]) -> io::Result<()> {
+    fn write_atomically(&self, text: &[u8]) -> io::Result<()> {
         let new = self.dir.join(format!(".{FILE}.new"));
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
         file.write_all(text)?;
@@ -117,42 +117,42 @@ impl RecordFile {
         File::open(&self.dir)?.sync_all()
     }
 
-    fn failed(&self, verb: &'static str, source: io::Error) -> RecordError {
+    fn io_error(&self, verb: &'static str, source: io::Error) -> RecordError {
         RecordError::Io { verb, path: self.path.clone(), source }
     }
 }
 
 /// The membership that a starting agent recovers from disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum StoredMembership {
     /// The host is not in a swarm. The agent deletes the files of an unfinished attempt.
-    Nothing,
+    NotMember,
     Member(NodeRecord),
     /// The agent must finish an interrupted leave.
     Leaving(NodeRecord),
     /// The certificate of a member is missing. The node can only leave.
-    Broken(NodeRecord),
+    CertificateMissing(NodeRecord),
 }
 
 /// Derives the membership from the record and from the node id of the stored certificate.
 ///
 /// An interrupted `init` is rolled back, because no client has seen it succeed. An interrupted `join` counts if its certificate was saved.
 #[must_use]
-pub fn settle(record: Option<NodeRecord>, certificate_of: Option<NodeId>) -> Found {
+pub fn recover_membership(record: Option<NodeRecord>, certificate_node_id: Option<NodeId>) -> StoredMembership {
     let Some(mut record) = record else {
-        return Found::Nothing;
+        return StoredMembership::NotMember;
     };
-    let has_certificate = certificate_of.is_some() && certificate_of == record.node_id;
+    let has_certificate = certificate_node_id.is_some() && certificate_node_id == record.node_id;
     match record.phase {
-        Phase::Initializing => Found::Nothing,
+        Phase::Initializing => StoredMembership::NotMember,
         Phase::Joining if has_certificate => {
             record.phase = Phase::Active;
-            Found::Member(record)
+            StoredMembership::Member(record)
         }
-        Phase::Joining => Found::Nothing,
-        Phase::Active if has_certificate => Found::Member(record),
-        Phase::Active => Found::Broken(record),
-        Phase::Leaving => Found::Leaving(record),
+        Phase::Joining => StoredMembership::NotMember,
+        Phase::Active if has_certificate => StoredMembership::Member(record),
+        Phase::Active => StoredMembership::CertificateMissing(record),
+        Phase::Leaving => StoredMembership::Leaving(record),
     }
 }
 
@@ -177,17 +177,17 @@ mod tests {
     #[test]
     fn a_crash_at_any_step_leaves_a_member_or_nothing() {
         let id = |n| NodeId::from_random([n; 16]);
-        let found = |phase, node, certificate: Option<u8>| match settle(Some(record(phase, node)), certificate.map(id)) {
-            Found::Nothing => "nothing",
-            Found::Member(record) => {
+        let found = |phase, node, certificate: Option<u8>| match recover_membership(Some(record(phase, node)), certificate.map(id)) {
+            StoredMembership::NotMember => "nothing",
+            StoredMembership::Member(record) => {
                 assert_eq!(record.phase, Phase::Active);
                 "member"
             }
-            Found::Leaving(_) => "leaving",
-            Found::Broken(_) => "broken",
+            StoredMembership::Leaving(_) => "leaving",
+            StoredMembership::CertificateMissing(_) => "broken",
         };
-        assert_eq!(settle(None, None), Found::Nothing);
-        assert_eq!(settle(None, Some(id(1))), Found::Nothing);
+        assert_eq!(recover_membership(None, None), StoredMembership::NotMember);
+        assert_eq!(recover_membership(None, Some(id(1))), StoredMembership::NotMember);
         // Order of init: record, certificates, `Active`.
         assert_eq!(found(Phase::Initializing, Some(1), None), "nothing");
         assert_eq!(found(Phase::Initializing, Some(1), Some(1)), "nothing");
@@ -204,8 +204,8 @@ mod tests {
     }
 
     #[test]
-    fn records_survive_and_go() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn a_record_is_saved_loaded_and_removed() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = RecordFile::new(dir.path());
         assert!(file.load().expect("loads").is_none());
         let saved = record(Phase::Active, Some(3));

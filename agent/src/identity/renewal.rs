@@ -3,10 +3,7 @@
 //! After a long shutdown of the cluster all certificates have expired, and TLS rejects them. The agent of a manager then renews over the
 //! private socket of the local manager.
 
-use super::{
-    ca_calls::{self},
-    role_of,
-};
+use super::{manager_requests, role_of};
 use crate::backend::{self, Endpoint};
 use http::StatusCode;
 use std::{
@@ -21,16 +18,16 @@ use swarm_types::{Backoff, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
 
 /// Delays a requested renewal, so that a role change can reach all managers first.
-const ROLE_SETTLE: Duration = Duration::from_millis(500);
+const ROLE_PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 /// For requested renewals.
 const ROLE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// For renewals because of age. The values are Docker's.
 const AGE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
 /// The local manager needs a linearizable read before it signs.
-const OWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(15);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const LOCAL_MANAGER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The wall clock may be set while the loop sleeps.
-const CLOCK_LOOK: Duration = Duration::from_secs(10);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A larger jump means that the clock was set. Drift is corrected in smaller steps.
 const CLOCK_STEP_MIN: Duration = Duration::from_secs(60);
 /// Limits the renewals that a wrong clock causes.
@@ -38,7 +35,7 @@ const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// The desired properties of the certificate. A difference triggers a renewal; `None` accepts any value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct RenewalRequest {
     pub role: Option<Role>,
     /// The public key of the issuer, as `CertIssuerPublicKey`.
     pub issuer: Option<String>,
@@ -50,7 +47,7 @@ pub struct Wish {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum RenewalState {
     #[default]
-    Quiet,
+    Idle,
     Renewed {
         role: Role,
         /// Counts renewals, so that watchers can distinguish them.
@@ -74,7 +71,7 @@ impl RenewalState {
     pub fn clock_fault(&self) -> Option<ClockFault> {
         match self {
             Self::Renewed { clock_fault, .. } | Self::Failing { clock_fault, .. } => *clock_fault,
-            Self::Quiet | Self::Removed(_) => None,
+            Self::Idle | Self::Removed(_) => None,
         }
     }
 }
@@ -88,8 +85,8 @@ pub struct Renewal {
     pub roots: Arc<watch::Sender<RootBundle>>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// The socket exists only while a manager runs on this host.
-    pub own_manager: PathBuf,
-    pub wish: watch::Receiver<Wish>,
+    pub local_manager_socket: PathBuf,
+    pub request_rx: watch::Receiver<RenewalRequest>,
     pub state: Arc<watch::Sender<RenewalState>>,
 }
 
@@ -99,9 +96,9 @@ enum RenewError {
     NoManager,
     #[error(transparent)]
     Call(#[from] RpcError),
-    #[error("this host's manager gave no certificate: {0}")]
-    OwnManager(String),
-    #[error("could not make a key: {0}")]
+    #[error("the local manager issued no certificate: {0}")]
+    LocalManager(String),
+    #[error("could not generate a key: {0}")]
     Key(#[from] swarm_pki::KeyError),
     #[error("the new certificate cannot be used: {0}")]
     Unusable(String),
@@ -149,14 +146,14 @@ impl ClockReading {
 
 /// Returns when a stored certificate is due for renewal. One that is not valid yet is due immediately: its issuer's clock was ahead, so it
 /// would stay valid for too long.
-fn due_by_clock(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
+fn stored_certificate_due(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
     let due = if clock.wall < certificate.not_before { clock.wall } else { certificate.renew_at(fraction) };
     clock.at + due.duration_since(clock.wall).unwrap_or_default()
 }
 
 /// Returns when a certificate that was just issued is due for renewal. Either the issuer's clock or ours may be wrong, so the time precedes
 /// the expiry by both clocks. It is never immediate.
-fn due_when_new(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
+fn new_certificate_due(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
     let by_issuer = certificate.renew_at(fraction).duration_since(certificate.signed_at()).unwrap_or_default();
     let remaining = certificate.not_after.duration_since(clock.wall).unwrap_or_default();
     clock.at + by_issuer.min((remaining / 5 * 4).max(RENEWAL_INTERVAL_MIN))
@@ -170,30 +167,30 @@ impl Renewal {
         let mut forced_done = 0;
         let mut failures = 0u32;
         let mut clock = ClockReading::now();
-        let mut age_due = due_by_clock(self.identity.current().identity(), clock, rand::random());
+        let mut age_due = stored_certificate_due(self.identity.current().identity(), clock, rand::random());
         loop {
             let reading = ClockReading::now();
             if clock.was_set_before(reading) {
                 tracing::info!("the clock of this host was set");
-                self.forget_clock_fault();
-                age_due = due_by_clock(self.identity.current().identity(), reading, rand::random());
+                self.clear_clock_fault();
+                age_due = stored_certificate_due(self.identity.current().identity(), reading, rand::random());
             }
             clock = reading;
-            let wish = self.wish.borrow_and_update().clone();
-            let is_wished = wish.forced > forced_done || !self.is_as_wished(&wish);
-            if !is_wished && age_due > clock.at {
+            let request = self.request_rx.borrow_and_update().clone();
+            let is_requested = request.forced > forced_done || !self.certificate_matches(&request);
+            if !is_requested && age_due > clock.at {
                 failures = 0;
-                self.forget_failure();
-                self.pause(age_due - clock.at, clock).await;
+                self.clear_failure();
+                self.sleep_unless_changed(age_due - clock.at, clock).await;
                 continue;
             }
             let wait = match failures {
-                0 if is_wished => ROLE_SETTLE,
+                0 if is_requested => ROLE_PROPAGATION_DELAY,
                 0 => Duration::ZERO,
                 _ if self.is_removed() => AGE_BACKOFF.max_delay(),
-                _ => pause_after(failures, if is_wished { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
+                _ => retry_delay(failures, if is_requested { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
             };
-            if self.pause(wait, clock).await {
+            if self.sleep_unless_changed(wait, clock).await {
                 // The request or the clock changed. Restart the back-off, but keep its first delay.
                 failures = failures.min(1);
                 continue;
@@ -201,12 +198,12 @@ impl Renewal {
             match self.renew().await {
                 Ok(role) => {
                     count += 1;
-                    forced_done = wish.forced;
+                    forced_done = request.forced;
                     let current = self.identity.current();
-                    age_due = due_when_new(current.identity(), ClockReading::now(), rand::random());
+                    age_due = new_certificate_due(current.identity(), ClockReading::now(), rand::random());
                     let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now());
                     // An old role or root means that the change has not reached that manager yet.
-                    failures = if self.is_as_wished(&wish) { 0 } else { failures + 1 };
+                    failures = if self.certificate_matches(&request) { 0 } else { failures + 1 };
                     tracing::info!(%role, "the certificate was renewed");
                     if let Some(fault) = clock_fault {
                         tracing::warn!("{fault}");
@@ -216,20 +213,20 @@ impl Renewal {
                 Err(error) => {
                     failures += 1;
                     tracing::warn!(%error, "the certificate could not be renewed");
-                    self.state.send_replace(self.failed(&error));
+                    self.state.send_replace(self.failure_state(&error));
                 }
             }
         }
     }
 
     /// Sleeps for `wait`. Returns `true` early if the request changes, or if the wall clock was set since `clock`.
-    async fn pause(&mut self, wait: Duration, clock: ClockReading) -> bool {
+    async fn sleep_unless_changed(&mut self, wait: Duration, clock: ClockReading) -> bool {
         let until = Instant::now() + wait;
         while Instant::now() < until {
             // Both are cancel-safe. A closed channel leaves only the timer.
             tokio::select! {
-                () = tokio::time::sleep_until(until.min(Instant::now() + CLOCK_LOOK)) => {}
-                Ok(()) = self.wish.changed() => return true,
+                () = tokio::time::sleep_until(until.min(Instant::now() + CLOCK_CHECK_INTERVAL)) => {}
+                Ok(()) = self.request_rx.changed() => return true,
             }
             if clock.was_set_before(ClockReading::now()) {
                 return true;
@@ -239,20 +236,20 @@ impl Renewal {
     }
 
     /// A failure is obsolete when no renewal is due any more: the clock was set or the request was withdrawn.
-    fn forget_failure(&self) {
+    fn clear_failure(&self) {
         self.state.send_if_modified(|state| {
             let is_failing = matches!(state, RenewalState::Failing { .. });
             if is_failing {
-                *state = RenewalState::Quiet;
+                *state = RenewalState::Idle;
             }
             is_failing
         });
     }
 
-    fn forget_clock_fault(&self) {
+    fn clear_clock_fault(&self) {
         self.state.send_if_modified(|state| match state {
             RenewalState::Renewed { clock_fault, .. } | RenewalState::Failing { clock_fault, .. } => clock_fault.take().is_some(),
-            RenewalState::Quiet | RenewalState::Removed(_) => false,
+            RenewalState::Idle | RenewalState::Removed(_) => false,
         });
     }
 
@@ -260,19 +257,19 @@ impl Renewal {
         role_of(self.identity.current().identity().role)
     }
 
-    fn is_as_wished(&self, wish: &Wish) -> bool {
-        let is_issuer = |wanted: &String| {
+    fn certificate_matches(&self, request: &RenewalRequest) -> bool {
+        let is_issuer = |key: &String| {
             let info = self.roots.borrow().tls_info_of(self.identity.current().chain());
-            info.is_ok_and(|info| info.cert_issuer_public_key == *wanted)
+            info.is_ok_and(|info| info.cert_issuer_public_key == *key)
         };
-        wish.role.is_none_or(|role| role == self.role()) && wish.issuer.as_ref().is_none_or(is_issuer)
+        request.role.is_none_or(|role| role == self.role()) && request.issuer.as_ref().is_none_or(is_issuer)
     }
 
     fn is_removed(&self) -> bool {
         matches!(*self.state.borrow(), RenewalState::Removed(_))
     }
 
-    fn failed(&self, error: &RenewError) -> RenewalState {
+    fn failure_state(&self, error: &RenewError) -> RenewalState {
         if error.is_removed() {
             return RenewalState::Removed(error.to_string());
         }
@@ -289,45 +286,45 @@ impl Renewal {
         let key = NodeKey::generate()?;
         let csr = key.csr_pem()?;
         let mut managers = self.managers.borrow().clone();
-        let mut last = RenewError::NoManager;
+        let mut last_error = RenewError::NoManager;
         let is_valid = self.identity.current().identity().is_valid_at(SystemTime::now());
         if !is_valid && self.role() == Role::Manager {
-            match self.renew_here(&csr).await {
-                Ok(renewed) => return self.take(&renewed, &key),
-                Err(error) => last = error,
+            match self.renew_locally(&csr).await {
+                Ok(renewed) => return self.install(&renewed, &key),
+                Err(error) => last_error = error,
             }
         }
         while !managers.is_empty() {
             let manager = managers.swap_remove(rand::random_range(0..managers.len()));
             let roots = self.roots.borrow().clone();
-            let renewed = ca_calls::renew(&manager.addr, Arc::clone(&self.identity), &roots, csr.clone()).await;
+            let renewed = manager_requests::renew(&manager.addr, Arc::clone(&self.identity), &roots, csr.clone()).await;
             // A manager with a wrong clock may issue an expired certificate. The next manager may not.
-            match renewed.map_err(RenewError::from).and_then(|renewed| self.take(&renewed, &key)) {
+            match renewed.map_err(RenewError::from).and_then(|renewed| self.install(&renewed, &key)) {
                 Ok(role) => return Ok(role),
                 Err(error) if error.is_removed() => return Err(error),
                 // Keep a clock error, because it also explains the later errors.
-                Err(_) if last.clock_fault().is_some() => {}
-                Err(error) => last = error,
+                Err(_) if last_error.clock_fault().is_some() => {}
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Uses the private socket, which needs no valid certificate.
-    async fn renew_here(&self, csr: &str) -> Result<RenewResponse, RenewError> {
-        let failed = |error: &(dyn std::error::Error + 'static)| RenewError::OwnManager(crate::chain(error));
-        let (endpoint, body) = (Endpoint::Unix(self.own_manager.clone()), serde_json::json!(RenewRequest { csr: csr.to_owned() }));
-        let answer = backend::post_json(&endpoint, paths::INTERNAL_RENEW, &body, OWN_MANAGER_TIMEOUT, ANSWER_BYTES_MAX).await;
-        let answer = answer.map_err(|error| failed(&error))?;
-        if !answer.status.is_success() {
-            return Err(RpcError::from_response(answer.status, &answer.headers, &answer.body).into());
+    async fn renew_locally(&self, csr: &str) -> Result<RenewResponse, RenewError> {
+        let failed = |error: &(dyn std::error::Error + 'static)| RenewError::LocalManager(crate::chain(error));
+        let (endpoint, body) = (Endpoint::Unix(self.local_manager_socket.clone()), serde_json::json!(RenewRequest { csr: csr.to_owned() }));
+        let response = backend::post_json(&endpoint, paths::INTERNAL_RENEW, &body, LOCAL_MANAGER_TIMEOUT, RESPONSE_BYTES_MAX).await;
+        let response = response.map_err(|error| failed(&error))?;
+        if !response.status.is_success() {
+            return Err(RpcError::from_response(response.status, &response.headers, &response.body).into());
         }
-        serde_json::from_slice(&answer.body).map_err(|error| failed(&error))
+        serde_json::from_slice(&response.body).map_err(|error| failed(&error))
     }
 
     /// Verifies and saves a new certificate, and uses it for new connections.
-    fn take(&self, renewed: &RenewResponse, key: &NodeKey) -> Result<Role, RenewError> {
-        let unusable = |what: String| RenewError::Unusable(what);
+    fn install(&self, renewed: &RenewResponse, key: &NodeKey) -> Result<Role, RenewError> {
+        let unusable = |reason: String| RenewError::Unusable(reason);
         let roots = RootBundle::from_pem(&renewed.root_ca).map_err(|e| unusable(e.to_string()))?;
         let credentials = Credentials::new(&renewed.certificate, key.clone()).map_err(|e| unusable(e.to_string()))?;
         roots.check_chain(credentials.chain(), SystemTime::now()).map_err(|e| unusable(e.to_string()))?;
@@ -346,7 +343,7 @@ impl Renewal {
 }
 
 /// Subtracts up to half of the delay as jitter. `fraction` is between 0 and 1.
-fn pause_after(failures: u32, backoff: &Backoff, fraction: f64) -> Duration {
+fn retry_delay(failures: u32, backoff: &Backoff, fraction: f64) -> Duration {
     backoff.delay_after(failures).mul_f64(1.0 - fraction.clamp(0.0, 1.0) / 2.0)
 }
 
@@ -368,21 +365,21 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_decides_anew_what_is_due() {
+    fn the_renewal_time_follows_the_wall_clock() {
         let day = Duration::from_secs(24 * 3600);
         let (issued, at) = (SystemTime::UNIX_EPOCH + 20_000 * day, Instant::now());
-        let due = |wall: SystemTime| due_by_clock(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
+        let due = |wall: SystemTime| stored_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
         assert_eq!(due(issued + 100 * day), Duration::ZERO, "ahead");
         assert_eq!(due(issued + 10 * day), 35 * day, "right again");
         assert_eq!(due(issued - day), Duration::ZERO, "issued by a clock that was ahead, or this one is behind");
-        let due = |wall: SystemTime| due_when_new(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
+        let due = |wall: SystemTime| new_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
         assert_eq!(due(issued), 45 * day);
         assert_eq!(due(issued + 60 * day), 24 * day, "issued by a clock that is behind, or this one is ahead");
         assert_eq!(due(issued + 90 * day), RENEWAL_INTERVAL_MIN);
     }
 
     #[test]
-    fn a_clock_is_set_when_it_leaves_its_course() {
+    fn a_jump_of_the_wall_clock_is_detected() {
         let (wall, at, minute) = (SystemTime::UNIX_EPOCH, Instant::now(), Duration::from_secs(60));
         let before = ClockReading { wall, at };
         let was_set = |wall| before.was_set_before(ClockReading { wall, at: at + 10 * minute });
@@ -391,10 +388,10 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_to_their_longest() {
-        let pauses: Vec<u64> = (1..=12).map(|n| pause_after(n, &AGE_BACKOFF, 0.0).as_secs()).collect();
-        assert_eq!(pauses, [5, 10, 20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 3600]);
-        assert_eq!(pause_after(1, &AGE_BACKOFF, 1.0), Duration::from_millis(2500));
-        assert_eq!(pause_after(u32::MAX, &ROLE_BACKOFF, 0.0), ROLE_BACKOFF.max_delay());
+    fn retry_delays_double_up_to_the_maximum() {
+        let delays: Vec<u64> = (1..=12).map(|n| retry_delay(n, &AGE_BACKOFF, 0.0).as_secs()).collect();
+        assert_eq!(delays, [5, 10, 20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 3600]);
+        assert_eq!(retry_delay(1, &AGE_BACKOFF, 1.0), Duration::from_millis(2500));
+        assert_eq!(retry_delay(u32::MAX, &ROLE_BACKOFF, 0.0), ROLE_BACKOFF.max_delay());
     }
 }

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn an_init_is_filled_in() {
+    fn an_init_request_gets_defaults() {
         let plan = plan_init(init(), "", &host()).expect("is fine");
         assert_eq!(plan.request.advertise_addr, "10.0.0.5:2377");
         assert_eq!((plan.request.data_path_port, plan.request.spec.name.as_str()), (4789, "default"));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_init_gets_dockers_words() {
+    fn an_invalid_init_request_gets_dockers_error() {
         assert_eq!(refused(|r| r.listen_addr.clear()), "invalid ListenAddr \"\": invalid empty address");
         assert_eq!(refused(|r| r.spec.name = "x".into()), "swarm spec must be named \"default\"");
         let pool = |size, pool: &str| {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_yet_is_named() {
+    fn an_unsupported_option_is_named_in_the_error() {
         let own_root = |r: &mut InitRequest| r.spec.ca_config.signing_ca_cert = "x".into();
         assert_eq!(refused(own_root), "a root certificate of your own (SigningCACert) is not supported yet");
     }

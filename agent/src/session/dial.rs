@@ -1,6 +1,6 @@
 //! Opens the bidirectional frame stream of a session.
 
-use super::machine::End;
+use super::machine::SessionEnd;
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
@@ -21,13 +21,13 @@ use tokio_stream::wrappers::ReceiverStream;
 const SEND_QUEUE: usize = 16;
 
 /// The transport of sessions: TLS in the daemon, a virtual network in the simulation.
-pub trait Dial: Send + Sync + 'static {
+pub trait Dialer: Send + Sync + 'static {
     /// Opens a stream whose request body starts with `first`. The caller sets the timeout.
-    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<Opened, End>>;
+    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>>;
 }
 
 /// Dropping `outgoing` closes the agent's half of the stream.
-pub struct Opened {
+pub struct SessionStream {
     pub outgoing: mpsc::Sender<Bytes>,
     /// An error ends the stream.
     pub incoming: BoxStream<'static, Result<Bytes, String>>,
@@ -38,19 +38,19 @@ pub struct TlsDialer {
     pub roots: watch::Receiver<RootBundle>,
 }
 
-impl Dial for TlsDialer {
-    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<Opened, End>> {
+impl Dialer for TlsDialer {
+    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
         Box::pin(async move {
-            let failed = |error: RpcError| end_of(&error, addr);
+            let failed = |error: RpcError| session_end(&error, addr);
             let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
             let connected = Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await;
             let mut connection = connected.map_err(|error| match failed(error) {
-                End::Elsewhere(why) => End::Unreached(why),
+                SessionEnd::TryAnotherManager(reason) => SessionEnd::Unreachable(reason),
                 other => other,
             })?;
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
-            let frames = ReceiverStream::new(queue).map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
+            let frames = ReceiverStream::new(queue).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
             let sent = connection.send(Method::POST, paths::SESSION, headers::MSGPACK, StreamBody::new(frames));
             let response = sent.await.map_err(failed)?;
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
@@ -58,16 +58,16 @@ impl Dial for TlsDialer {
                 let _open = &connection;
                 ready(frame.map_err(|error| error.to_string()).map(|frame| frame.into_data().ok()).transpose())
             });
-            Ok(Opened { outgoing, incoming: incoming.boxed() })
+            Ok(SessionStream { outgoing, incoming: incoming.boxed() })
         })
     }
 }
 
-fn end_of(error: &RpcError, addr: &str) -> End {
+fn session_end(error: &RpcError, addr: &str) -> SessionEnd {
     match error {
-        RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. } => End::Removed,
-        RpcError::Status { status: StatusCode::FORBIDDEN, message, .. } => End::Refused(message.clone()),
-        RpcError::Clock(fault) => End::Clock(*fault),
-        other => End::Elsewhere(format!("no session with {addr}: {other}")),
+        RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. } => SessionEnd::Removed,
+        RpcError::Status { status: StatusCode::FORBIDDEN, message, .. } => SessionEnd::Refused(message.clone()),
+        RpcError::Clock(fault) => SessionEnd::Clock(*fault),
+        other => SessionEnd::TryAnotherManager(format!("no session with {addr}: {other}")),
     }
 }

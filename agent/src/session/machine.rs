@@ -23,13 +23,13 @@ pub enum Event {
     ReportsChanged,
     /// The result of [`Effect::CollectReports`].
     Reports(Vec<StatusReport>),
-    BeatDue,
+    HeartbeatDue,
     /// The host's description may have changed.
     Description(Box<NodeDescription>),
     /// The host's problems changed.
     Problems(Vec<String>),
     /// DNS and load balancing are programmed up to this generation.
-    InPlace(Generation),
+    NetworksApplied(Generation),
     /// The result of [`Effect::Assign`].
     Assigned(Result<(), String>),
     /// The agent closes the session for this reason.
@@ -43,30 +43,30 @@ pub enum Effect {
     /// The manager accepted the session, with this heartbeat period. All statuses must be reported again.
     Accepted(Duration),
     ManagerClock(Timestamp),
-    Period(Duration),
+    HeartbeatPeriod(Duration),
     /// Passes an assignment to the worker.
     Assign(Box<Assignment>),
     /// Fetches the unacknowledged statuses from the worker.
     CollectReports,
-    Taken(Vec<StatusReport>),
-    Orders(NodeConfig),
+    Acknowledged(Vec<StatusReport>),
+    Configure(NodeConfig),
     ReadLogs(LogSubscription),
     /// Diagnoses one network or all of them, and sends the result.
     Diagnose {
         request_id: u64,
         network: Option<NetworkId>,
     },
-    End(End),
+    End(SessionEnd),
 }
 
 /// The reason why a session ended. It decides the delay before the next attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
-    Elsewhere(String),
+pub enum SessionEnd {
+    TryAnotherManager(String),
     /// The connection failed, so an early retry puts no load on a manager.
-    Unreached(String),
+    Unreachable(String),
     /// The agent needs a new session with any manager.
-    Again(String),
+    Reconnect(String),
     /// The node was removed from the cluster.
     Removed,
     /// Retrying fails until the operator intervenes.
@@ -80,29 +80,29 @@ pub enum End {
 enum Phase {
     AwaitingWelcome,
     Open,
-    Over,
+    Closed,
 }
 
 #[derive(Debug)]
-pub struct Machine {
+pub struct SessionMachine {
     phase: Phase,
-    orders: Generation,
+    config_generation: Generation,
     /// The unacknowledged batch and its sequence number. Only one is in flight, so later changes are merged.
     batch: Option<(u64, Vec<StatusReport>)>,
     next_seq: u64,
-    has_news: bool,
+    has_new_statuses: bool,
     /// The description that was sent last.
     description: NodeDescription,
 }
 
-impl Machine {
+impl SessionMachine {
     /// Returns a new session and the effect that sends its [`Hello`].
     #[must_use]
     pub fn start(
         node_id: NodeId,
         description: NodeDescription,
-        held: Generation,
-        orders: Generation,
+        assignment_generation: Generation,
+        config_generation: Generation,
         data_path_addr: Option<IpAddr>,
         tunnel: Option<TunnelEnd>,
         has_logs: bool,
@@ -111,12 +111,13 @@ impl Machine {
             protocol: PROTOCOL_VERSION,
             node_id,
             description: description.clone(),
-            generation: held,
+            generation: assignment_generation,
             data_path_addr,
             tunnel,
             has_logs,
         };
-        let machine = Self { phase: Phase::AwaitingWelcome, orders, batch: None, next_seq: 1, has_news: false, description };
+        let machine =
+            Self { phase: Phase::AwaitingWelcome, config_generation, batch: None, next_seq: 1, has_new_statuses: false, description };
         (machine, Effect::Send(FromAgent::Hello(Box::new(hello))))
     }
 
@@ -127,67 +128,69 @@ impl Machine {
 
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         match (&self.phase, event) {
-            (Phase::Over, _) => vec![],
+            (Phase::Closed, _) => vec![],
             (_, Event::Received(FromManager::Close(reason))) => self.end(closed(reason)),
             (_, Event::Stop(reason)) => {
                 let mut effects = vec![Effect::Send(FromAgent::Goodbye { reason })];
-                effects.extend(self.end(End::Stopped));
+                effects.extend(self.end(SessionEnd::Stopped));
                 effects
             }
-            (Phase::AwaitingWelcome, event) => self.step_unwelcome(event),
+            (Phase::AwaitingWelcome, event) => self.step_before_welcome(event),
             (Phase::Open, Event::Received(message)) => self.receive(message),
             (Phase::Open, Event::ReportsChanged) => self.collect(),
             (Phase::Open, Event::Reports(reports)) => self.report(reports),
-            (Phase::Open, Event::BeatDue) => vec![Effect::Send(FromAgent::Heartbeat)],
+            (Phase::Open, Event::HeartbeatDue) => vec![Effect::Send(FromAgent::Heartbeat)],
             (Phase::Open, Event::Description(description)) => self.describe(*description),
-            (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(first_problems(problems)))],
-            (Phase::Open, Event::InPlace(generation)) => vec![Effect::Send(FromAgent::Applied { generation })],
+            (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(truncate_problems(problems)))],
+            (Phase::Open, Event::NetworksApplied(generation)) => vec![Effect::Send(FromAgent::Applied { generation })],
             (Phase::Open, Event::Assigned(Ok(()))) => vec![],
             // The next session starts with a complete assignment.
-            (Phase::Open, Event::Assigned(Err(error))) => self.end(End::Again(error)),
+            (Phase::Open, Event::Assigned(Err(error))) => self.end(SessionEnd::Reconnect(error)),
         }
     }
 
-    fn step_unwelcome(&mut self, event: Event) -> Vec<Effect> {
+    fn step_before_welcome(&mut self, event: Event) -> Vec<Effect> {
         match event {
             Event::Received(FromManager::Welcome { session_id: _, heartbeat_period, clock }) => {
                 self.phase = Phase::Open;
                 let accepted = [Effect::Accepted(period(heartbeat_period)), Effect::CollectReports];
                 accepted.into_iter().chain(clock.map(Effect::ManagerClock)).collect()
             }
-            Event::Received(_) => self.end(End::Elsewhere("the manager spoke before it accepted the session".to_owned())),
+            Event::Received(_) => {
+                self.end(SessionEnd::TryAnotherManager("the manager sent a message before it accepted the session".to_owned()))
+            }
             // Changes since the Hello are sent after the session is open.
             Event::Description(_)
             | Event::Problems(_)
             | Event::ReportsChanged
             | Event::Reports(_)
-            | Event::BeatDue
-            | Event::InPlace(_)
+            | Event::HeartbeatDue
+            | Event::NetworksApplied(_)
             | Event::Assigned(_) => vec![],
-            Event::Stop(_) => unreachable!("step takes it in every phase"),
+            Event::Stop(_) => unreachable!("`step` handles Stop in every phase"),
         }
     }
 
     fn receive(&mut self, message: FromManager) -> Vec<Effect> {
         match message {
-            FromManager::Node(orders) if orders.generation < self.orders => vec![],
-            FromManager::Node(orders) => {
-                self.orders = orders.generation;
-                vec![Effect::Orders(orders)]
+            FromManager::Node(node_config) if node_config.generation < self.config_generation => vec![],
+            FromManager::Node(node_config) => {
+                self.config_generation = node_config.generation;
+                vec![Effect::Configure(node_config)]
             }
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
-            FromManager::StatusesAcked { seq } => self.taken(seq),
+            FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network } => vec![Effect::Diagnose { request_id, network }],
-            FromManager::HeartbeatPeriod(nanos) => vec![Effect::Period(period(nanos))],
-            FromManager::Welcome { .. } => self.end(End::Elsewhere("the manager accepted the session twice".to_owned())),
+            FromManager::HeartbeatPeriod(nanos) => vec![Effect::HeartbeatPeriod(period(nanos))],
+            FromManager::Welcome { .. } => self.end(SessionEnd::TryAnotherManager("the manager accepted the session twice".to_owned())),
             FromManager::Close(reason) => self.end(closed(reason)),
         }
     }
 
     fn collect(&mut self) -> Vec<Effect> {
         if self.batch.is_some() {
-            self.has_news = true;
+            self.has_new_statuses = true;
             return vec![];
         }
         vec![Effect::CollectReports]
@@ -199,7 +202,7 @@ impl Machine {
             return vec![];
         }
         let fitting = count_fitting(&reports);
-        self.has_news |= fitting < reports.len();
+        self.has_new_statuses |= fitting < reports.len();
         reports.truncate(fitting);
         let seq = self.next_seq;
         self.next_seq += 1;
@@ -207,11 +210,11 @@ impl Machine {
         vec![Effect::Send(FromAgent::Statuses { seq, reports })]
     }
 
-    fn taken(&mut self, seq: u64) -> Vec<Effect> {
+    fn acknowledge(&mut self, seq: u64) -> Vec<Effect> {
         match self.batch.take_if(|(sent, _)| *sent <= seq) {
             Some((_, reports)) => {
-                let mut effects = vec![Effect::Taken(reports)];
-                if std::mem::take(&mut self.has_news) {
+                let mut effects = vec![Effect::Acknowledged(reports)];
+                if std::mem::take(&mut self.has_new_statuses) {
                     effects.push(Effect::CollectReports);
                 }
                 effects
@@ -228,8 +231,8 @@ impl Machine {
         vec![Effect::Send(FromAgent::Description(Box::new(description)))]
     }
 
-    fn end(&mut self, end: End) -> Vec<Effect> {
-        self.phase = Phase::Over;
+    fn end(&mut self, end: SessionEnd) -> Vec<Effect> {
+        self.phase = Phase::Closed;
         vec![Effect::End(end)]
     }
 }
@@ -246,24 +249,24 @@ fn count_fitting(reports: &[StatusReport]) -> usize {
 }
 
 /// Keeps the problems that fit into the node's status message.
-fn first_problems(mut problems: Vec<String>) -> Vec<String> {
+fn truncate_problems(mut problems: Vec<String>) -> Vec<String> {
     let mut bytes = 0;
     problems.retain_mut(|problem| {
-        let has_room = bytes < STATUS_TEXT_BYTES_MAX;
+        let fits = bytes < STATUS_TEXT_BYTES_MAX;
         cut_status_text(problem);
         bytes += problem.len();
-        has_room
+        fits
     });
     problems
 }
 
-fn closed(reason: CloseReason) -> End {
+fn closed(reason: CloseReason) -> SessionEnd {
     match reason {
-        CloseReason::TryAnotherManager(why) => End::Elsewhere(why),
-        CloseReason::Removed => End::Removed,
-        CloseReason::Refused(why) => End::Refused(why),
-        CloseReason::Replaced => End::Elsewhere("a newer session of this node took over".to_owned()),
-        CloseReason::TooSlow => End::Again("this node fell behind".to_owned()),
+        CloseReason::TryAnotherManager(reason) => SessionEnd::TryAnotherManager(reason),
+        CloseReason::Removed => SessionEnd::Removed,
+        CloseReason::Refused(reason) => SessionEnd::Refused(reason),
+        CloseReason::Replaced => SessionEnd::TryAnotherManager("a newer session of this node took over".to_owned()),
+        CloseReason::TooSlow => SessionEnd::Reconnect("this node fell behind".to_owned()),
     }
 }
 
@@ -276,15 +279,16 @@ mod tests {
     use super::*;
     use swarm_types::{Role, SessionId, TaskDefaults, TaskId, TaskStatus};
 
-    fn started() -> Machine {
+    fn started() -> SessionMachine {
         let node_id = NodeId::from_random([1; 16]);
-        let (machine, first) = Machine::start(node_id, NodeDescription::default(), Generation::of(5), Generation::of(3), None, None, true);
+        let (machine, first) =
+            SessionMachine::start(node_id, NodeDescription::default(), Generation::of(5), Generation::of(3), None, None, true);
         let Effect::Send(FromAgent::Hello(hello)) = first else { panic!("the first message is a Hello") };
         assert_eq!((hello.protocol, hello.node_id, hello.generation), (PROTOCOL_VERSION, node_id, Generation::of(5)));
         machine
     }
 
-    fn open() -> Machine {
+    fn open() -> SessionMachine {
         let mut machine = started();
         let welcome = FromManager::Welcome { session_id: SessionId::from_random([2; 16]), heartbeat_period: 5_000_000_000, clock: None };
         let effects = machine.step(Event::Received(welcome));
@@ -296,7 +300,7 @@ mod tests {
         StatusReport { task_id: TaskId::from_random([n; 16]), status: TaskStatus::default() }
     }
 
-    fn orders(generation: u64) -> FromManager {
+    fn node_config(generation: u64) -> FromManager {
         FromManager::Node(NodeConfig {
             generation: Generation::of(generation),
             role: Role::Worker,
@@ -309,83 +313,83 @@ mod tests {
     }
 
     #[test]
-    fn statuses_go_one_batch_at_a_time_until_taken() {
+    fn one_batch_of_statuses_is_in_flight_at_a_time() {
         let mut machine = open();
         let sent = machine.step(Event::Reports(vec![report(1)]));
         assert_eq!(sent, [Effect::Send(FromAgent::Statuses { seq: 1, reports: vec![report(1)] })]);
         assert_eq!(machine.step(Event::ReportsChanged), []);
         assert_eq!(machine.step(Event::Received(FromManager::StatusesAcked { seq: 0 })), []);
-        let taken = machine.step(Event::Received(FromManager::StatusesAcked { seq: 1 }));
-        assert_eq!(taken, [Effect::Taken(vec![report(1)]), Effect::CollectReports]);
+        let acknowledged = machine.step(Event::Received(FromManager::StatusesAcked { seq: 1 }));
+        assert_eq!(acknowledged, [Effect::Acknowledged(vec![report(1)]), Effect::CollectReports]);
         let sent = machine.step(Event::Reports(vec![report(2)]));
         assert_eq!(sent, [Effect::Send(FromAgent::Statuses { seq: 2, reports: vec![report(2)] })]);
-        assert_eq!(machine.step(Event::Received(FromManager::StatusesAcked { seq: 2 })), [Effect::Taken(vec![report(2)])]);
+        assert_eq!(machine.step(Event::Received(FromManager::StatusesAcked { seq: 2 })), [Effect::Acknowledged(vec![report(2)])]);
         assert_eq!(machine.step(Event::Reports(vec![])), []);
     }
 
     #[test]
-    fn statuses_of_any_number_go_in_messages_that_managers_take() {
+    fn statuses_are_split_to_fit_the_message_limit() {
         let mut machine = open();
         let long = |n: u8| StatusReport { status: TaskStatus { err: "x".repeat(62_000), ..TaskStatus::default() }, ..report(n) };
         let mut unreported: Vec<StatusReport> = (0..170).map(long).collect();
         let mut effects = machine.step(Event::Reports(unreported.clone()));
         while let [Effect::Send(FromAgent::Statuses { seq, reports })] = &effects[..] {
-            let message = encode(&FromAgent::Statuses { seq: *seq, reports: reports.clone() }).expect("has a form");
+            let message = encode(&FromAgent::Statuses { seq: *seq, reports: reports.clone() }).expect("encodes");
             assert!(!reports.is_empty() && message.len() <= NODE_MESSAGE_BYTES_MAX, "{} bytes", message.len());
             unreported.drain(..reports.len());
-            let taken = machine.step(Event::Received(FromManager::StatusesAcked { seq: *seq }));
-            assert_eq!(taken.contains(&Effect::CollectReports), !unreported.is_empty());
+            let acknowledged = machine.step(Event::Received(FromManager::StatusesAcked { seq: *seq }));
+            assert_eq!(acknowledged.contains(&Effect::CollectReports), !unreported.is_empty());
             effects = machine.step(Event::Reports(unreported.clone()));
         }
         assert_eq!((unreported, effects), (vec![], vec![]));
     }
 
     #[test]
-    fn no_more_problems_are_told_than_a_node_shows() {
-        let told = open().step(Event::Problems(vec!["x".repeat(STATUS_TEXT_BYTES_MAX / 2); 9]));
-        assert!(matches!(&told[..], [Effect::Send(FromAgent::Problems(problems))] if problems.len() == 2), "{told:?}");
+    fn problems_are_truncated_to_the_status_limit() {
+        let effects = open().step(Event::Problems(vec!["x".repeat(STATUS_TEXT_BYTES_MAX / 2); 9]));
+        assert!(matches!(&effects[..], [Effect::Send(FromAgent::Problems(problems))] if problems.len() == 2), "{effects:?}");
     }
 
     #[test]
-    fn older_orders_are_refused() {
+    fn an_older_node_config_is_ignored() {
         let mut machine = open();
-        assert_eq!(machine.step(Event::Received(orders(2))), []);
-        assert_eq!(machine.step(Event::Received(orders(3))).len(), 1);
-        assert_eq!(machine.step(Event::Received(orders(9))).len(), 1);
-        assert_eq!(machine.step(Event::Received(orders(8))), []);
+        assert_eq!(machine.step(Event::Received(node_config(2))), []);
+        assert_eq!(machine.step(Event::Received(node_config(3))).len(), 1);
+        assert_eq!(machine.step(Event::Received(node_config(9))).len(), 1);
+        assert_eq!(machine.step(Event::Received(node_config(8))), []);
     }
 
     #[test]
-    fn a_refused_assignment_starts_anew() {
+    fn a_rejected_assignment_causes_a_reconnect() {
         let mut machine = open();
         let ended = machine.step(Event::Assigned(Err("a gap".into())));
-        assert_eq!(ended, [Effect::End(End::Again("a gap".into()))]);
-        assert_eq!(machine.step(Event::BeatDue), []);
+        assert_eq!(ended, [Effect::End(SessionEnd::Reconnect("a gap".into()))]);
+        assert_eq!(machine.step(Event::HeartbeatDue), []);
     }
 
     #[test]
-    fn only_changes_of_the_host_are_told() {
+    fn an_unchanged_description_is_not_sent() {
         let mut machine = open();
         assert_eq!(machine.step(Event::Description(Box::default())), []);
         let changed = NodeDescription { hostname: "other".into(), ..Default::default() };
-        let told = machine.step(Event::Description(Box::new(changed.clone())));
-        assert_eq!(told, [Effect::Send(FromAgent::Description(Box::new(changed.clone())))]);
+        let effects = machine.step(Event::Description(Box::new(changed.clone())));
+        assert_eq!(effects, [Effect::Send(FromAgent::Description(Box::new(changed.clone())))]);
         assert_eq!(machine.step(Event::Description(Box::new(changed))), []);
     }
 
     #[test]
-    fn endings_say_what_to_do_next() {
+    fn close_reasons_map_to_session_ends() {
         let closed = |reason| match open().step(Event::Received(FromManager::Close(reason))).pop() {
             Some(Effect::End(end)) => end,
             other => panic!("expected an end, got {other:?}"),
         };
-        assert_eq!(closed(CloseReason::Removed), End::Removed);
-        assert_eq!(closed(CloseReason::TryAnotherManager("x".into())), End::Elsewhere("x".into()));
-        assert!(matches!(closed(CloseReason::TooSlow), End::Again(_)));
-        assert!(matches!(closed(CloseReason::Replaced), End::Elsewhere(_)));
-        let unwelcome = started().step(Event::Received(orders(9)));
-        assert!(matches!(unwelcome[..], [Effect::End(End::Elsewhere(_))]));
+        assert_eq!(closed(CloseReason::Removed), SessionEnd::Removed);
+        assert_eq!(closed(CloseReason::TryAnotherManager("x".into())), SessionEnd::TryAnotherManager("x".into()));
+        assert!(matches!(closed(CloseReason::TooSlow), SessionEnd::Reconnect(_)));
+        assert!(matches!(closed(CloseReason::Replaced), SessionEnd::TryAnotherManager(_)));
+        let premature = started().step(Event::Received(node_config(9)));
+        assert!(matches!(premature[..], [Effect::End(SessionEnd::TryAnotherManager(_))]));
         let stopped = open().step(Event::Stop("bye".into()));
-        assert_eq!(stopped, [Effect::Send(FromAgent::Goodbye { reason: "bye".into() }), Effect::End(End::Stopped)]);
+        assert_eq!(stopped, [Effect::Send(FromAgent::Goodbye { reason: "bye".into() }), Effect::End(SessionEnd::Stopped)]);
     }
 }

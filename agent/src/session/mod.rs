@@ -7,12 +7,12 @@
 //! - The agent rejects assignments and node configurations that are older than the generation it has.
 //! - Losing all managers changes nothing on this host.
 
-pub mod choice;
 mod dial;
 pub mod machine;
+pub mod manager_selection;
 mod run;
 mod tasks;
 
-pub use dial::{Dial, Opened, TlsDialer};
+pub use dial::{Dialer, SessionStream, TlsDialer};
 pub use run::{NetworkInspector, Session, SessionState};
-pub use tasks::Tasks;
+pub use tasks::TaskWorker;

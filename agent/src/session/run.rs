@@ -1,10 +1,10 @@
 //! The session loop: connects to a manager, feeds events to the state machine, performs its effects, and reconnects.
 
 use super::{
-    choice::{self, RECONNECT_BACKOFF, StandIns},
-    dial::{Dial, Opened},
-    machine::{Effect, End, Event, Machine},
-    tasks::Tasks,
+    dial::{Dialer, SessionStream},
+    machine::{Effect, Event, SessionEnd, SessionMachine},
+    manager_selection::{self, FallbackRotation, RECONNECT_BACKOFF},
+    tasks::TaskWorker,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture};
@@ -29,22 +29,22 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for the manager to close its half of the stream after the Goodbye.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
 /// These delays are long because only the operator can fix the cause.
-const REFUSED_PAUSE: Duration = Duration::from_secs(30);
-const REMOVED_PAUSE: Duration = Duration::from_secs(300);
+const REFUSED_DELAY: Duration = Duration::from_secs(30);
+const REMOVED_DELAY: Duration = Duration::from_secs(300);
 /// Caps the delay when the host may be partitioned: a manager is unreachable, or the local manager redirects the agent. After a partition
 /// the host sends packets to removed tasks until it has a session again.
-const CUT_OFF_PAUSE_MAX: Duration = Duration::from_millis(300);
+const PARTITION_DELAY_MAX: Duration = Duration::from_millis(300);
 /// A larger difference from the manager's clock is reported. The agent needs no better accuracy.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
 /// A heartbeat is early by up to this fraction of the period, so that nodes do not synchronize.
-const BEAT_EARLY: f64 = 0.1;
+const HEARTBEAT_JITTER: f64 = 0.1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionState {
     /// The manager's address while a session is open.
     pub manager: Option<String>,
     /// Whether a manager has accepted a session since the agent started.
-    pub was_welcome: bool,
+    pub was_accepted: bool,
     /// The reason why the last session ended or could not be opened; empty while one is open.
     pub error: String,
     pub is_removed: bool,
@@ -57,7 +57,7 @@ pub trait NetworkInspector: Send + Sync + 'static {
     /// `None` selects all networks.
     fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis>;
     /// Waits until the host's problems differ from `reported`, and returns them. Cancel-safe.
-    fn next_problems<'a>(&'a self, told: &'a [String]) -> BoxFuture<'a, Vec<String>>;
+    fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>>;
 }
 
 /// Maintains a session with one of the managers.
@@ -67,23 +67,23 @@ pub struct Session<T> {
     pub data_path_addr: Option<IpAddr>,
     pub tunnel: Option<TunnelEnd>,
     /// The generation up to which DNS and load balancing are programmed; `None` without a data plane.
-    pub in_place: Option<watch::Receiver<Generation>>,
+    pub applied_generation: Option<watch::Receiver<Generation>>,
     /// `None` without a data plane.
-    pub holdings: Option<Arc<dyn NetworkInspector>>,
+    pub network_inspector: Option<Arc<dyn NetworkInspector>>,
     pub tasks: T,
     /// `None` if this host serves no logs.
-    pub log_calls: Option<mpsc::Sender<LogSubscription>>,
-    pub dial: Arc<dyn Dial>,
+    pub log_subscriptions_tx: Option<mpsc::Sender<LogSubscription>>,
+    pub dialer: Arc<dyn Dialer>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
-    pub stand_ins_known: Vec<String>,
+    pub stored_fallback_addrs: Vec<String>,
     /// In order of preference.
-    pub own: watch::Receiver<Vec<String>>,
+    pub local_manager_addrs: watch::Receiver<Vec<String>>,
     /// `None` while the engine is unavailable. The agent has no session then.
     pub description: watch::Receiver<Option<NodeDescription>>,
-    pub orders: Arc<watch::Sender<Option<NodeConfig>>>,
+    pub node_config: Arc<watch::Sender<Option<NodeConfig>>>,
     /// Used until the first [`NodeConfig`] arrives.
-    pub orders_known: Generation,
+    pub stored_config_generation: Generation,
     pub state: Arc<watch::Sender<SessionState>>,
     /// Closes the session with a Goodbye.
     pub stop: CancellationToken,
@@ -110,88 +110,96 @@ impl ManagerClock {
 }
 
 struct Stream {
-    opened: Opened,
+    transport: SessionStream,
     decoder: FrameDecoder,
-    welcome_by: Instant,
+    welcome_deadline: Instant,
 }
 
-impl<T: Tasks> Session<T> {
+impl<T: TaskWorker> Session<T> {
     /// Runs until stopped.
     pub async fn run(mut self) {
         let mut backoff = RECONNECT_BACKOFF;
         let mut candidates = Vec::new();
-        let mut left: Option<String> = None;
-        let mut fallback_addrs = StandIns::default();
-        let mut stand_in = None;
+        let mut previous: Option<String> = None;
+        let mut rotation = FallbackRotation::default();
+        let mut fallback = None;
         let first = rand::random_range(0..usize::MAX);
         loop {
             if candidates.is_empty() {
-                candidates = self.order(left.take());
-                stand_in = fallback_addrs.next(&self.fallback_addrs(), first).map(str::to_owned);
-                candidates.extend(stand_in.clone());
+                candidates = self.dial_order(previous.take());
+                fallback = rotation.next(&self.fallback_addrs(), first).map(str::to_owned);
+                candidates.extend(fallback.clone());
             }
-            let (mut is_stand_in, mut is_own) = (false, false);
+            let (mut is_fallback, mut is_local) = (false, false);
             let ended = if candidates.is_empty() {
-                End::Elsewhere("no manager is known".to_owned())
+                SessionEnd::TryAnotherManager("no manager is known".to_owned())
             } else {
                 let addr = candidates.remove(0);
-                is_stand_in = stand_in.as_ref() == Some(&addr);
-                is_own = self.own.borrow().contains(&addr);
+                is_fallback = fallback.as_ref() == Some(&addr);
+                is_local = self.local_manager_addrs.borrow().contains(&addr);
                 let (ended, was_open) = self.run_once(&addr).await;
                 if was_open {
                     backoff.reset();
-                    fallback_addrs.reset();
+                    rotation.reset();
                     candidates.clear();
-                    left = Some(addr);
+                    previous = Some(addr);
                 }
                 ended
             };
-            let pause = match &ended {
-                End::Stopped => return,
+            let delay = match &ended {
+                SessionEnd::Stopped => return,
                 // A failed fallback must not delay the next known manager.
-                End::Elsewhere(_) | End::Unreached(_) if is_stand_in => Duration::ZERO,
-                End::Elsewhere(_) if is_own => backoff.next_jittered_delay(rand::random()).min(CUT_OFF_PAUSE_MAX),
-                End::Unreached(_) => backoff.next_jittered_delay(rand::random()).min(CUT_OFF_PAUSE_MAX),
-                End::Elsewhere(_) | End::Clock(_) | End::Again(_) => backoff.next_jittered_delay(rand::random()),
-                End::Refused(_) => REFUSED_PAUSE,
-                End::Removed => REMOVED_PAUSE,
+                SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) if is_fallback => Duration::ZERO,
+                SessionEnd::TryAnotherManager(_) if is_local => backoff.next_jittered_delay(rand::random()).min(PARTITION_DELAY_MAX),
+                SessionEnd::Unreachable(_) => backoff.next_jittered_delay(rand::random()).min(PARTITION_DELAY_MAX),
+                SessionEnd::TryAnotherManager(_) | SessionEnd::Clock(_) | SessionEnd::Reconnect(_) => {
+                    backoff.next_jittered_delay(rand::random())
+                }
+                SessionEnd::Refused(_) => REFUSED_DELAY,
+                SessionEnd::Removed => REMOVED_DELAY,
             };
-            self.tell_end(&ended);
+            self.publish_end(&ended);
             // All are cancel-safe.
             tokio::select! {
                 () = self.stop.cancelled() => return,
-                () = sleep(pause) => {}
+                () = sleep(delay) => {}
                 // A new list of managers ends the delay, unless the cluster has rejected the node.
-                Ok(()) = self.managers.changed(), if matches!(ended, End::Elsewhere(_) | End::Unreached(_) | End::Clock(_)) => candidates.clear(),
+                Ok(()) = self.managers.changed(), if matches!(ended, SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) | SessionEnd::Clock(_)) => candidates.clear(),
             }
         }
     }
 
-    fn order(&mut self, left: Option<String>) -> Vec<String> {
+    fn dial_order(&mut self, previous: Option<String>) -> Vec<String> {
         let managers = self.managers.borrow_and_update().clone();
-        let own = self.own.borrow();
-        let own = choice::Own { node_id: self.node_id, addrs: &own };
-        choice::order(own, &managers, left.as_deref(), |bound| rand::random_range(0..bound))
+        let local = self.local_manager_addrs.borrow();
+        let local = manager_selection::LocalManager { node_id: self.node_id, addrs: &local };
+        manager_selection::dial_order(local, &managers, previous.as_deref(), |bound| rand::random_range(0..bound))
     }
 
     fn fallback_addrs(&self) -> Vec<String> {
-        self.orders.borrow().as_ref().map_or_else(|| self.stand_ins_known.clone(), |orders| orders.fallback_addrs.clone())
+        self.node_config
+            .borrow()
+            .as_ref()
+            .map_or_else(|| self.stored_fallback_addrs.clone(), |node_config| node_config.fallback_addrs.clone())
     }
 
-    fn tell_end(&self, end: &End) {
+    fn publish_end(&self, end: &SessionEnd) {
         let error = match end {
-            End::Stopped => return,
-            End::Elsewhere(why) | End::Unreached(why) | End::Again(why) | End::Refused(why) => why.clone(),
-            End::Clock(fault) => fault.to_string(),
-            End::Removed => {
+            SessionEnd::Stopped => return,
+            SessionEnd::TryAnotherManager(reason)
+            | SessionEnd::Unreachable(reason)
+            | SessionEnd::Reconnect(reason)
+            | SessionEnd::Refused(reason) => reason.clone(),
+            SessionEnd::Clock(fault) => fault.to_string(),
+            SessionEnd::Removed => {
                 format!("rpc error: code = PermissionDenied desc = Permission denied: node {} was removed from swarm", self.node_id)
             }
         };
         tracing::info!(%error, "no session with a manager");
         self.state.send_modify(|state| {
             state.manager = None;
-            state.is_removed = matches!(end, End::Removed);
-            if let End::Clock(fault) = end {
+            state.is_removed = matches!(end, SessionEnd::Removed);
+            if let SessionEnd::Clock(fault) = end {
                 state.clock_fault = Some(*fault);
             }
             state.error = error;
@@ -199,31 +207,32 @@ impl<T: Tasks> Session<T> {
     }
 
     /// Runs one session. Returns why it ended, and whether the manager had accepted it.
-    async fn run_once(&mut self, addr: &str) -> (End, bool) {
+    async fn run_once(&mut self, addr: &str) -> (SessionEnd, bool) {
         // Both are cancel-safe.
         let description = tokio::select! {
-            () = self.stop.cancelled() => return (End::Stopped, false),
+            () = self.stop.cancelled() => return (SessionEnd::Stopped, false),
             description = self.description.wait_for(Option::is_some) => match description {
                 Ok(known) => (*known).clone().unwrap_or_default(),
-                Err(_) => return (End::Stopped, false),
+                Err(_) => return (SessionEnd::Stopped, false),
             },
         };
-        let orders = self.orders.borrow().as_ref().map_or(self.orders_known, |orders| orders.generation);
-        let (mut machine, hello) = Machine::start(
+        let config_generation =
+            self.node_config.borrow().as_ref().map_or(self.stored_config_generation, |node_config| node_config.generation);
+        let (mut machine, hello) = SessionMachine::start(
             self.node_id,
             description,
             self.tasks.generation(),
-            orders,
+            config_generation,
             self.data_path_addr,
             self.tunnel,
-            self.log_calls.is_some(),
+            self.log_subscriptions_tx.is_some(),
         );
-        let Effect::Send(hello) = hello else { unreachable!("a session starts by saying Hello") };
-        let opened = tokio::select! {
-            () = self.stop.cancelled() => return (End::Stopped, false),
-            opened = self.open(addr, &hello) => opened,
+        let Effect::Send(hello) = hello else { unreachable!("a session starts with a Hello") };
+        let transport = tokio::select! {
+            () = self.stop.cancelled() => return (SessionEnd::Stopped, false),
+            transport = self.open(addr, &hello) => transport,
         };
-        let mut stream = match opened {
+        let mut stream = match transport {
             Ok(stream) => stream,
             Err(end) => return (end, false),
         };
@@ -232,26 +241,26 @@ impl<T: Tasks> Session<T> {
         (end, was_open)
     }
 
-    async fn open(&self, addr: &str, hello: &FromAgent) -> Result<Stream, End> {
-        let welcome_by = Instant::now() + WELCOME_TIMEOUT;
-        let hello = encode(hello).map_err(|error| End::Refused(error.to_string()))?;
-        let opened = timeout_at(welcome_by, self.dial.open(addr, hello)).await;
-        let opened = opened.map_err(|_| End::Unreached(format!("{addr} did not accept the session in time")))??;
-        Ok(Stream { opened, decoder: FrameDecoder::default(), welcome_by })
+    async fn open(&self, addr: &str, hello: &FromAgent) -> Result<Stream, SessionEnd> {
+        let welcome_deadline = Instant::now() + WELCOME_TIMEOUT;
+        let hello = encode(hello).map_err(|error| SessionEnd::Refused(error.to_string()))?;
+        let transport = timeout_at(welcome_deadline, self.dialer.open(addr, hello)).await;
+        let transport = transport.map_err(|_| SessionEnd::Unreachable(format!("{addr} did not accept the session in time")))??;
+        Ok(Stream { transport, decoder: FrameDecoder::default(), welcome_deadline })
     }
 
-    async fn drive(&mut self, machine: &mut Machine, stream: &mut Stream, addr: &str) -> End {
+    async fn drive(&mut self, machine: &mut SessionMachine, stream: &mut Stream, addr: &str) -> SessionEnd {
         let mut reports = self.tasks.reports_changed();
-        let welcome_by = stream.welcome_by;
+        let welcome_deadline = stream.welcome_deadline;
         let mut period = Duration::MAX;
-        let mut beat_at = Instant::now();
-        let holdings = self.holdings.clone();
+        let mut heartbeat_at = Instant::now();
+        let network_inspector = self.network_inspector.clone();
         let mut problems = Vec::new();
         let mut manager_clock = None;
         loop {
             if self.clock_fault_changed(manager_clock.as_ref()) {
                 for effect in machine.step(Event::Problems(self.with_clock_fault(&problems))) {
-                    if let Err(end) = self.perform(effect, &stream.opened.outgoing).await {
+                    if let Err(end) = self.perform(effect, &stream.transport.outgoing).await {
                         return end;
                     }
                 }
@@ -261,49 +270,49 @@ impl<T: Tasks> Session<T> {
                 () = self.stop.cancelled() => Event::Stop("the agent stops".to_owned()),
                 received = receive(stream) => match received {
                     Ok(message) => Event::Received(message),
-                    Err(error) => return End::Elsewhere(format!("the session with {addr} broke: {error}")),
+                    Err(error) => return SessionEnd::TryAnotherManager(format!("the session with {addr} broke: {error}")),
                 },
                 Ok(()) = reports.changed() => Event::ReportsChanged,
-                () = sleep_until(beat_at), if machine.is_open() => {
-                    beat_at = next_beat(period);
-                    Event::BeatDue
+                () = sleep_until(heartbeat_at), if machine.is_open() => {
+                    heartbeat_at = next_heartbeat(period);
+                    Event::HeartbeatDue
                 }
                 Ok(()) = self.description.changed() => {
                     match self.description.borrow_and_update().clone() {
                         Some(description) => Event::Description(Box::new(description)),
-                        None => return End::Elsewhere("this host's container engine is away".to_owned()),
+                        None => return SessionEnd::TryAnotherManager("this host's container engine is unavailable".to_owned()),
                     }
                 }
-                news = next_problems(holdings.as_deref(), &problems), if machine.is_open() => {
-                    problems.clone_from(&news);
+                new_problems = next_problems(network_inspector.as_deref(), &problems), if machine.is_open() => {
+                    problems.clone_from(&new_problems);
                     Event::Problems(self.with_clock_fault(&problems))
                 }
-                generation = next_in_place(&mut self.in_place), if machine.is_open() => Event::InPlace(generation),
-                () = sleep_until(welcome_by), if !machine.is_open() => {
-                    return End::Elsewhere(format!("{addr} did not accept the session in time"));
+                generation = next_applied_generation(&mut self.applied_generation), if machine.is_open() => Event::NetworksApplied(generation),
+                () = sleep_until(welcome_deadline), if !machine.is_open() => {
+                    return SessionEnd::TryAnotherManager(format!("{addr} did not accept the session in time"));
                 }
             };
-            let mut todo: std::collections::VecDeque<Effect> = machine.step(event).into();
-            while let Some(effect) = todo.pop_front() {
+            let mut effects: std::collections::VecDeque<Effect> = machine.step(event).into();
+            while let Some(effect) = effects.pop_front() {
                 match effect {
-                    Effect::Accepted(every) => {
-                        period = every;
-                        beat_at = next_beat(period);
-                        self.accepted(addr).await;
+                    Effect::Accepted(new_period) => {
+                        period = new_period;
+                        heartbeat_at = next_heartbeat(period);
+                        self.on_accepted(addr).await;
                     }
                     Effect::ManagerClock(time) => manager_clock = Some(ManagerClock::new(time)),
-                    Effect::Period(every) => {
-                        period = every;
-                        beat_at = beat_at.min(next_beat(period));
+                    Effect::HeartbeatPeriod(new_period) => {
+                        period = new_period;
+                        heartbeat_at = heartbeat_at.min(next_heartbeat(period));
                     }
                     Effect::End(end) => {
-                        if end == End::Stopped {
-                            say_goodbye(stream).await;
+                        if end == SessionEnd::Stopped {
+                            close_stream(stream).await;
                         }
                         return end;
                     }
-                    effect => match self.perform(effect, &stream.opened.outgoing).await {
-                        Ok(Some(event)) => todo.extend(machine.step(event)),
+                    effect => match self.perform(effect, &stream.transport.outgoing).await {
+                        Ok(Some(event)) => effects.extend(machine.step(event)),
                         Ok(None) => {}
                         Err(end) => return end,
                     },
@@ -329,16 +338,16 @@ impl<T: Tasks> Session<T> {
         problems.iter().cloned().chain(self.state.borrow().clock_fault.map(|fault| fault.to_string())).collect()
     }
 
-    async fn accepted(&mut self, addr: &str) {
+    async fn on_accepted(&mut self, addr: &str) {
         // Reports the current generation to the new manager.
-        if let Some(in_place) = &mut self.in_place {
-            in_place.mark_changed();
+        if let Some(applied_generation) = &mut self.applied_generation {
+            applied_generation.mark_changed();
         }
         tracing::info!(manager = addr, "a manager accepted the session");
         self.tasks.report_all_again().await;
         self.state.send_replace(SessionState {
             manager: Some(addr.to_owned()),
-            was_welcome: true,
+            was_accepted: true,
             error: String::new(),
             is_removed: false,
             clock_fault: None,
@@ -346,81 +355,82 @@ impl<T: Tasks> Session<T> {
     }
 
     /// Performs an effect that does not change the timers of the session. Returns the resulting event.
-    async fn perform(&self, effect: Effect, outgoing: &mpsc::Sender<Bytes>) -> Result<Option<Event>, End> {
+    async fn perform(&self, effect: Effect, outgoing: &mpsc::Sender<Bytes>) -> Result<Option<Event>, SessionEnd> {
         match effect {
             Effect::Send(message) => send(outgoing, &message).await.map(|()| None),
             Effect::Assign(assign) => Ok(Some(Event::Assigned(self.tasks.assign(*assign).await))),
             Effect::CollectReports => Ok(Some(Event::Reports(self.tasks.unreported().await))),
-            Effect::Taken(reports) => {
-                self.tasks.taken(&reports).await;
+            Effect::Acknowledged(reports) => {
+                self.tasks.acknowledge(&reports).await;
                 Ok(None)
             }
-            Effect::Orders(orders) => {
-                self.orders.send_replace(Some(orders));
+            Effect::Configure(node_config) => {
+                self.node_config.send_replace(Some(node_config));
                 Ok(None)
             }
-            Effect::ReadLogs(call) => {
+            Effect::ReadLogs(subscription) => {
                 // A full queue drops the subscription. The manager resends it.
-                if let Some(Err(error)) = self.log_calls.as_ref().map(|calls| calls.try_send(call)) {
-                    tracing::debug!(%error, "a call for logs was not taken");
+                if let Some(Err(error)) = self.log_subscriptions_tx.as_ref().map(|subscriptions_tx| subscriptions_tx.try_send(subscription))
+                {
+                    tracing::debug!(%error, "dropped a log subscription");
                 }
                 Ok(None)
             }
             Effect::Diagnose { request_id, network } => {
-                if let Some(holdings) = self.holdings.clone() {
+                if let Some(network_inspector) = self.network_inspector.clone() {
                     // A diagnosis is slow and must not block the session.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        let answer = diagnosis(request_id, holdings.diagnose(network).await);
+                        let response = diagnosis_message(request_id, network_inspector.diagnose(network).await);
                         // The response is not needed after the session has ended.
-                        drop(send(&outgoing, &answer).await);
+                        drop(send(&outgoing, &response).await);
                     });
                 }
                 Ok(None)
             }
-            Effect::Accepted(_) | Effect::ManagerClock(_) | Effect::Period(_) | Effect::End(_) => Ok(None),
+            Effect::Accepted(_) | Effect::ManagerClock(_) | Effect::HeartbeatPeriod(_) | Effect::End(_) => Ok(None),
         }
     }
 }
 
 /// Cancel-safe.
-async fn next_problems(holdings: Option<&dyn NetworkInspector>, told: &[String]) -> Vec<String> {
-    match holdings {
-        Some(holdings) => holdings.next_problems(told).await,
+async fn next_problems(network_inspector: Option<&dyn NetworkInspector>, reported: &[String]) -> Vec<String> {
+    match network_inspector {
+        Some(network_inspector) => network_inspector.next_problems(reported).await,
         None => std::future::pending().await,
     }
 }
 
 /// Cancel-safe.
-async fn next_in_place(in_place: &mut Option<watch::Receiver<Generation>>) -> Generation {
-    if let Some(seen) = in_place
-        && seen.changed().await.is_ok()
+async fn next_applied_generation(applied_generation: &mut Option<watch::Receiver<Generation>>) -> Generation {
+    if let Some(generation_rx) = applied_generation
+        && generation_rx.changed().await.is_ok()
     {
-        return *seen.borrow_and_update();
+        return *generation_rx.borrow_and_update();
     }
     std::future::pending().await
 }
 
 /// Replaces an oversized diagnosis with an error, because the manager would close the session.
-fn diagnosis(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
-    let answer = FromAgent::Diagnosis { request_id, diagnosis: Box::new(diagnosis) };
-    if encode(&answer).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
-        return answer;
+fn diagnosis_message(request_id: u64, diagnosis: NodeDiagnosis) -> FromAgent {
+    let response = FromAgent::Diagnosis { request_id, diagnosis: Box::new(diagnosis) };
+    if encode(&response).is_ok_and(|frame| frame.len() <= NODE_MESSAGE_BYTES_MAX) {
+        return response;
     }
-    let error = "too many entries of its networks differ to name them; diagnose one network at a time".to_owned();
+    let error = "too many network entries differ to list them; diagnose one network at a time".to_owned();
     FromAgent::Diagnosis { request_id, diagnosis: Box::new(NodeDiagnosis { error, ..NodeDiagnosis::default() }) }
 }
 
-fn next_beat(period: Duration) -> Instant {
-    Instant::now() + period.mul_f64(1.0 - BEAT_EARLY * rand::random::<f64>())
+fn next_heartbeat(period: Duration) -> Instant {
+    Instant::now() + period.mul_f64(1.0 - HEARTBEAT_JITTER * rand::random::<f64>())
 }
 
-async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(), End> {
-    let frame = encode(message).map_err(|error| End::Refused(error.to_string()))?;
+async fn send(outgoing: &mpsc::Sender<Bytes>, message: &FromAgent) -> Result<(), SessionEnd> {
+    let frame = encode(message).map_err(|error| SessionEnd::Refused(error.to_string()))?;
     match timeout(SEND_TIMEOUT, outgoing.send(frame)).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(End::Elsewhere("the manager closed the session".to_owned())),
-        Err(_) => Err(End::Elsewhere("the manager does not read what it is told".to_owned())),
+        Ok(Err(_)) => Err(SessionEnd::TryAnotherManager("the manager closed the session".to_owned())),
+        Err(_) => Err(SessionEnd::TryAnotherManager("the manager stopped reading the session".to_owned())),
     }
 }
 
@@ -430,16 +440,16 @@ async fn receive(stream: &mut Stream) -> Result<FromManager, String> {
         if let Some(message) = stream.decoder.next_value().map_err(|error| error.to_string())? {
             return Ok(message);
         }
-        let piece = stream.opened.incoming.next().await.ok_or("the manager ended it")??;
-        stream.decoder.extend(&piece);
+        let chunk = stream.transport.incoming.next().await.ok_or("the manager closed the stream")??;
+        stream.decoder.extend(&chunk);
     }
 }
 
 /// Closes the agent's half of the stream, and waits briefly for the manager to close its half.
-async fn say_goodbye(stream: &mut Stream) {
+async fn close_stream(stream: &mut Stream) {
     let (closed, _) = mpsc::channel(1);
-    stream.opened.outgoing = closed;
-    let ended = async { while let Some(Ok(_)) = stream.opened.incoming.next().await {} };
+    stream.transport.outgoing = closed;
+    let ended = async { while let Some(Ok(_)) = stream.transport.incoming.next().await {} };
     if timeout(GOODBYE_TIMEOUT, ended).await.is_err() {
         tracing::debug!("the manager did not end the session after the goodbye");
     }

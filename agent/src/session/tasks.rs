@@ -5,7 +5,7 @@ use std::future::Future;
 use swarm_protocol::{Assignment, Generation, StatusReport};
 use tokio::sync::watch;
 
-pub trait Tasks: Send + Sync + 'static {
+pub trait TaskWorker: Send + Sync + 'static {
     /// Returns the generation of the newest accepted assignment.
     fn generation(&self) -> Generation;
     /// Applies an assignment. After an error the manager must send a complete one.
@@ -15,12 +15,12 @@ pub trait Tasks: Send + Sync + 'static {
     /// Returns the newest status of each task, unless a manager has acknowledged it.
     fn unreported(&self) -> impl Future<Output = Vec<StatusReport>> + Send;
     /// Marks these statuses as acknowledged.
-    fn taken(&self, reports: &[StatusReport]) -> impl Future<Output = ()> + Send;
+    fn acknowledge(&self, reports: &[StatusReport]) -> impl Future<Output = ()> + Send;
     /// Marks all statuses as unacknowledged.
     fn report_all_again(&self) -> impl Future<Output = ()> + Send;
 }
 
-impl Tasks for WorkerHandle {
+impl TaskWorker for WorkerHandle {
     fn generation(&self) -> Generation {
         Self::generation(self)
     }
@@ -37,8 +37,8 @@ impl Tasks for WorkerHandle {
         Self::unreported(self).await
     }
 
-    async fn taken(&self, reports: &[StatusReport]) {
-        Self::taken(self, reports).await;
+    async fn acknowledge(&self, reports: &[StatusReport]) {
+        Self::acknowledge(self, reports).await;
     }
 
     async fn report_all_again(&self) {

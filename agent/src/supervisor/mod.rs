@@ -282,7 +282,7 @@ pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<Man
 
 /// Makes the manager leave the Raft membership, so that the others keep their quorum. This fails for the last manager and without a leader.
 /// A failure is only logged, because the node leaves anyway.
-pub async fn leave_group(socket: &std::path::Path) {
+pub async fn leave_raft(socket: &std::path::Path) {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let result = backend::fetch(&endpoint, Method::POST, paths::INTERNAL_LEAVE, LEAVE_TIMEOUT, STATUS_BYTES_MAX).await;
     match result {

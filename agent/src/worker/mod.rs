@@ -109,7 +109,7 @@ impl WorkerHandle {
     }
 
     /// Marks these reports as acknowledged. A newer status of the same task stays unreported.
-    pub async fn taken(&self, reports: &[StatusReport]) {
+    pub async fn acknowledge(&self, reports: &[StatusReport]) {
         self.call(|reply_tx| Request::Taken(reports.to_vec(), reply_tx)).await;
     }
 

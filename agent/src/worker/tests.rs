@@ -443,10 +443,10 @@ async fn only_the_newest_status_is_reported_until_it_is_acknowledged() {
     assert_eq!(reports.len(), 1);
     fixture.engine.exit(task(1).id, 1, String::new());
     fixture.reaches(task(1).id, TaskState::Failed).await;
-    fixture.worker.taken(&reports).await;
+    fixture.worker.acknowledge(&reports).await;
     let newer = fixture.worker.unreported().await;
     assert_eq!(newer.len(), 1, "only an older status was acknowledged");
-    fixture.worker.taken(&newer).await;
+    fixture.worker.acknowledge(&newer).await;
     assert_eq!(fixture.worker.unreported().await, []);
     fixture.worker.report_all_again().await;
     assert_eq!(fixture.worker.unreported().await, newer);

@@ -5,8 +5,8 @@ use http::StatusCode;
 use swarm_agent::{
     identity::{
         address::HostPort,
-        bootstrap::{Joined, bootstrap, save},
-        record::{Found, RecordFile, settle},
+        bootstrap::{JoinOutcome, bootstrap, save},
+        record::{RecordFile, StoredMembership, recover_membership},
         request::JoinPlan,
     },
     membership::JoinError,
@@ -25,7 +25,7 @@ fn plan(remote: &str, token: &JoinToken) -> JoinPlan {
     }
 }
 
-async fn join(cluster: &FakeCluster, token: &JoinToken) -> Result<Joined, JoinError> {
+async fn join(cluster: &FakeCluster, token: &JoinToken) -> Result<JoinOutcome, JoinError> {
     with_timeout("joining", bootstrap(&plan(&cluster.addr.to_string(), token))).await
 }
 
@@ -43,7 +43,7 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         assert_eq!(record.managers, [cluster.remote()]);
         let stored = certificates.load().expect("loads").expect("is there");
         let id = NodeId::parse(&stored.credentials.identity().node_id).expect("an id");
-        assert_eq!(settle(file.load().expect("loads"), Some(id)), Found::Member(record));
+        assert_eq!(recover_membership(file.load().expect("loads"), Some(id)), StoredMembership::Member(record));
     }
     assert_eq!(cluster.requests()[..2], ["GET /ca/root by anonymous", "POST /ca/issue by anonymous"]);
 }

@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_agent::identity::renewal::{Renewal, RenewalState, Wish};
+use swarm_agent::identity::renewal::{Renewal, RenewalRequest, RenewalState};
 use swarm_pki::{CertStore, Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
 use swarm_protocol::{ErrorCode, paths};
 use swarm_types::NodeId;
@@ -23,7 +23,7 @@ struct Fixture {
     _dir: tempfile::TempDir,
     certificates: CertStore,
     identity: Arc<LiveIdentity>,
-    wish: watch::Sender<Wish>,
+    renewal_request_tx: watch::Sender<RenewalRequest>,
     state: watch::Receiver<RenewalState>,
     renewal: tokio::task::JoinHandle<()>,
 }
@@ -49,22 +49,22 @@ impl Fixture {
         certificates.save_roots(cluster.shared.ca.roots()).expect("saves");
         certificates.save(&credentials).expect("saves");
         let identity = Arc::new(LiveIdentity::new(credentials));
-        let wish = watch::channel(Wish::default()).0;
+        let renewal_request_tx = watch::channel(RenewalRequest::default()).0;
         let (state, seen) = watch::channel(RenewalState::default());
         let renewal = Renewal {
             certificates: certificates.clone(),
             identity: Arc::clone(&identity),
             roots: Arc::new(watch::channel(cluster.shared.ca.roots().clone()).0),
             managers: watch::channel(vec![cluster.remote()]).1,
-            own_manager: dir.path().join("manager.sock"),
-            wish: wish.subscribe(),
+            local_manager_socket: dir.path().join("manager.sock"),
+            request_rx: renewal_request_tx.subscribe(),
             state: Arc::new(state),
         };
         if role == Role::Manager {
-            own_manager(cluster, &renewal.own_manager);
+            local_manager_socket(cluster, &renewal.local_manager_socket);
         }
         let renewal = tokio::spawn(renewal.run());
-        Self { _dir: dir, certificates, identity, wish, state: seen, renewal }
+        Self { _dir: dir, certificates, identity, renewal_request_tx, state: seen, renewal }
     }
 
     async fn until_state(&self, what: &str, is_it: impl Fn(&RenewalState) -> bool) {
@@ -73,7 +73,7 @@ impl Fixture {
 }
 
 /// Serves a local manager that issues certificates on its private socket.
-fn own_manager(cluster: &FakeCluster, socket: &Path) {
+fn local_manager_socket(cluster: &FakeCluster, socket: &Path) {
     let shared = Arc::clone(&cluster.shared);
     let service = service_fn(move |request: Request<Incoming>| {
         let shared = Arc::clone(&shared);
@@ -126,16 +126,16 @@ async fn an_old_certificate_is_replaced_on_disk_and_in_use() {
 async fn a_fresh_certificate_is_left_alone_until_the_role_changes() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, DAY);
-    fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Worker), ..Wish::default() });
+    fixture.renewal_request_tx.send_replace(RenewalRequest { role: Some(swarm_types::Role::Worker), ..RenewalRequest::default() });
     // The cluster issues the old role at first. The node retries until it receives the new one.
-    fixture.wish.send_replace(Wish { role: Some(swarm_types::Role::Manager), ..Wish::default() });
+    fixture.renewal_request_tx.send_replace(RenewalRequest { role: Some(swarm_types::Role::Manager), ..RenewalRequest::default() });
     fixture.until_state("the first renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
     *cluster.shared.renew_as.lock().expect("not poisoned") = Role::Manager;
     let manager = swarm_types::Role::Manager;
     fixture.until_state("the new role", |state| matches!(state, RenewalState::Renewed { role, .. } if *role == manager)).await;
     assert_eq!(fixture.identity.current().identity().role, Role::Manager);
     let count = cluster.requests().len();
-    fixture.wish.send_modify(|wish| wish.forced += 1);
+    fixture.renewal_request_tx.send_modify(|request| request.forced += 1);
     until("a forced renewal", || cluster.requests().len() == count + 1).await;
 }
 
@@ -144,7 +144,7 @@ async fn a_renewal_that_is_forced_before_the_loop_runs_is_done() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, DAY);
     // The loop has not run yet, because this thread has not yielded since the spawn.
-    fixture.wish.send_modify(|wish| wish.forced += 1);
+    fixture.renewal_request_tx.send_modify(|request| request.forced += 1);
     fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { count: 1, .. })).await;
 }
 
@@ -176,7 +176,7 @@ async fn a_host_whose_clock_is_ahead_renews_once_and_says_so() {
     let is_reported = |state: &RenewalState| state.clock_fault().is_some_and(|fault| fault.to_string().ends_with(": set the clock"));
     fixture.until_state("a renewal and the fault", is_reported).await;
     // A second renewal because of age would precede this forced one.
-    fixture.wish.send_modify(|wish| wish.forced += 1);
+    fixture.renewal_request_tx.send_modify(|request| request.forced += 1);
     fixture.until_state("a forced renewal", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
     assert_eq!(cluster.requests().len(), 2);
 }

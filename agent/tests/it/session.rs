@@ -3,7 +3,7 @@
 use crate::support::{cluster::FakeCluster, until, with_timeout};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use swarm_agent::session::{Session, SessionState, Tasks, TlsDialer};
+use swarm_agent::session::{Session, SessionState, TaskWorker, TlsDialer};
 use swarm_pki::{Credentials, LiveIdentity, NodeKey, NodeSubject, Role};
 use swarm_protocol::{Assignment, CloseReason, FromAgent, FromManager, Generation, PayloadDelta, StatusReport};
 use swarm_types::{NodeDescription, NodeId, RemoteManager, TaskId, TaskStatus};
@@ -37,7 +37,7 @@ impl FakeTasks {
     }
 }
 
-impl Tasks for FakeTasks {
+impl TaskWorker for FakeTasks {
     fn generation(&self) -> Generation {
         *self.0.generation.lock().expect("not poisoned")
     }
@@ -55,7 +55,7 @@ impl Tasks for FakeTasks {
     async fn unreported(&self) -> Vec<StatusReport> {
         self.0.unreported.lock().expect("not poisoned").clone()
     }
-    async fn taken(&self, reports: &[StatusReport]) {
+    async fn acknowledge(&self, reports: &[StatusReport]) {
         self.0.unreported.lock().expect("not poisoned").retain(|report| !reports.contains(report));
     }
     async fn report_all_again(&self) {
@@ -96,20 +96,20 @@ impl Fixture {
             node_id,
             data_path_addr: None,
             tunnel: None,
-            in_place: None,
-            holdings: None,
+            applied_generation: None,
+            network_inspector: None,
             tasks: tasks.clone(),
-            log_calls: None,
-            dial: Arc::new(TlsDialer {
+            log_subscriptions_tx: None,
+            dialer: Arc::new(TlsDialer {
                 identity: Arc::new(LiveIdentity::new(credentials)),
                 roots: watch::channel(cluster.shared.ca.roots().clone()).1,
             }),
             managers: managers.subscribe(),
-            stand_ins_known: vec![],
-            own: watch::channel(own).1,
+            stored_fallback_addrs: vec![],
+            local_manager_addrs: watch::channel(own).1,
             description: description.subscribe(),
-            orders: Arc::clone(&orders),
-            orders_known: Generation::of(0),
+            node_config: Arc::clone(&orders),
+            stored_config_generation: Generation::of(0),
             state: Arc::new(state_sender),
             stop: stop.clone(),
         };
@@ -158,7 +158,7 @@ async fn a_session_sends_statuses_heartbeats_and_a_goodbye() {
     assert_eq!(peer.receive().await, FromAgent::Description(Box::new(changed)));
 
     let state = fixture.state.borrow().clone();
-    assert_eq!((state.manager, state.was_welcome), (Some(cluster.addr.to_string()), true));
+    assert_eq!((state.manager, state.was_accepted), (Some(cluster.addr.to_string()), true));
     assert_eq!(*fixture.tasks.0.full_reports.lock().expect("not poisoned"), 1);
     fixture.stop.cancel();
     loop {
@@ -198,7 +198,7 @@ async fn without_an_engine_there_is_no_session() {
     until("the session", || fixture.state.borrow().manager.is_some()).await;
     fixture.description.send_replace(None);
     until("its end", || fixture.state.borrow().manager.is_none()).await;
-    assert!(fixture.state.borrow().error.contains("engine is away"));
+    assert!(fixture.state.borrow().error.contains("engine is unavailable"));
     fixture.description.send_replace(Some(NodeDescription::default()));
     let mut peer = cluster.session().await;
     peer.welcome().await;

@@ -14,7 +14,7 @@ pub enum AssignmentError {
     Old { offered: Generation, held: Generation },
     #[error("task {task} names the unknown template {spec}")]
     UnknownSpec { task: TaskId, spec: SpecId },
-    #[error("something is on the unknown network {network}")]
+    #[error("an endpoint or a service refers to the unknown network {network}")]
     UnknownNetwork { network: NetworkId },
 }
 
@@ -66,21 +66,21 @@ impl AgentView {
         if let Some(network) = self.networks.unknown_network(&assign.networks, complete) {
             return Err(AssignmentError::UnknownNetwork { network });
         }
-        let mut applied = AssignmentChanges { networks: self.networks.apply(assign.networks, complete), ..AssignmentChanges::default() };
+        let mut changes = AssignmentChanges { networks: self.networks.apply(assign.networks, complete), ..AssignmentChanges::default() };
         if complete {
             let kept: std::collections::BTreeSet<TaskId> = assign.tasks.iter().map(|t| t.id).collect();
-            applied.removed = self.tasks.keys().filter(|id| !kept.contains(id)).copied().collect();
+            changes.removed = self.tasks.keys().filter(|id| !kept.contains(id)).copied().collect();
             self.specs = sent;
         } else {
-            applied.removed = assign.removed.iter().filter(|id| self.tasks.contains_key(id)).copied().collect();
+            changes.removed = assign.removed.iter().filter(|id| self.tasks.contains_key(id)).copied().collect();
             self.specs.extend(sent);
         }
-        for id in &applied.removed {
+        for id in &changes.removed {
             Arc::make_mut(&mut self.tasks).remove(id);
         }
         for task in assign.tasks {
             if self.tasks.get(&task.id) != Some(&task) {
-                applied.changed.push(task.id);
+                changes.changed.push(task.id);
                 Arc::make_mut(&mut self.tasks).insert(task.id, task);
             }
         }
@@ -90,7 +90,7 @@ impl AgentView {
             }
         }
         self.generation = assign.generation;
-        Ok(applied)
+        Ok(changes)
     }
 }
 
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_build_on_what_is_held_and_nothing_goes_back() {
+    fn gaps_and_older_generations_are_rejected() {
         let mut view = AgentView::default();
         let got = view.apply(assign(None, 5, vec![task(1, TaskState::Running), task(2, TaskState::Running)], vec![]));
         assert_eq!(got.map(|a| a.changed.len()), Ok(2));

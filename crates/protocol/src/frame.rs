@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_an_error_and_never_a_panic() {
+    fn an_invalid_frame_is_an_error() {
         let mut decoder = FrameDecoder::default();
         decoder.extend(&[0, 0, 0, 0]);
         assert!(matches!(decoder.next_value::<FromAgent>(), Err(FrameError::Empty)));

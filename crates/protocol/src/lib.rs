@@ -16,12 +16,12 @@ pub mod error;
 pub mod frame;
 pub mod headers;
 pub mod logs;
-pub mod message;
 pub mod network;
 pub mod paths;
 pub mod payloads;
 pub mod raft;
-mod shared;
+pub mod session;
+mod shared_delta;
 
 pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
 pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
@@ -30,11 +30,11 @@ pub use control::*;
 pub use dispatch::*;
 pub use error::*;
 pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
-pub use logs::{LogCommand, LogMessage, LogOptions, LogQuery, LogSubscription, TaskLog};
-pub use message::*;
+pub use logs::{LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog};
 pub use network::{
     ChangedNetworks, DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, TaskAttachment,
 };
 pub use payloads::PayloadCache;
 pub use raft::*;
-pub use shared::SharedNetworkDelta;
+pub use session::*;
+pub use shared_delta::SharedNetworkDelta;

@@ -10,7 +10,7 @@
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
-use swarm_types::{ReadingId, RemoteManager, TaskId, Timestamp};
+use swarm_types::{RemoteManager, SubscriptionId, TaskId, Timestamp};
 
 /// An agent sends a chunk when it reaches this size. A single entry may be larger.
 pub const CHUNK_BYTES: usize = 32 << 10;
@@ -26,14 +26,14 @@ const HEADER_BYTES: usize = 8;
 /// Instructs a node to connect to `manager` and serve logs for one client request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSubscription {
-    pub reading: ReadingId,
+    pub id: SubscriptionId,
     pub manager: RemoteManager,
 }
 
 /// The query of [`paths::LOGS`](crate::paths::LOGS).
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub struct LogQuery {
-    pub reading: ReadingId,
+pub struct LogSubscriptionQuery {
+    pub id: SubscriptionId,
 }
 
 /// From the manager to the node.
@@ -85,8 +85,8 @@ pub enum LogMessage {
 
 /// Returns the credit that a chunk uses. An oversized chunk counts as a full one, because it could never be sent otherwise.
 #[must_use]
-pub fn cost(piece_bytes: usize) -> u32 {
-    u32::try_from(piece_bytes.min(CHUNK_BYTES)).unwrap_or(u32::MAX)
+pub fn cost(chunk_bytes: usize) -> u32 {
+    u32::try_from(chunk_bytes.min(CHUNK_BYTES)).unwrap_or(u32::MAX)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -156,14 +156,14 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_entry() {
+    fn an_invalid_header_is_an_error() {
         for bad in [[4, 0, 0, 0, 0, 0, 0, 0], [1, 1, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 0], *b"2026-01-"] {
             assert_eq!(whole_entries(&bad), Err(InvalidEntry), "{bad:?}");
         }
     }
 
     #[test]
-    fn a_long_entry_can_be_sent_within_the_smallest_allowance() {
+    fn a_long_entry_costs_one_chunk() {
         assert_eq!((cost(10), cost(ENTRY_BYTES_MAX)), (10, cost(CHUNK_BYTES)));
     }
 }

@@ -185,10 +185,10 @@ pub struct ChangedNetworks {
 impl NetworkView {
     /// Returns the first network that `delta` refers to and that is defined neither there nor in the view.
     pub(crate) fn unknown_network(&self, delta: &NetworkDelta, complete: bool) -> Option<NetworkId> {
-        let told: BTreeSet<NetworkId> = delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
+        let defined: BTreeSet<NetworkId> = delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();
         let endpoints = delta.parts().flat_map(|part| &part.endpoints).map(|e| e.network);
-        let mut named = endpoints.chain(delta.parts().flat_map(|part| &part.services).map(|s| s.network));
-        named.find(|id| !told.contains(id) && (complete || !self.tables.contains_key(id)))
+        let mut referenced = endpoints.chain(delta.parts().flat_map(|part| &part.services).map(|s| s.network));
+        referenced.find(|id| !defined.contains(id) && (complete || !self.tables.contains_key(id)))
     }
 
     /// A complete delta replaces the view. The caller must check [`Self::unknown_network`] first.
@@ -198,21 +198,21 @@ impl NetworkView {
             *self = Self::default();
         }
         let shared = std::mem::take(&mut delta.shared);
-        self.take(delta);
+        self.apply_part(delta);
         for delta in shared {
-            self.take(delta.into_delta());
+            self.apply_part(delta.into_delta());
         }
-        self.difference(&before)
+        self.changes_since(&before)
     }
 
-    fn take(&mut self, delta: NetworkDelta) {
+    fn apply_part(&mut self, delta: NetworkDelta) {
         if delta.data_path_port != 0 {
             self.data_path_port = delta.data_path_port;
         }
         if !delta.nodes.is_empty() || !delta.nodes_removed.is_empty() {
             let nodes = Arc::make_mut(&mut self.nodes);
-            for gone in &delta.nodes_removed {
-                nodes.remove(gone);
+            for id in &delta.nodes_removed {
+                nodes.remove(id);
             }
             nodes.extend(delta.nodes.into_iter().map(|n| (n.node, n)));
         }
@@ -259,7 +259,7 @@ impl NetworkView {
         }
     }
 
-    fn difference(&self, before: &Self) -> ChangedNetworks {
+    fn changes_since(&self, before: &Self) -> ChangedNetworks {
         let same =
             |id: &NetworkId, table: &Arc<NetworkTable>| before.tables.get(id).is_some_and(|old| Arc::ptr_eq(old, table) || old == table);
         ChangedNetworks {

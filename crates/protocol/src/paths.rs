@@ -15,7 +15,7 @@ pub const CA_RENEW: &str = "/ca/renew";
 
 /// Frames of `FromAgent` → frames of `FromManager`.
 pub const SESSION: &str = "/session";
-/// `LogQuery` and frames of `LogMessage` → frames of `LogCommand`.
+/// `LogSubscriptionQuery` and frames of `LogMessage` → frames of `LogCommand`.
 pub const LOGS: &str = "/logs";
 /// No body: the calling node leaves the cluster.
 pub const LEAVE: &str = "/leave";

@@ -78,34 +78,34 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_at_once_comes_in_parts() {
+    fn a_large_delta_is_split() {
         let id = secret(9).id;
         let all = PayloadDelta { secrets: (1..=5).map(secret).collect(), secrets_removed: vec![id], ..PayloadDelta::default() };
         let mut first = all.clone();
         let rest = first.split_off(2);
         assert_eq!(std::iter::once(&first).chain(&rest).map(|part| part.secrets.len()).collect::<Vec<_>>(), [2, 2, 1]);
-        assert_eq!((first.secrets_removed.len(), rest[0].secrets_removed.len()), (1, 0), "what goes is said once");
-        let (mut held, mut whole) = (PayloadCache::default(), PayloadCache::default());
-        held.apply(true, first);
+        assert_eq!((first.secrets_removed.len(), rest[0].secrets_removed.len()), (1, 0), "removals stay in the first part");
+        let (mut cache, mut whole) = (PayloadCache::default(), PayloadCache::default());
+        cache.apply(true, first);
         for part in rest {
-            held.apply(false, part);
+            cache.apply(false, part);
         }
         whole.apply(true, all.clone());
-        assert_eq!(held, whole);
+        assert_eq!(cache, whole);
         let mut fits = all.clone();
         assert!(fits.split_off(5).is_empty() && fits == all);
         assert_eq!(PayloadDelta::default().split_off(5), []);
     }
 
     #[test]
-    fn payloads_come_and_go_as_ordered() {
-        let mut held = PayloadCache::default();
-        assert!(held.apply(true, PayloadDelta { secrets: vec![secret(1), secret(2)], ..PayloadDelta::default() }));
-        assert!(!held.apply(false, PayloadDelta::default()));
+    fn deltas_add_and_remove_payloads() {
+        let mut cache = PayloadCache::default();
+        assert!(cache.apply(true, PayloadDelta { secrets: vec![secret(1), secret(2)], ..PayloadDelta::default() }));
+        assert!(!cache.apply(false, PayloadDelta::default()));
         let change = PayloadDelta { secrets: vec![secret(3)], secrets_removed: vec![secret(1).id], ..PayloadDelta::default() };
-        assert!(held.apply(false, change));
-        assert_eq!(held.secrets.keys().copied().collect::<Vec<_>>(), [secret(2).id, secret(3).id]);
-        assert!(held.apply(true, PayloadDelta::default()));
-        assert_eq!(held, PayloadCache { complete: true, ..PayloadCache::default() });
+        assert!(cache.apply(false, change));
+        assert_eq!(cache.secrets.keys().copied().collect::<Vec<_>>(), [secret(2).id, secret(3).id]);
+        assert!(cache.apply(true, PayloadDelta::default()));
+        assert_eq!(cache, PayloadCache { complete: true, ..PayloadCache::default() });
     }
 }

@@ -18,7 +18,7 @@ use std::{
 use swarm_agent::{
     executor::{ContainerId, Executor},
     network::NetworkConfig,
-    session::{Dial, Opened, Session, SessionState, machine::End},
+    session::{Dialer, Session, SessionState, SessionStream, machine::SessionEnd},
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::StateIndex;
@@ -99,17 +99,17 @@ pub(crate) async fn run(setup: AgentSetup) {
         node_id: node_id(setup.host_index),
         data_path_addr: None,
         tunnel: None,
-        in_place: Some(applied_generation_rx),
-        holdings: None,
+        applied_generation: Some(applied_generation_rx),
+        network_inspector: None,
         tasks: worker,
-        log_calls: None,
-        dial: Arc::new(Dialer(setup.connector)),
+        log_subscriptions_tx: None,
+        dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,
-        stand_ins_known: persisted.fallback_addrs,
-        own: setup.local_manager,
+        stored_fallback_addrs: persisted.fallback_addrs,
+        local_manager_addrs: setup.local_manager,
         description: description_rx,
-        orders,
-        orders_known: persisted.orders,
+        node_config: orders,
+        stored_config_generation: persisted.orders,
         state,
         stop: CancellationToken::new(),
     };
@@ -153,21 +153,21 @@ async fn stop_container_on_session_loss(mut session: watch::Receiver<SessionStat
     }
 }
 
-struct Dialer(Connector);
+struct SimulatedDialer(Connector);
 
-impl Dial for Dialer {
-    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<Opened, End>> {
+impl Dialer for SimulatedDialer {
+    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
         Box::pin(async move {
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
             let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
             let request = Request::post(paths::SESSION).body(body).expect("a request");
-            let response = self.0.send_one(addr, request).await.map_err(|error| End::Elsewhere(error.to_string()))?;
+            let response = self.0.send_one(addr, request).await.map_err(|error| SessionEnd::TryAnotherManager(error.to_string()))?;
             if response.status() == StatusCode::FORBIDDEN {
-                return Err(End::Removed);
+                return Err(SessionEnd::Removed);
             }
             let incoming = response.into_body().into_data_stream().map(|chunk| chunk.map_err(|error| error.to_string()));
-            Ok(Opened { outgoing, incoming: incoming.boxed() })
+            Ok(SessionStream { outgoing, incoming: incoming.boxed() })
         })
     }
 }

@@ -17,7 +17,6 @@ use std::{
 use swarm_manager::{
     api, ca,
     dispatcher::{Dispatcher, Timing},
-    dispatcher_routes::DispatcherRoutes,
     leader_client::LeaderClient,
     logs::Logs,
     peer::Peers,
@@ -105,7 +104,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
         ca: ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: setup.raft_id },
-        dispatcher: DispatcherRoutes { dispatcher },
+        dispatcher,
         logs,
         api: docker_api.clone(),
         store: store.clone(),

@@ -105,7 +105,7 @@ id!(/// A task template, which the tasks of one service version share.
 id!(/// One connection between an agent and a manager.
     SessionId);
 id!(/// One client's request for the logs of tasks.
-    ReadingId);
+    SubscriptionId);
 
 /// Supplies the bytes of new ids: random in a daemon, seeded in tests and in the simulation.
 pub trait IdSource {

@@ -30,7 +30,7 @@ use std::{
     time::Duration,
 };
 use subscription::Subscription;
-use swarm_types::{NodeId, ReadingId};
+use swarm_types::{NodeId, SubscriptionId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -49,7 +49,7 @@ pub struct Logs {
     subscriptions: SubscriptionRegistry,
 }
 
-type SubscriptionRegistry = Arc<Mutex<HashMap<ReadingId, mpsc::Sender<IncomingConnection>>>>;
+type SubscriptionRegistry = Arc<Mutex<HashMap<SubscriptionId, mpsc::Sender<IncomingConnection>>>>;
 
 impl Logs {
     #[must_use]
@@ -60,7 +60,7 @@ impl Logs {
     /// Starts a subscription and returns the response body. Dropping the stream ends the subscription.
     #[must_use]
     pub fn read(&self, query: LogQuery) -> ReceiverStream<Bytes> {
-        let id = ReadingId::from_random(rand::random());
+        let id = SubscriptionId::from_random(rand::random());
         let (out, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CONNECTIONS_MAX);
         self.subscriptions.lock().expect("the lock is not poisoned").insert(id, incoming_tx);
@@ -75,8 +75,14 @@ impl Logs {
 
     /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the node's certificate. Returns `None` if
     /// the subscription has ended.
-    pub async fn accept_connection(&self, node: NodeId, reading: ReadingId, valid_for: Duration, frames: Body) -> Option<Response> {
-        let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&reading).cloned()?;
+    pub async fn accept_connection(
+        &self,
+        node: NodeId,
+        subscription_id: SubscriptionId,
+        valid_for: Duration,
+        frames: Body,
+    ) -> Option<Response> {
+        let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&subscription_id).cloned()?;
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         incoming_tx.send(IncomingConnection { node, valid_for, frames: frames.into_data_stream(), commands }).await.ok()?;
         Some(Response::new(Body::from_stream(ReceiverStream::new(commands_rx))))
@@ -84,7 +90,7 @@ impl Logs {
 }
 
 /// Unregisters a subscription on drop.
-struct Registration(SubscriptionRegistry, ReadingId);
+struct Registration(SubscriptionRegistry, SubscriptionId);
 
 impl Drop for Registration {
     fn drop(&mut self) {

@@ -16,7 +16,7 @@ use std::{
 };
 use swarm_protocol::{LogOptions, logs::CHUNK_BYTES};
 use swarm_state::{Event, Key, Object, State, Task};
-use swarm_types::{NodeId, NodeState, ReadingId, TaskId, Timestamp};
+use swarm_types::{NodeId, NodeState, SubscriptionId, TaskId, Timestamp};
 use tokio::{
     sync::{Notify, broadcast, mpsc},
     task::{AbortHandle, Id as LoopId, JoinSet},
@@ -40,11 +40,11 @@ struct ClientDisconnected;
 /// Notifies nodes through their sessions, on any manager.
 pub trait NodeNotifier: Send + Sync {
     /// Requests that the nodes connect to this manager. Returns promptly, even if some are unreachable.
-    fn notify<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()>;
+    fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()>;
 }
 
 pub(super) struct Subscription {
-    id: ReadingId,
+    id: SubscriptionId,
     query: LogQuery,
     format: LogFormat,
     store: Store,
@@ -72,7 +72,13 @@ struct SourceNode {
 }
 
 impl Subscription {
-    pub(super) fn new(id: ReadingId, query: LogQuery, store: Store, notifier: Arc<dyn NodeNotifier>, out: mpsc::Sender<Bytes>) -> Self {
+    pub(super) fn new(
+        id: SubscriptionId,
+        query: LogQuery,
+        store: Store,
+        notifier: Arc<dyn NodeNotifier>,
+        out: mpsc::Sender<Bytes>,
+    ) -> Self {
         Self {
             id,
             format: LogFormat::new(&query),

@@ -13,19 +13,19 @@ use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_types::{Actor, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::time::{Instant, timeout};
 
-struct RecordingNotifier(mpsc::Sender<(Vec<NodeId>, ReadingId)>);
+struct RecordingNotifier(mpsc::Sender<(Vec<NodeId>, SubscriptionId)>);
 
 impl NodeNotifier for RecordingNotifier {
-    fn notify<'a>(&'a self, nodes: &'a [NodeId], reading: ReadingId) -> BoxFuture<'a, ()> {
-        Box::pin(async move { drop(self.0.send((nodes.to_vec(), reading)).await) })
+    fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
+        Box::pin(async move { drop(self.0.send((nodes.to_vec(), subscription_id)).await) })
     }
 }
 
 struct World {
     store: Store,
     logs: Logs,
-    calls: mpsc::Receiver<(Vec<NodeId>, ReadingId)>,
-    seen: Vec<ReadingId>,
+    calls: mpsc::Receiver<(Vec<NodeId>, SubscriptionId)>,
+    seen: Vec<SubscriptionId>,
 }
 
 fn node(n: u8) -> NodeId {
@@ -91,26 +91,26 @@ impl World {
         self.put(Object::Task(Arc::new(stored))).await;
     }
 
-    async fn next_notification(&mut self) -> (Vec<NodeId>, ReadingId) {
+    async fn next_notification(&mut self) -> (Vec<NodeId>, SubscriptionId) {
         timeout(Duration::from_secs(10), self.calls.recv()).await.expect("a call in time").expect("the channel is open")
     }
 
     /// Waits for the first notification of a new subscription, and skips repeated ones.
-    async fn first_notification(&mut self) -> (Vec<NodeId>, ReadingId) {
+    async fn first_notification(&mut self) -> (Vec<NodeId>, SubscriptionId) {
         loop {
-            let (nodes, reading) = self.next_notification().await;
-            if !self.seen.contains(&reading) {
-                self.seen.push(reading);
-                return (nodes, reading);
+            let (nodes, subscription_id) = self.next_notification().await;
+            if !self.seen.contains(&subscription_id) {
+                self.seen.push(subscription_id);
+                return (nodes, subscription_id);
             }
         }
     }
 
-    async fn connect(&self, n: u8, reading: ReadingId) -> Agent {
+    async fn connect(&self, n: u8, subscription_id: SubscriptionId) -> Agent {
         let (frames, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
         let response =
-            self.logs.accept_connection(node(n), reading, Duration::from_secs(1000), body).await.expect("the subscription exists");
+            self.logs.accept_connection(node(n), subscription_id, Duration::from_secs(1000), body).await.expect("the subscription exists");
         Agent { frames, commands: response.into_body().into_data_stream(), decoder: FrameDecoder::default(), credit: 0 }
     }
 }
@@ -170,9 +170,9 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     world.put_task(1, 1).await;
     world.put_task(2, 2).await;
     let response = world.logs.read(query());
-    let (nodes, reading) = world.first_notification().await;
+    let (nodes, subscription_id) = world.first_notification().await;
     assert_eq!(nodes, [node(1), node(2)]);
-    let (mut one, mut two) = (world.connect(1, reading).await, world.connect(2, reading).await);
+    let (mut one, mut two) = (world.connect(1, subscription_id).await, world.connect(2, subscription_id).await);
     let requested = one.next_read().await.expect("a log");
     let options = LogOptions { stdout: true, stderr: true, tail: Some(3), ..LogOptions::default() };
     assert_eq!(requested, [TaskLog { task: task(1), options }]);
@@ -185,7 +185,7 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     texts.sort();
     assert_eq!(texts, ["a\n", "b\n"]);
     assert_eq!((one.next_read().await, two.next_read().await), (None, None));
-    assert!(world.logs.accept_connection(node(1), reading, Duration::from_secs(1), Body::empty()).await.is_none());
+    assert!(world.logs.accept_connection(node(1), subscription_id, Duration::from_secs(1), Body::empty()).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,8 +195,8 @@ async fn an_unavailable_node_causes_only_a_warning() {
     world.put_task(2, 2).await;
     let begun = Instant::now();
     let response = world.logs.read(query());
-    let (_, reading) = world.first_notification().await;
-    let mut one = world.connect(1, reading).await;
+    let (_, subscription_id) = world.first_notification().await;
+    let mut one = world.connect(1, subscription_id).await;
     one.next_read().await.expect("a log");
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
@@ -207,9 +207,9 @@ async fn an_unavailable_node_causes_only_a_warning() {
     world.put_node(2, "down").await;
     let begun = Instant::now();
     let response = world.logs.read(LogQuery { framed: false, ..query() });
-    let (nodes, reading) = world.first_notification().await;
+    let (nodes, subscription_id) = world.first_notification().await;
     assert_eq!(nodes, [node(1)]);
-    let mut one = world.connect(1, reading).await;
+    let mut one = world.connect(1, subscription_id).await;
     one.next_read().await.expect("a log");
     one.end(1, "configured logging driver does not support reading").await;
     let text: Vec<Bytes> = response.collect().await;
@@ -224,15 +224,15 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
     let mut world = World::new().await;
     world.put_task(1, 1).await;
     let mut response = world.logs.read(LogQuery { follow: true, ..query() });
-    let (_, reading) = world.first_notification().await;
-    let mut one = world.connect(1, reading).await;
+    let (_, subscription_id) = world.first_notification().await;
+    let mut one = world.connect(1, subscription_id).await;
     assert_eq!(one.next_read().await.expect("a log")[0].options.tail, Some(3));
     one.line(1, 1, "a\n").await;
     one.end(1, "").await;
     // A later task on another node is read from its start.
     world.put_task(2, 2).await;
-    assert_eq!(world.next_notification().await, (vec![node(2)], reading));
-    let mut two = world.connect(2, reading).await;
+    assert_eq!(world.next_notification().await, (vec![node(2)], subscription_id));
+    let mut two = world.connect(2, subscription_id).await;
     assert_eq!(two.next_read().await.expect("a log")[0].options.tail, None);
     two.line(2, 2, "b\n").await;
     let mut texts = Vec::new();
@@ -243,7 +243,7 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
     // The node reconnects and resumes after the last received line.
     drop(two);
     world.next_notification().await;
-    let mut two = world.connect(2, reading).await;
+    let mut two = world.connect(2, subscription_id).await;
     let since = Timestamp::parse("2026-01-01T00:00:02.000000001Z").expect("a time");
     assert_eq!(two.next_read().await.expect("a log")[0].options.since, since);
     drop(two);
@@ -264,10 +264,10 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
     let (stuck, free) = (world.logs.read(query()), world.logs.read(query()));
     let mut agents = Vec::new();
     for _ in 0..2 {
-        let (_, reading) = world.first_notification().await;
-        let mut agent = world.connect(1, reading).await;
+        let (_, subscription_id) = world.first_notification().await;
+        let mut agent = world.connect(1, subscription_id).await;
         agent.next_read().await.expect("a log");
-        agents.push((reading, agent));
+        agents.push((subscription_id, agent));
     }
     // The order of the two subscriptions is unknown, so both agents send the same lines as far as their credit allows.
     const LINES: usize = 400;
@@ -310,15 +310,15 @@ async fn a_node_may_send_only_requested_logs() {
     world.put_task(1, 1).await;
     world.put_task(2, 2).await;
     let response = world.logs.read(query());
-    let (_, reading) = world.first_notification().await;
+    let (_, subscription_id) = world.first_notification().await;
     // Node 3 has no task of the service.
-    let mut stranger = world.connect(3, reading).await;
+    let mut stranger = world.connect(3, subscription_id).await;
     assert_eq!(stranger.next_read().await, None);
-    let mut liar = world.connect(1, reading).await;
+    let mut liar = world.connect(1, subscription_id).await;
     liar.next_read().await.expect("a log");
     liar.line(2, 1, "of another node\n").await;
     assert_eq!(liar.next_read().await, None);
-    let (mut one, mut two) = (world.connect(1, reading).await, world.connect(2, reading).await);
+    let (mut one, mut two) = (world.connect(1, subscription_id).await, world.connect(2, subscription_id).await);
     assert!(one.next_read().await.is_some() && two.next_read().await.is_some());
     one.end(1, "").await;
     two.end(2, "").await;

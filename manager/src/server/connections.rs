@@ -50,7 +50,7 @@ const LIFETIME_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 /// hyper's default of 20 would break the connection to a busy manager.
 const CANCELLED_CALLS_MAX: usize = 1024;
 /// The interval of HTTP/2 pings on an idle connection.
-const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// The connection closes if a ping is not acknowledged within this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of the head of an HTTP/1 request.
@@ -112,7 +112,7 @@ impl Server {
     async fn serve_connection(&self, tcp: TcpStream, from: SocketAddr, mut handshake: Lease) -> Result<(), CloseReason> {
         const TOO_MANY: &str = "the peer has too many connections";
         tcp.set_nodelay(true)?;
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.tls.read().expect("nothing panics while holding it")));
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.tls.read().expect("the lock is not poisoned")));
         let stream = timeout(HANDSHAKE_TIMEOUT, handshake.run(acceptor.accept(tcp))).await?.ok_or(TOO_MANY)??;
         let peer = Peer::from_chain(stream.get_ref().1.peer_certificates())
             .inspect_err(|error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"))?;
@@ -141,7 +141,7 @@ impl Server {
         let mut http2 = server.http2();
         http2
             .timer(TokioTimer::new())
-            .keep_alive_interval(PING_EVERY)
+            .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes)

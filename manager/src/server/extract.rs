@@ -17,7 +17,7 @@ use swarm_types::{
 };
 
 /// A larger message is decoded on a blocking thread, so that it does not delay heartbeats.
-const READ_IN_PLACE_BYTES_MAX: usize = 128 << 10;
+const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
 
 /// The source address of the connection.
 #[derive(Debug, Clone, Copy)]
@@ -80,7 +80,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send + 'static> FromRequest<S> for Ms
     async fn from_request(request: Request, _state: &S) -> Result<Self, CallError> {
         let bad = |e: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, e.to_string());
         let bytes: Bytes = axum::body::to_bytes(request.into_body(), RAFT_MESSAGE_BYTES_MAX).await.map_err(|e| bad(&e))?;
-        let read = if bytes.len() > READ_IN_PLACE_BYTES_MAX {
+        let read = if bytes.len() > INLINE_DECODE_BYTES_MAX {
             blocking::run(move || rmp_serde::from_slice(&bytes)).await.map_err(|e| bad(&e))?
         } else {
             rmp_serde::from_slice(&bytes)

@@ -57,7 +57,7 @@ impl HostPool {
 
     /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt.
     fn evict_oldest(&self) -> Duration {
-        let mut hosts = self.connections.lock().expect("nothing panics while holding it");
+        let mut hosts = self.connections.lock().expect("the lock is not poisoned");
         let ages = hosts.values_mut().filter_map(|connections| Some((connections.front()?.0.elapsed(), connections)));
         match ages.max_by_key(|(age, _)| *age) {
             Some((age, _)) if age < EVICTION_AGE => return EVICTION_AGE - age,
@@ -68,7 +68,7 @@ impl HostPool {
     }
 
     fn register(&self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
-        let mut hosts = self.connections.lock().expect("nothing panics while holding it");
+        let mut hosts = self.connections.lock().expect("the lock is not poisoned");
         hosts.retain(|_, connections| {
             connections.retain(|(_, eviction_tx)| !eviction_tx.is_closed());
             !connections.is_empty()
@@ -106,12 +106,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_hosts_keep_others_out_for_a_short_time() {
-        let (pool, begun) = (HostPool::new(8), Instant::now());
+        let (pool, start) = (HostPool::new(8), Instant::now());
         for n in 0..16 {
             let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await.expect("it is the host's first");
             tokio::spawn(async move { lease.run(std::future::pending::<()>()).await });
         }
-        assert_eq!(begun.elapsed(), EVICTION_AGE);
+        assert_eq!(start.elapsed(), EVICTION_AGE);
     }
 
     #[tokio::test(start_paused = true)]

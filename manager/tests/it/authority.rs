@@ -16,7 +16,6 @@ use std::{
 use swarm_manager::{
     api, ca,
     dispatcher::{Dispatcher, Timing},
-    dispatcher_routes::DispatcherRoutes,
     leader_client::LeaderClient,
     logs::Logs,
     peer::Peers,
@@ -93,7 +92,7 @@ async fn world() -> World {
     let handlers = Handlers {
         raft: RaftRoutes { node, membership, node_id: id(1) },
         ca: ca::Authority { store: store.clone(), peers, raft_id: 1 },
-        dispatcher: DispatcherRoutes { dispatcher },
+        dispatcher,
         api: api::router(api::Context::new(store.clone(), leader_client as Arc<_>, id(1), events, logs.clone())),
         logs,
         store,

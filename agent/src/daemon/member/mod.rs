@@ -17,7 +17,7 @@ use crate::{
     identity::{
         interfaces::interfaces,
         record::{NodeRecord, RecordFile},
-        renewal::{Renewal, RenewalState, Wish},
+        renewal::{Renewal, RenewalRequest, RenewalState},
         role_of,
     },
     membership::{InitError, ManagerView, NodeView},
@@ -52,13 +52,13 @@ pub(crate) struct Member {
     identity: Arc<LiveIdentity>,
     roots: Arc<watch::Sender<RootBundle>>,
     managers: watch::Sender<Vec<RemoteManager>>,
-    own: watch::Sender<Vec<String>>,
+    local_manager_addrs: watch::Sender<Vec<String>>,
     /// The description that the session sends to the managers.
     description: watch::Sender<Option<NodeDescription>>,
-    orders: Arc<watch::Sender<Option<NodeConfig>>>,
+    node_config: Arc<watch::Sender<Option<NodeConfig>>>,
     session_state: Arc<watch::Sender<SessionState>>,
     renewal_state: Arc<watch::Sender<RenewalState>>,
-    wish: watch::Sender<Wish>,
+    renewal_request_tx: watch::Sender<RenewalRequest>,
     worker: Arc<watch::Sender<Option<WorkerHandle>>>,
     subscriptions: Subscriptions,
     manager: ManagerLifecycle,
@@ -78,7 +78,7 @@ pub(crate) struct Member {
 pub(crate) struct LoopExit(&'static str);
 
 struct Subscriptions {
-    orders: watch::Receiver<Option<NodeConfig>>,
+    node_config: watch::Receiver<Option<NodeConfig>>,
     session: watch::Receiver<SessionState>,
     renewal: watch::Receiver<RenewalState>,
     worker: watch::Receiver<Option<WorkerHandle>>,
@@ -107,19 +107,19 @@ impl Member {
         let (roots, roots_rx) = watch::channel(stored.roots);
         let roots = Arc::new(roots);
         let (managers, managers_rx) = watch::channel(record.managers.clone());
-        let (orders, node_config_rx) = watch::channel(None);
+        let (node_config, node_config_rx) = watch::channel(None);
         let (session_state, session_rx) = watch::channel(SessionState::default());
         let (renewal_state, renewal_rx) = watch::channel(RenewalState::default());
         let renewal_state = Arc::new(renewal_state);
         let (worker, worker_rx) = watch::channel(None);
-        let (wish, wished) = watch::channel(Wish::default());
+        let (renewal_request_tx, request_rx) = watch::channel(RenewalRequest::default());
         let renewal = Renewal {
             certificates: certificates.clone(),
             identity: Arc::clone(&identity),
             roots: Arc::clone(&roots),
             managers: managers_rx,
-            own_manager: host.paths.manager_socket.clone(),
-            wish: wished,
+            local_manager_socket: host.paths.manager_socket.clone(),
+            request_rx,
             state: Arc::clone(&renewal_state),
         };
         let description = host.description.clone();
@@ -130,15 +130,15 @@ impl Member {
             identity,
             roots,
             managers,
-            own: watch::channel(Vec::new()).0,
+            local_manager_addrs: watch::channel(Vec::new()).0,
             description: watch::channel(None).0,
-            orders: Arc::new(orders),
+            node_config: Arc::new(node_config),
             session_state: Arc::new(session_state),
             renewal_state,
-            wish,
+            renewal_request_tx,
             worker: Arc::new(worker),
             subscriptions: Subscriptions {
-                orders: node_config_rx,
+                node_config: node_config_rx,
                 session: session_rx,
                 renewal: renewal_rx,
                 worker: worker_rx,
@@ -190,7 +190,7 @@ impl Member {
             _ = &mut self.renewal => return Err(LoopExit("the certificate renewal")),
             () = session => return Err(LoopExit("the manager session")),
             () = worker => return Err(LoopExit("the worker")),
-            Ok(()) = subscriptions.orders.changed() => {}
+            Ok(()) = subscriptions.node_config.changed() => {}
             Ok(()) = subscriptions.session.changed() => {}
             Ok(()) = subscriptions.renewal.changed() => {}
             // `publish_description` must still see the change.
@@ -297,7 +297,7 @@ impl Member {
         marked.map_err(|error| InitError::State(error.to_string()))?;
         // The new cluster replaces an invalid certificate as soon as it is up.
         if !self.identity.current().identity().is_valid_at(SystemTime::now()) {
-            self.wish.send_modify(|wish| wish.forced += 1);
+            self.renewal_request_tx.send_modify(|request| request.forced += 1);
         }
         Ok(self.node_id)
     }
@@ -327,7 +327,7 @@ impl Member {
     pub(crate) async fn announce_leave(&self) {
         let roots = self.roots.borrow().clone();
         for manager in self.record.managers.iter().filter(|manager| manager.node_id != self.node_id) {
-            match crate::identity::ca_calls::leave(&manager.addr, Arc::clone(&self.identity), &roots).await {
+            match crate::identity::manager_requests::leave(&manager.addr, Arc::clone(&self.identity), &roots).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::info!(%error, "could not notify a manager that this node leaves")
@@ -346,30 +346,30 @@ impl Member {
     }
 
     async fn apply_node_config(&mut self) {
-        let Some(orders) = self.subscriptions.orders.borrow_and_update().clone() else {
+        let Some(node_config) = self.subscriptions.node_config.borrow_and_update().clone() else {
             return;
         };
-        let is_new = orders.generation != self.record.config_generation || orders.managers != self.record.managers;
-        if is_new && !orders.managers.is_empty() {
-            self.record.managers.clone_from(&orders.managers);
-            self.record.fallback_addrs.clone_from(&orders.fallback_addrs);
-            self.record.config_generation = orders.generation;
+        let is_new = node_config.generation != self.record.config_generation || node_config.managers != self.record.managers;
+        if is_new && !node_config.managers.is_empty() {
+            self.record.managers.clone_from(&node_config.managers);
+            self.record.fallback_addrs.clone_from(&node_config.fallback_addrs);
+            self.record.config_generation = node_config.generation;
             if let Err(error) = self.file.save(&self.record) {
                 tracing::error!(error = %chain(&error), "the list of managers could not be saved");
             }
-            send_if_changed(&self.managers, orders.managers.clone());
+            send_if_changed(&self.managers, node_config.managers.clone());
         }
-        if self.adopt_roots(&orders.root_ca) && self.manager.is_running() {
+        if self.adopt_roots(&node_config.root_ca) && self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
-        self.wish.send_if_modified(|wish| {
-            let issuer = Some(orders.issuer.clone()).filter(|issuer| !issuer.is_empty());
-            let is_new = wish.role != Some(orders.role) || wish.issuer != issuer;
-            (wish.role, wish.issuer) = (Some(orders.role), issuer);
+        self.renewal_request_tx.send_if_modified(|request| {
+            let issuer = Some(node_config.issuer.clone()).filter(|issuer| !issuer.is_empty());
+            let is_new = request.role != Some(node_config.role) || request.issuer != issuer;
+            (request.role, request.issuer) = (Some(node_config.role), issuer);
             is_new
         });
-        if self.task_defaults != orders.task_defaults {
-            self.task_defaults = orders.task_defaults;
+        if self.task_defaults != node_config.task_defaults {
+            self.task_defaults = node_config.task_defaults;
             self.send_node_context().await;
         }
     }
@@ -422,7 +422,7 @@ impl Member {
             && status.certificate_seal != self.seal
         {
             self.seal.clone_from(&status.certificate_seal);
-            self.wish.send_modify(|wish| wish.forced += 1);
+            self.renewal_request_tx.send_modify(|request| request.forced += 1);
         }
     }
 
@@ -442,17 +442,17 @@ impl Member {
         {
             manager.stop(StopMode::StopManager).await;
             self.stop_sealing();
-            self.own.send_replace(Vec::new());
+            self.local_manager_addrs.send_replace(Vec::new());
             if is_removed {
-                self.wish.send_modify(|wish| wish.forced += 1);
+                self.renewal_request_tx.send_modify(|request| request.forced += 1);
             }
         }
         self.wipe_manager();
         if should_run && matches!(self.manager, ManagerLifecycle::Stopped) {
             self.manager = ManagerLifecycle::Running(start_manager(&self.host, &self.record, self.node_id));
         }
-        if self.manager.is_running() && self.own.borrow().is_empty() {
-            self.own.send_replace(local_manager_addresses(&self.record, &interfaces().unwrap_or_default()));
+        if self.manager.is_running() && self.local_manager_addrs.borrow().is_empty() {
+            self.local_manager_addrs.send_replace(local_manager_addresses(&self.record, &interfaces().unwrap_or_default()));
         }
     }
 
@@ -516,11 +516,11 @@ impl Member {
             identity: Arc::clone(&self.identity),
             roots: self.roots.subscribe(),
             managers: self.managers.subscribe(),
-            own: self.own.subscribe(),
+            local_manager_addrs: self.local_manager_addrs.subscribe(),
             description: self.description.subscribe(),
-            orders: Arc::clone(&self.orders),
-            stand_ins_known: self.record.fallback_addrs.clone(),
-            orders_known: self.record.config_generation,
+            node_config: Arc::clone(&self.node_config),
+            stored_fallback_addrs: self.record.fallback_addrs.clone(),
+            stored_config_generation: self.record.config_generation,
             state: Arc::clone(&self.session_state),
             worker: Arc::clone(&self.worker),
             stop: stop.clone(),

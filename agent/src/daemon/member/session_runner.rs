@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 /// Pauses between attempts to open the worker.
 const WORKER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-const LOG_CALLS_WAITING_MAX: usize = 64;
+const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
 
 pub(crate) struct SessionRunner {
     pub(crate) host: HostContext,
@@ -31,11 +31,11 @@ pub(crate) struct SessionRunner {
     pub(crate) identity: Arc<LiveIdentity>,
     pub(crate) roots: watch::Receiver<RootBundle>,
     pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
-    pub(crate) stand_ins_known: Vec<String>,
-    pub(crate) own: watch::Receiver<Vec<String>>,
+    pub(crate) stored_fallback_addrs: Vec<String>,
+    pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
-    pub(crate) orders: Arc<watch::Sender<Option<NodeConfig>>>,
-    pub(crate) orders_known: Generation,
+    pub(crate) node_config: Arc<watch::Sender<Option<NodeConfig>>>,
+    pub(crate) stored_config_generation: Generation,
     pub(crate) state: Arc<watch::Sender<SessionState>>,
     pub(crate) worker: Arc<watch::Sender<Option<WorkerHandle>>>,
     pub(crate) stop: CancellationToken,
@@ -55,30 +55,30 @@ impl SessionRunner {
             managers: self.managers.clone(),
             session: self.state.subscribe(),
         };
-        let (log_calls, called) = mpsc::channel(LOG_CALLS_WAITING_MAX);
+        let (log_subscriptions_tx, log_subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
         let logs = LogReader {
             node_id: self.node_id,
             executor: Arc::clone(&self.host.executor),
             worker: worker.clone(),
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
-            own: self.own.clone(),
+            local_manager_addrs: self.local_manager_addrs.clone(),
         };
         let session = Session {
             tunnel,
             node_id: self.node_id,
             data_path_addr: self.data_path_addr,
-            in_place: Some(self.host.networks.applied_generation()),
-            holdings: Some(Arc::new(self.host.networks.clone())),
+            applied_generation: Some(self.host.networks.applied_generation()),
+            network_inspector: Some(Arc::new(self.host.networks.clone())),
             tasks: worker,
-            log_calls: Some(log_calls),
-            dial: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
+            log_subscriptions_tx: Some(log_subscriptions_tx),
+            dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
             managers: self.managers,
-            stand_ins_known: self.stand_ins_known,
-            own: self.own,
+            stored_fallback_addrs: self.stored_fallback_addrs,
+            local_manager_addrs: self.local_manager_addrs,
             description: self.description,
-            orders: self.orders,
-            orders_known: self.orders_known,
+            node_config: self.node_config,
+            stored_config_generation: self.stored_config_generation,
             state: Arc::clone(&self.state),
             stop: self.stop,
         };
@@ -87,7 +87,7 @@ impl SessionRunner {
         tokio::select! {
             () = session.run() => {}
             () = accepted => {}
-            () = logs.run(called) => {}
+            () = logs.run(log_subscriptions_rx) => {}
         }
     }
 

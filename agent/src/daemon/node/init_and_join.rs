@@ -145,7 +145,7 @@ impl NodeLoop {
         let paths = &self.host.paths;
         let file = RecordFile::new(&paths.state_dir);
         let certificates = CertStore::new(&paths.state_dir);
-        let record = bootstrap::started(&plan);
+        let record = bootstrap::initial_record(&plan);
         wipe(paths).map_err(JoinError::State)?;
         file.save(&record).map_err(|error| JoinError::State(chain(&error)))?;
         tracing::info!(remote = plan.remote, "joining a swarm");

@@ -79,7 +79,7 @@ impl NodeLoop {
             tracing::info!("timed out notifying the managers that this node leaves");
         }
         if view.manager != ManagerView::None {
-            supervisor::leave_group(&self.host.paths.manager_socket).await;
+            supervisor::leave_raft(&self.host.paths.manager_socket).await;
         }
         let failed = State::Failed { record: Box::new(record), error: "this node is leaving its swarm".to_owned(), retry_at: None };
         if let State::Member(member) = std::mem::replace(&mut self.state, failed) {

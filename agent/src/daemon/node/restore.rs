@@ -9,8 +9,8 @@ use crate::{
         paths::wipe,
     },
     identity::{
-        ca_calls,
-        record::{Found, NodeRecord, RecordError, RecordFile, settle},
+        manager_requests,
+        record::{NodeRecord, RecordError, RecordFile, StoredMembership, recover_membership},
         role_of,
     },
     supervisor,
@@ -44,31 +44,31 @@ pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError>
         Err(error) => (None, chain(&error)),
     };
     let certificate_of = stored.as_ref().and_then(|stored| NodeId::parse(&stored.credentials.identity().node_id).ok()).or(locked);
-    match (settle(record, certificate_of), stored, certificate_of) {
-        (Found::Member(record), Some(stored), Some(node_id)) => {
+    match (recover_membership(record, certificate_of), stored, certificate_of) {
+        (StoredMembership::Member(record), Some(stored), Some(node_id)) => {
             save_recovered(&file, on_disk.as_ref(), &record);
             tracing::info!(node = %node_id, "this host is in a swarm");
             Ok(State::Member(Box::new(Member::start(host.clone(), record, node_id, stored, None))))
         }
-        (Found::Member(record), None, Some(node_id)) => Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id)))),
-        (Found::Member(record) | Found::Broken(record), ..) => {
+        (StoredMembership::Member(record), None, Some(node_id)) => Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id)))),
+        (StoredMembership::Member(record) | StoredMembership::CertificateMissing(record), ..) => {
             let error = format!("this node cannot take part in its swarm: {damage}. Leave the swarm and join again.");
             tracing::error!(error, "this node's swarm state is damaged");
             stop_orphaned_manager(host).await;
             Ok(State::Failed { record: Box::new(record), error, retry_at: None })
         }
-        (Found::Leaving(record), stored, _) => {
+        (StoredMembership::Leaving(record), stored, _) => {
             tracing::info!("resuming an interrupted leave");
             // With two managers the membership change needs both, so a running manager leaves Raft before it is stopped.
             if stored.as_ref().is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager) {
-                supervisor::leave_group(&host.paths.manager_socket).await;
+                supervisor::leave_raft(&host.paths.manager_socket).await;
             }
             stop_orphaned_manager(host).await;
-            leave_group(&record, stored).await;
+            leave_raft(&record, stored).await;
             let error = "this node is leaving its swarm".to_owned();
             Ok(State::Failed { record: Box::new(record), error, retry_at: Some(Instant::now()) })
         }
-        (Found::Nothing, ..) => {
+        (StoredMembership::NotMember, ..) => {
             stop_orphaned_manager(host).await;
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
@@ -91,7 +91,7 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
 /// Removes the local manager from the Raft membership after an interrupted leave, so that it no longer counts towards the quorum.
 ///
 /// Tries every manager, because only the leader can do it. The request is idempotent. The node leaves even if it fails.
-async fn leave_group(record: &NodeRecord, stored: Option<StoredIdentity>) {
+async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     let Some(StoredIdentity { roots, credentials }) = stored else { return };
     let Ok(own) = NodeId::parse(&credentials.identity().node_id) else { return };
     if role_of(credentials.identity().role) == Role::Worker {
@@ -100,7 +100,7 @@ async fn leave_group(record: &NodeRecord, stored: Option<StoredIdentity>) {
     let identity = Arc::new(LiveIdentity::new(credentials));
     let call = async {
         for manager in record.managers.iter().filter(|manager| manager.node_id != own) {
-            match ca_calls::leave_group(&manager.addr, Arc::clone(&identity), &roots, own).await {
+            match manager_requests::leave_raft(&manager.addr, Arc::clone(&identity), &roots, own).await {
                 Ok(()) => return,
                 Err(error) => tracing::info!(addr = manager.addr, %error, "a manager did not remove this node from the Raft membership"),
             }

@@ -28,7 +28,7 @@ use swarm_pki::RootCa;
 use swarm_protocol::paths;
 use swarm_state::{Batch, Change, Cluster, Node, Object, Service, State};
 use swarm_types::{
-    Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, ReadingId, RemoteManager, Role, ServiceId, Swarm, TaskId, TaskState,
+    Actor, ClusterId, InitRequest, JoinTokens, NodeId, NodeState, RemoteManager, Role, ServiceId, SubscriptionId, Swarm, TaskId, TaskState,
     Timestamp, TlsInfo, Version,
 };
 use tokio::sync::watch;
@@ -47,7 +47,7 @@ impl Forwarder for NoOtherManager {
 struct NoNodes;
 
 impl NodeNotifier for NoNodes {
-    fn notify<'a>(&'a self, _nodes: &'a [NodeId], _reading: ReadingId) -> BoxFuture<'a, ()> {
+    fn notify<'a>(&'a self, _nodes: &'a [NodeId], _subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }

@@ -11,7 +11,7 @@ use swarm_protocol::{
     CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, LeaderMessage, LeaderResponse, LogSubscription, StatusReport,
 };
 use swarm_state::{Batch, Change, Object, State};
-use swarm_types::{Actor, NodeDescription, NodeId, NodeState, ReadingId, RemoteManager, Role, TaskId, TaskState, TaskStatus};
+use swarm_types::{Actor, NodeDescription, NodeId, NodeState, RemoteManager, Role, SubscriptionId, TaskId, TaskState, TaskStatus};
 use world::{Agent, at, node, node_state, put, task, until_state, world};
 
 #[tokio::test(start_paused = true)]
@@ -123,7 +123,7 @@ async fn a_log_subscription_reaches_a_node_through_its_session() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     let manager = RemoteManager { node_id: node(100), addr: "10.0.0.100:2377".into() };
-    let call = LogSubscription { reading: ReadingId::from_random([5; 16]), manager };
+    let call = LogSubscription { id: SubscriptionId::from_random([5; 16]), manager };
     assert_eq!(world.dispatcher.request_logs(&[node(1), node(2)], &call), [node(2)]);
     assert_eq!(agent.receive().await, FromManager::ReadLogs(call));
 }

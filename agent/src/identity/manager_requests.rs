@@ -39,9 +39,9 @@ pub async fn leave(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle) 
 }
 
 /// Requests the removal of this node from the Raft membership. Only the leader accepts the request.
-pub async fn leave_group(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, own: NodeId) -> Result<(), RpcError> {
+pub async fn leave_raft(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, node_id: NodeId) -> Result<(), RpcError> {
     let mut connection =
         Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT)
             .await?;
-    connection.call_msgpack(paths::RAFT_LEAVE, &own).await
+    connection.call_msgpack(paths::RAFT_LEAVE, &node_id).await
 }

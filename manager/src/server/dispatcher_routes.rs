@@ -4,7 +4,7 @@ use crate::{
     dispatcher::Dispatcher,
     server::{CallError, Msgpack, PeerAddr, caller, node_of},
 };
-use axum::{Extension, body::Body, extract::State as Held, response::Response};
+use axum::{Extension, body::Body, extract::State, response::Response};
 use http::StatusCode;
 use swarm_pki::Peer;
 use swarm_protocol::{
@@ -16,50 +16,45 @@ use swarm_types::NodeDiagnosis;
 /// Bounds the memory of a decoded attach request, which stays queued for the leader even after its caller disconnects.
 const ATTACH_BYTES_MAX: usize = 64 << 10;
 
-#[derive(Clone)]
-pub struct DispatcherRoutes {
-    pub dispatcher: Dispatcher,
-}
-
-pub async fn session(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn session(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
     Extension(PeerAddr(from)): Extension<PeerAddr>,
     body: Body,
 ) -> Result<Response, CallError> {
-    Ok(held.dispatcher.session(caller(&peer)?.clone(), from, body).await)
+    Ok(dispatcher.session(caller(&peer)?.clone(), from, body).await)
 }
 
 /// Marks the calling node as down.
-pub async fn leave(Held(held): Held<DispatcherRoutes>, Extension(peer): Extension<Peer>) -> Result<(), CallError> {
-    held.dispatcher.node_left(node_of(caller(&peer)?)?).await;
+pub(super) async fn leave(State(dispatcher): State<Dispatcher>, Extension(peer): Extension<Peer>) -> Result<(), CallError> {
+    dispatcher.node_left(node_of(caller(&peer)?)?).await;
     Ok(())
 }
 
-pub async fn take(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn leader_message(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
     Msgpack(message): Msgpack<LeaderMessage>,
 ) -> Result<Msgpack<LeaderResponse>, CallError> {
     let from = node_of(caller(&peer)?)?;
-    Ok(Msgpack(held.dispatcher.handle_leader_message(from, message).await))
+    Ok(Msgpack(dispatcher.handle_leader_message(from, message).await))
 }
 
-pub async fn is_led(Held(held): Held<DispatcherRoutes>, Msgpack(()): Msgpack<()>) -> Msgpack<bool> {
-    Msgpack(held.dispatcher.has_leader())
+pub(super) async fn has_leader(State(dispatcher): State<Dispatcher>, Msgpack(()): Msgpack<()>) -> Msgpack<bool> {
+    Msgpack(dispatcher.has_leader())
 }
 
-pub async fn find_network(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn find_network(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<FindNetworkRequest>,
 ) -> Result<Msgpack<FindNetworkResponse>, CallError> {
     caller(&peer)?;
-    Ok(Msgpack(held.dispatcher.find_network(&request).await))
+    Ok(Msgpack(dispatcher.find_network(&request).await))
 }
 
-pub async fn attach(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn attach(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<AttachRequest>,
 ) -> Result<Msgpack<AttachResponse>, CallError> {
@@ -71,45 +66,45 @@ pub async fn attach(
             "the names and addresses of the container take more than {ATTACH_BYTES_MAX} bytes"
         ))));
     }
-    Ok(Msgpack(held.dispatcher.attach(node, request).await))
+    Ok(Msgpack(dispatcher.attach(node, request).await))
 }
 
 /// Responds with 503 if the change is not committed.
-pub async fn detach(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn detach(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
     Msgpack(request): Msgpack<DetachRequest>,
 ) -> Result<Msgpack<()>, CallError> {
-    let noted = held.dispatcher.detach(node_of(caller(&peer)?)?, request).await;
-    noted.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    let result = dispatcher.detach(node_of(caller(&peer)?)?, request).await;
+    result.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
-pub async fn left(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn endpoints_removed(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
-    Msgpack(left): Msgpack<EndpointsRemoved>,
+    Msgpack(removal): Msgpack<EndpointsRemoved>,
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
-    held.dispatcher.wait_for_drain(&left).await;
+    dispatcher.wait_for_drain(&removal).await;
     Ok(Msgpack(()))
 }
 
-pub async fn diagnose(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn diagnose(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
-    Msgpack(asked): Msgpack<DiagnoseRequest>,
+    Msgpack(request): Msgpack<DiagnoseRequest>,
 ) -> Result<Msgpack<Vec<NodeDiagnosis>>, CallError> {
     caller(&peer)?;
-    Ok(Msgpack(held.dispatcher.diagnose(asked).await))
+    Ok(Msgpack(dispatcher.diagnose(request).await))
 }
 
-pub async fn call_for_logs(
-    Held(held): Held<DispatcherRoutes>,
+pub(super) async fn relay_log_subscription(
+    State(dispatcher): State<Dispatcher>,
     Extension(peer): Extension<Peer>,
-    Msgpack(LogSubscriptionRelay { nodes, subscription: call }): Msgpack<LogSubscriptionRelay>,
+    Msgpack(LogSubscriptionRelay { nodes, subscription }): Msgpack<LogSubscriptionRelay>,
 ) -> Result<Msgpack<()>, CallError> {
     caller(&peer)?;
     // The sender also contacts the other managers, which hold the remaining sessions.
-    let _ = held.dispatcher.request_logs(&nodes, &call);
+    let _ = dispatcher.request_logs(&nodes, &subscription);
     Ok(Msgpack(()))
 }

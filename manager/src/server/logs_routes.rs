@@ -7,23 +7,23 @@ use crate::{
 use axum::{
     Extension,
     body::Body,
-    extract::{Query, State as Held},
+    extract::{Query, State},
     response::Response,
 };
 use http::StatusCode;
 use std::time::SystemTime;
 use swarm_pki::Peer;
-use swarm_protocol::LogQuery;
+use swarm_protocol::LogSubscriptionQuery;
 
 /// Responds with 404 if the subscription has ended.
-pub async fn arrive(
-    Held(logs): Held<Logs>,
+pub(super) async fn stream_logs(
+    State(logs): State<Logs>,
     Extension(peer): Extension<Peer>,
-    Query(LogQuery { reading }): Query<LogQuery>,
+    Query(LogSubscriptionQuery { id }): Query<LogSubscriptionQuery>,
     body: Body,
 ) -> Result<Response, CallError> {
     let identity = caller(&peer)?;
     let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
-    let taken = logs.accept_connection(node_of(identity)?, reading, valid_for, body).await;
-    taken.ok_or_else(|| CallError::new(StatusCode::NOT_FOUND, "nobody reads these logs any more"))
+    let response = logs.accept_connection(node_of(identity)?, id, valid_for, body).await;
+    response.ok_or_else(|| CallError::new(StatusCode::NOT_FOUND, "the log subscription has ended"))
 }

@@ -10,20 +10,20 @@ use swarm_types::{Backoff, NodeId, RemoteManager};
 pub const RECONNECT_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(8)).with_increment(Duration::from_millis(100));
 
-const ROUNDS_WITHOUT_STAND_INS: usize = 3;
+const ROUNDS_BEFORE_FALLBACK: usize = 3;
 
 /// Selects one fallback address per round, so that the search among the known managers is barely slower.
 #[derive(Debug, Default)]
-pub struct StandIns {
+pub struct FallbackRotation {
     rounds: usize,
 }
 
-impl StandIns {
+impl FallbackRotation {
     /// Returns the address for the next round. `first` is the index at which the rotation starts.
     pub fn next<'a>(&mut self, known: &'a [String], first: usize) -> Option<&'a str> {
-        let asked = self.rounds.checked_sub(ROUNDS_WITHOUT_STAND_INS);
+        let tried = self.rounds.checked_sub(ROUNDS_BEFORE_FALLBACK);
         self.rounds += 1;
-        let at = first.wrapping_add(asked?).checked_rem(known.len())?;
+        let at = first.wrapping_add(tried?).checked_rem(known.len())?;
         known.get(at).map(String::as_str)
     }
 
@@ -33,7 +33,7 @@ impl StandIns {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Own<'a> {
+pub struct LocalManager<'a> {
     pub node_id: NodeId,
     /// In order of preference; empty on a worker.
     pub addrs: &'a [String],
@@ -43,18 +43,23 @@ pub struct Own<'a> {
 ///
 /// A local manager that is missing from a non-empty `managers` comes after the others: it is still joining, or it was removed. The manager
 /// of the `previous` session comes last. `random` returns a number below its argument.
-pub fn order(own: Own<'_>, managers: &[RemoteManager], left: Option<&str>, mut random: impl FnMut(usize) -> usize) -> Vec<String> {
-    let is_one = managers.is_empty() || managers.iter().any(|m| m.node_id == own.node_id);
-    let own = own.addrs;
-    let mut addresses: Vec<String> = if is_one { own.to_vec() } else { Vec::new() };
-    let mut others: Vec<&str> = managers.iter().map(|m| m.addr.as_str()).filter(|addr| !own.iter().any(|o| o == addr)).collect();
+pub fn dial_order(
+    local: LocalManager<'_>,
+    managers: &[RemoteManager],
+    previous: Option<&str>,
+    mut random: impl FnMut(usize) -> usize,
+) -> Vec<String> {
+    let is_listed = managers.is_empty() || managers.iter().any(|m| m.node_id == local.node_id);
+    let local = local.addrs;
+    let mut addresses: Vec<String> = if is_listed { local.to_vec() } else { Vec::new() };
+    let mut others: Vec<&str> = managers.iter().map(|m| m.addr.as_str()).filter(|addr| !local.iter().any(|o| o == addr)).collect();
     while !others.is_empty() {
         addresses.push(others.swap_remove(random(others.len())).to_owned());
     }
-    if !is_one {
-        addresses.extend_from_slice(own);
+    if !is_listed {
+        addresses.extend_from_slice(local);
     }
-    if let Some(at) = left.and_then(|left| addresses.iter().position(|addr| addr == left)) {
+    if let Some(at) = previous.and_then(|previous| addresses.iter().position(|addr| addr == previous)) {
         let last = addresses.remove(at);
         addresses.push(last);
     }
@@ -76,40 +81,40 @@ mod tests {
     }
 
     #[test]
-    fn own_manager_first_the_one_just_left_last() {
+    fn the_local_manager_is_first_and_the_previous_one_last() {
         let known = managers(&["a:1", "b:1", "c:1"]);
         let addrs = ["b:1".to_owned()];
-        let (own, none) = (Own { node_id: node(1), addrs: &addrs }, Own { node_id: node(9), addrs: &[] });
-        assert_eq!(order(own, &known, None, |_| 0), ["b:1", "a:1", "c:1"]);
-        assert_eq!(order(own, &known, Some("b:1"), |n| n - 1), ["c:1", "a:1", "b:1"]);
-        assert_eq!(order(none, &known, Some("z:1"), |_| 0), ["a:1", "c:1", "b:1"]);
-        assert_eq!(order(own, &[], None, |_| 0), ["b:1"]);
-        assert!(order(none, &[], Some("a:1"), |_| 0).is_empty());
+        let (local, none) = (LocalManager { node_id: node(1), addrs: &addrs }, LocalManager { node_id: node(9), addrs: &[] });
+        assert_eq!(dial_order(local, &known, None, |_| 0), ["b:1", "a:1", "c:1"]);
+        assert_eq!(dial_order(local, &known, Some("b:1"), |n| n - 1), ["c:1", "a:1", "b:1"]);
+        assert_eq!(dial_order(none, &known, Some("z:1"), |_| 0), ["a:1", "c:1", "b:1"]);
+        assert_eq!(dial_order(local, &[], None, |_| 0), ["b:1"]);
+        assert!(dial_order(none, &[], Some("a:1"), |_| 0).is_empty());
     }
 
     #[test]
-    fn a_manager_that_was_taken_out_is_not_asked_first() {
+    fn a_removed_local_manager_is_not_tried_first() {
         let addrs = ["d:1".to_owned(), "e:1".to_owned()];
-        let own = Own { node_id: node(7), addrs: &addrs };
-        assert_eq!(order(own, &managers(&["a:1", "b:1"]), None, |_| 0), ["a:1", "b:1", "d:1", "e:1"]);
+        let local = LocalManager { node_id: node(7), addrs: &addrs };
+        assert_eq!(dial_order(local, &managers(&["a:1", "b:1"]), None, |_| 0), ["a:1", "b:1", "d:1", "e:1"]);
     }
 
     #[test]
-    fn after_some_rounds_one_other_node_is_asked_in_each() {
+    fn one_fallback_is_tried_per_round_after_three_rounds() {
         let known = ["a:1".to_owned(), "b:1".to_owned()];
-        let mut fallback_addrs = StandIns::default();
-        let mut asked = |known: &[String]| (0..6).map(|_| fallback_addrs.next(known, 1).unwrap_or("-").to_owned()).collect::<Vec<_>>();
-        assert_eq!(asked(&known), ["-", "-", "-", "b:1", "a:1", "b:1"]);
-        assert_eq!(asked(&[]), ["-"; 6]);
-        fallback_addrs.reset();
-        assert_eq!(fallback_addrs.next(&known, 0), None);
+        let mut rotation = FallbackRotation::default();
+        let mut tried = |known: &[String]| (0..6).map(|_| rotation.next(known, 1).unwrap_or("-").to_owned()).collect::<Vec<_>>();
+        assert_eq!(tried(&known), ["-", "-", "-", "b:1", "a:1", "b:1"]);
+        assert_eq!(tried(&[]), ["-"; 6]);
+        rotation.reset();
+        assert_eq!(rotation.next(&known, 0), None);
     }
 
     #[test]
-    fn pauses_grow_to_eight_seconds_and_start_again() {
+    fn delays_grow_to_eight_seconds_and_reset() {
         let mut backoff = RECONNECT_BACKOFF;
-        let pauses: Vec<u128> = (0..9).map(|_| backoff.next_jittered_delay(1.0).as_millis()).collect();
-        assert_eq!(pauses, [100, 300, 700, 1500, 3100, 6300, 8000, 8000, 8000]);
+        let delays: Vec<u128> = (0..9).map(|_| backoff.next_jittered_delay(1.0).as_millis()).collect();
+        assert_eq!(delays, [100, 300, 700, 1500, 3100, 6300, 8000, 8000, 8000]);
         assert_eq!(backoff.next_jittered_delay(0.0), Duration::ZERO);
         backoff.reset();
         assert_eq!(backoff.next_jittered_delay(0.5), Duration::from_millis(50));

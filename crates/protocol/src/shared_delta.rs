@@ -9,12 +9,12 @@ use std::{
 
 /// Cloning and repeated serialization are cheap.
 #[derive(Clone)]
-pub struct SharedNetworkDelta(Arc<Content>);
+pub struct SharedNetworkDelta(Arc<CachedDelta>);
 
-struct Content {
+struct CachedDelta {
     delta: NetworkDelta,
     /// The MessagePack encoding, computed on first use.
-    written: OnceLock<Box<[u8]>>,
+    encoded: OnceLock<Box<[u8]>>,
 }
 
 impl SharedNetworkDelta {
@@ -31,7 +31,7 @@ impl SharedNetworkDelta {
 
 impl From<NetworkDelta> for SharedNetworkDelta {
     fn from(delta: NetworkDelta) -> Self {
-        Self(Arc::new(Content { delta, written: OnceLock::new() }))
+        Self(Arc::new(CachedDelta { delta, encoded: OnceLock::new() }))
     }
 }
 
@@ -49,34 +49,34 @@ impl PartialEq for SharedNetworkDelta {
 
 impl Serialize for SharedNetworkDelta {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let written = match self.0.written.get() {
-            Some(written) => written,
+        let encoded = match self.0.encoded.get() {
+            Some(encoded) => encoded,
             None => {
-                let written = rmp_serde::to_vec_named(&self.0.delta).map_err(ser::Error::custom)?;
-                self.0.written.get_or_init(|| written.into())
+                let encoded = rmp_serde::to_vec_named(&self.0.delta).map_err(ser::Error::custom)?;
+                self.0.encoded.get_or_init(|| encoded.into())
             }
         };
-        serializer.serialize_bytes(written)
+        serializer.serialize_bytes(encoded)
     }
 }
 
 impl<'de> Deserialize<'de> for SharedNetworkDelta {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(Written)
+        deserializer.deserialize_bytes(DeltaVisitor)
     }
 }
 
-struct Written;
+struct DeltaVisitor;
 
-impl de::Visitor<'_> for Written {
+impl de::Visitor<'_> for DeltaVisitor {
     type Value = SharedNetworkDelta;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("network orders as MessagePack")
+        f.write_str("a network delta as MessagePack")
     }
 
-    fn visit_bytes<E: de::Error>(self, written: &[u8]) -> Result<SharedNetworkDelta, E> {
-        rmp_serde::from_slice::<NetworkDelta>(written).map(SharedNetworkDelta::from).map_err(E::custom)
+    fn visit_bytes<E: de::Error>(self, encoded: &[u8]) -> Result<SharedNetworkDelta, E> {
+        rmp_serde::from_slice::<NetworkDelta>(encoded).map(SharedNetworkDelta::from).map_err(E::custom)
     }
 }
 
@@ -85,18 +85,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_once_reads_as_it_was() {
+    fn a_shared_delta_round_trips_and_caches_its_encoding() {
         let shared = SharedNetworkDelta::from(NetworkDelta { data_path_port: 4789, ..NetworkDelta::default() });
         let delta = NetworkDelta { shared: vec![shared.clone(), shared.clone()], ..NetworkDelta::default() };
-        let written = rmp_serde::to_vec_named(&delta).expect("encodes");
-        let read: NetworkDelta = rmp_serde::from_slice(&written).expect("decodes");
+        let encoded = rmp_serde::to_vec_named(&delta).expect("encodes");
+        let read: NetworkDelta = rmp_serde::from_slice(&encoded).expect("decodes");
         assert_eq!(read, delta);
         assert_eq!(read.shared[1].delta().data_path_port, 4789);
-        assert!(shared.0.written.get().is_some(), "the bytes are kept for the next message");
+        assert!(shared.0.encoded.get().is_some(), "the bytes are kept for the next message");
     }
 
     #[test]
-    fn nonsense_in_them_is_an_error() {
+    fn an_invalid_shared_delta_is_an_error() {
         let broken = rmp_serde::to_vec_named(&std::collections::BTreeMap::from([("shared", vec![7])])).expect("encodes");
         assert!(rmp_serde::from_slice::<NetworkDelta>(&broken).is_err());
     }

@@ -15,7 +15,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 ///
 /// `--force-new-cluster` may lose log entries that nodes have seen. It starts a new epoch, so that nodes accept its lower indexes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "Written", into = "Written")]
+#[serde(from = "WireGeneration", into = "WireGeneration")]
 pub struct Generation {
     /// The Unix time of the last `--force-new-cluster` in seconds, or zero.
     pub epoch: u64,
@@ -33,21 +33,21 @@ impl Generation {
 /// Epoch zero is omitted on the wire.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Written {
+enum WireGeneration {
     Index(u64),
     Full(u64, u64),
 }
 
-impl From<Written> for Generation {
-    fn from(written: Written) -> Self {
-        match written {
-            Written::Index(index) => Self::of(index),
-            Written::Full(epoch, index) => Self { epoch, index },
+impl From<WireGeneration> for Generation {
+    fn from(wire: WireGeneration) -> Self {
+        match wire {
+            WireGeneration::Index(index) => Self::of(index),
+            WireGeneration::Full(epoch, index) => Self { epoch, index },
         }
     }
 }
 
-impl From<Generation> for Written {
+impl From<Generation> for WireGeneration {
     fn from(Generation { epoch, index }: Generation) -> Self {
         if epoch == 0 { Self::Index(index) } else { Self::Full(epoch, index) }
     }
