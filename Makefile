@@ -35,7 +35,7 @@ man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
 
 check: ## Format, lints, arrows between crates, advisories and licences of dependencies, tidiness; needs cargo-deny
-	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask -- arrows && cargo deny --locked check bans licenses && cargo run --quiet --package xtask -- tidy
+	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses
 
 fix: ## Format and apply clippy's fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

@@ -1,4 +1,4 @@
-//! Which crate may depend on which: daemons, rooms, state, types, in this direction only.
+//! Checks the direction of dependencies between crates: daemons, modules, state, types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::root;
+use crate::source::workspace_root;
 
 /// For each crate, the crates of this workspace that it may use. Moving a boundary is a change here, in
 /// the same commit.
@@ -36,37 +36,35 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// Crates that are for tests: they may use everything, and others only in their tests.
 const FOR_TESTS: &[&str] = &["swarm-fixtures", "swarm-testkit", "swarm-tests", "swarm-benchmarks", "swarm-simulation"];
 
-/// Crates with neither I/O, clock nor randomness: what they do follows from their arguments alone.
+/// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
 const PURE: &[&str] = &["swarm-types", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-template"];
 
-/// What no pure crate may use, not even through another crate.
+/// A pure crate must not depend on these, even transitively.
 const IMPURE: &[&str] = &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];
 
-/// What no pure crate may name as a dependency itself. imbl brings it along, for a hasher that nobody
-/// here uses.
+/// A pure crate must not depend on these directly. imbl depends on one for a hasher that this workspace does not use.
 const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 
-/// Crates that only some may use, so that what they know stops there.
+/// External crates, each with the only crates that may depend on it.
 const ONLY: &[(&str, &[&str])] =
     &[("bollard", &["swarm-agent"]), ("openraft", &["swarm-raftlog", "swarm-manager"]), ("sled", &["swarm-raftlog", "swarm-agent"])];
 
-/// What was read of the dependency graph.
 #[derive(Debug, Default)]
 struct Graph {
     /// Names of the workspace's crates.
     members: BTreeSet<String>,
-    /// For each crate, what it uses outside its tests.
+    /// For each crate, its dependencies outside its tests.
     uses: BTreeMap<String, BTreeSet<String>>,
 }
 
 pub(crate) fn check() -> Result<Vec<String>> {
     let graph = read_graph()?;
-    let mut faults = faults(&graph);
+    let mut violations = violations(&graph);
     for name in PURE {
-        let folder = root()?.join("crates").join(name.trim_start_matches("swarm-"));
-        clocks(&folder.join("src"), &mut faults)?;
+        let directory = workspace_root()?.join("crates").join(name.trim_start_matches("swarm-"));
+        find_clocks(&directory.join("src"), &mut violations)?;
     }
-    Ok(faults)
+    Ok(violations)
 }
 
 fn read_graph() -> Result<Graph> {
@@ -77,7 +75,7 @@ fn read_graph() -> Result<Graph> {
 fn metadata() -> Result<Value> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version", "1", "--locked"])
-        .current_dir(root()?)
+        .current_dir(workspace_root()?)
         .output()
         .context("could not run cargo metadata")?;
     ensure!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
@@ -114,42 +112,42 @@ fn parse_graph(metadata: &Value) -> Result<Graph> {
     Ok(graph)
 }
 
-fn faults(graph: &Graph) -> Vec<String> {
-    let mut faults = Vec::new();
+fn violations(graph: &Graph) -> Vec<String> {
+    let mut violations = Vec::new();
     for member in &graph.members {
         let direct = graph.uses.get(member).cloned().unwrap_or_default();
         if !FOR_TESTS.contains(&member.as_str()) {
             let Some((_, allowed)) = ALLOWED.iter().find(|(name, _)| name == member) else {
-                faults.push(format!("{member} has no line in the table of arrows"));
+                violations.push(format!("{member} has no line in the table of arrows"));
                 continue;
             };
             for used in direct.intersection(&graph.members) {
                 if !allowed.contains(&used.as_str()) {
-                    faults.push(format!("{member} must not use {used}"));
+                    violations.push(format!("{member} must not use {used}"));
                 }
             }
             for (used, by) in ONLY {
                 if direct.contains(*used) && !by.contains(&member.as_str()) {
-                    faults.push(format!("{member} must not use {used}: only {} may", by.join(", ")));
+                    violations.push(format!("{member} must not use {used}: only {} may", by.join(", ")));
                 }
             }
         }
         if PURE.contains(&member.as_str()) {
             for used in direct.iter().filter(|used| RANDOM.contains(&used.as_str())) {
-                faults.push(format!("{member} is pure and must not use {used}"));
+                violations.push(format!("{member} is pure and must not use {used}"));
             }
-            for (used, path) in reached(graph, member) {
+            for (used, path) in transitive_dependencies(graph, member) {
                 if IMPURE.contains(&used.as_str()) {
-                    faults.push(format!("{member} is pure and must not use {used}: {path}"));
+                    violations.push(format!("{member} is pure and must not use {used}: {path}"));
                 }
             }
         }
     }
-    faults
+    violations
 }
 
-/// Everything that a crate uses, through others too, each with the way to it.
-fn reached(graph: &Graph, from: &str) -> BTreeMap<String, String> {
+/// Returns the transitive dependencies of a crate, each with the chain that leads to it.
+fn transitive_dependencies(graph: &Graph, from: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut open = vec![(from.to_owned(), from.to_owned())];
     while let Some((name, path)) = open.pop() {
@@ -164,19 +162,19 @@ fn reached(graph: &Graph, from: &str) -> BTreeMap<String, String> {
     found
 }
 
-/// Looks for clocks in the sources of a pure crate.
-fn clocks(folder: &std::path::Path, faults: &mut Vec<String>) -> Result<()> {
+/// Finds calls of clocks in the sources of a pure crate.
+fn find_clocks(directory: &std::path::Path, violations: &mut Vec<String>) -> Result<()> {
     const CLOCKS: &[&str] = &["SystemTime::now", "Instant::now", "Timestamp::now", "Zoned::now"];
-    let entries = std::fs::read_dir(folder).with_context(|| format!("could not read {}", folder.display()))?;
+    let entries = std::fs::read_dir(directory).with_context(|| format!("could not read {}", directory.display()))?;
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() {
-            clocks(&path, faults)?;
+            find_clocks(&path, violations)?;
             continue;
         }
         let text = std::fs::read_to_string(&path)?;
         for clock in CLOCKS.iter().filter(|clock| text.contains(**clock)) {
-            faults.push(format!("{}: a pure crate must not call {clock}", path.display()));
+            violations.push(format!("{}: a pure crate must not call {clock}", path.display()));
         }
     }
     Ok(())
@@ -206,29 +204,29 @@ mod tests {
 
     #[test]
     fn an_arrow_against_the_direction_is_found() {
-        let found = faults(&graph(&[("swarm-cli", "swarm-types"), ("swarm-types", "swarm-cli")]));
+        let found = violations(&graph(&[("swarm-cli", "swarm-types"), ("swarm-types", "swarm-cli")]));
         assert_eq!(found, ["swarm-types must not use swarm-cli"]);
-        let found = faults(&graph(&[("swarm-agent", "swarm-manager")]));
+        let found = violations(&graph(&[("swarm-agent", "swarm-manager")]));
         assert_eq!(found, ["swarm-agent must not use swarm-manager"]);
     }
 
     #[test]
     fn impurity_is_found_through_other_crates() {
-        let found = faults(&graph(&[("swarm-state", "helper"), ("helper", "tokio")]));
+        let found = violations(&graph(&[("swarm-state", "helper"), ("helper", "tokio")]));
         assert_eq!(found, ["swarm-state is pure and must not use tokio: swarm-state -> helper -> tokio"]);
-        let found = faults(&graph(&[("swarm-planner", "rand")]));
+        let found = violations(&graph(&[("swarm-planner", "rand")]));
         assert_eq!(found, ["swarm-planner is pure and must not use rand"]);
     }
 
     #[test]
     fn a_crate_for_some_is_refused_to_others() {
-        let found = faults(&graph(&[("swarm-cli", "bollard")]));
+        let found = violations(&graph(&[("swarm-cli", "bollard")]));
         assert_eq!(found, ["swarm-cli must not use bollard: only swarm-agent may"]);
     }
 
     #[test]
     fn an_unknown_crate_must_be_entered_in_the_table() {
-        let found = faults(&graph(&[("swarm-new", "serde")]));
+        let found = violations(&graph(&[("swarm-new", "serde")]));
         assert_eq!(found, ["swarm-new has no line in the table of arrows"]);
     }
 }

@@ -1,42 +1,46 @@
-//! Checks of the tree that no compiler makes: `cargo run -p xtask -- arrows | tidy`.
+//! Checks rules of the repository that the compiler does not know. `cargo run -p xtask` runs all checks, `… -- cycles` runs one.
 //!
-//! They only read. They are tests of this crate too, so that a test run fails on what they find.
+//! The checks only read. The tests of this crate run them too, so `make test` fails on a violation.
 
 mod arrows;
+mod cycles;
+mod protocol;
+mod source;
 mod tidy;
+mod words;
 
-use std::path::Path;
-use std::process::ExitCode;
+use anyhow::{Result, bail, ensure};
 
-use anyhow::{Context, Result};
+const CHECKS: [&str; 5] = ["arrows", "tidy", "cycles", "words", "protocol"];
 
-fn main() -> ExitCode {
-    let arg = std::env::args().nth(1).unwrap_or_default();
-    let found = match arg.as_str() {
-        "arrows" => arrows::check(),
-        "tidy" => tidy::check(),
-        _ => {
-            eprintln!("usage: xtask arrows | tidy");
-            return ExitCode::from(2);
-        }
-    };
-    match found {
-        Ok(faults) if faults.is_empty() => ExitCode::SUCCESS,
-        Ok(faults) => {
-            for fault in &faults {
-                eprintln!("{fault}");
-            }
-            eprintln!("{arg}: {} to put right", faults.len());
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            eprintln!("{arg}: {error:#}");
-            ExitCode::FAILURE
-        }
+fn main() -> Result<()> {
+    match std::env::args().nth(1) {
+        Some(name) => run_checks(&[&name]),
+        None => run_checks(&CHECKS),
     }
 }
 
-/// The workspace's root.
-fn root() -> Result<&'static Path> {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).context("this crate is two folders below the root")
+fn run_checks(names: &[&str]) -> Result<()> {
+    let files = source::rust_files()?;
+    let mut violations = Vec::new();
+    for name in names {
+        violations.extend(match *name {
+            "arrows" => arrows::check()?,
+            "tidy" => tidy::check()?,
+            "cycles" => cycles::check(&files),
+            "words" => words::check(&files),
+            "protocol" => protocol::check(&files),
+            _ => bail!("usage: xtask [{}]", CHECKS.join(" | ")),
+        });
+    }
+    ensure!(violations.is_empty(), "{} violations\n{}", violations.len(), violations.join("\n"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_tree_has_no_cycles_banned_words_or_protocol_literals() {
+        super::run_checks(&["cycles", "words", "protocol"]).unwrap();
+    }
 }
