@@ -34,7 +34,7 @@ demo-down: ## Remove everything that `make demo` started
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
 
-check: ## Format, lints, arrows between crates, advisories and licences of dependencies, tidiness; needs cargo-deny
+check: ## Check format, lints, dependencies, import cycles and names; needs cargo-deny
 	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses
 
 fix: ## Format and apply clippy's fixes

@@ -4,7 +4,7 @@ use crate::source::{RustFile, string_literal};
 
 const PATHS_FILE: &str = "crates/protocol/src/paths.rs";
 /// Test tools check the texts that users read.
-const TEST_TOOLS: &[&str] = &["benchmarks/", "crates/testkit/", "crates/xtask/"];
+const TEST_TOOLS: &[&str] = &["benchmarks/", "crates/simulation/", "crates/testkit/", "crates/xtask/"];
 /// Error texts of other programs that have no code. The product may search for these phrases only.
 const FOREIGN_PHRASES: &[&str] = &[
     "API version",               // dockerd
@@ -16,7 +16,12 @@ const FOREIGN_PHRASES: &[&str] = &[
     "No space left on device",   // sled
     "Disk quota exceeded",       // sled
     "os error 28",               // sled
+    // dockerd in swarm mode, which the CLI also talks to
+    "could not choose an IP address to advertise",
+    "could not find the system's IP address",
 ];
+/// Files that name a path of the Engine API which is spelled like one of ours.
+const ENGINE_API_PATHS: &[(&str, &str)] = &[("agent/src/executor/docker/logs.rs", "/logs?"), ("agent/src/gateway/route.rs", "/session")];
 
 pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
     let declared = files.iter().filter(|file| file.path == PATHS_FILE).flat_map(RustFile::without_tests);
@@ -25,6 +30,7 @@ pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
     for file in files {
         if !file.path.starts_with("crates/protocol/") {
             let literals = file.tokens.iter().filter_map(|token| string_literal(token));
+            let literals = literals.filter(|literal| !ENGINE_API_PATHS.contains(&(&file.path, literal)));
             for literal in literals.filter(|literal| paths.iter().any(|path| starts_with_path(literal, path))) {
                 violations.push(format!("{}: take {literal} from {PATHS_FILE}", file.path));
             }
