@@ -50,11 +50,11 @@ pub enum BindError {
 #[derive(Debug)]
 pub struct Listener {
     endpoint: Endpoint,
-    kind: Kind,
+    transport: Transport,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum Transport {
     Unix { listener: UnixListener, file: SocketFile },
     Tcp { listener: TcpListener, tls: Option<Arc<ServerConfig>> },
 }
@@ -79,23 +79,23 @@ impl Listener {
     /// `tls` applies only to TCP. A failure leaves no file behind.
     pub async fn bind(endpoint: &Endpoint, tls: Option<Arc<ServerConfig>>) -> Result<Self, BindError> {
         let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
-        let kind = match endpoint {
+        let transport = match endpoint {
             Endpoint::Unix(path) => {
                 remove_stale_socket(endpoint, path).await?;
                 let (listener, file) = bind_unix(path).map_err(failed)?;
-                Kind::Unix { listener, file }
+                Transport::Unix { listener, file }
             }
-            Endpoint::Tcp(authority) => Kind::Tcp { listener: TcpListener::bind(authority).await.map_err(failed)?, tls },
+            Endpoint::Tcp(authority) => Transport::Tcp { listener: TcpListener::bind(authority).await.map_err(failed)?, tls },
         };
-        Ok(Self { endpoint: endpoint.clone(), kind })
+        Ok(Self { endpoint: endpoint.clone(), transport })
     }
 
     /// Returns the bound port, which is useful after binding port 0.
     #[must_use]
     pub fn tcp_port(&self) -> Option<u16> {
-        match &self.kind {
-            Kind::Unix { .. } => None,
-            Kind::Tcp { listener, .. } => listener.local_addr().ok().map(|addr| addr.port()),
+        match &self.transport {
+            Transport::Unix { .. } => None,
+            Transport::Tcp { listener, .. } => listener.local_addr().ok().map(|addr| addr.port()),
         }
     }
 
@@ -103,8 +103,8 @@ impl Listener {
     pub async fn serve(self, gateway: Gateway, stop: CancellationToken) {
         tracing::info!(endpoint = %self.endpoint, "the API is served");
         let connections = TaskTracker::new();
-        match self.kind {
-            Kind::Unix { listener, file } => {
+        match self.transport {
+            Transport::Unix { listener, file } => {
                 while let Some(stream) = accept(listener.accept(), &stop).await {
                     if let Ok((stream, _)) = stream {
                         connections.spawn(serve_stream(stream, gateway.clone(), stop.clone()));
@@ -112,7 +112,7 @@ impl Listener {
                 }
                 drop(file);
             }
-            Kind::Tcp { listener, tls } => {
+            Transport::Tcp { listener, tls } => {
                 while let Some(stream) = accept(listener.accept(), &stop).await {
                     if let Ok((stream, _)) = stream {
                         drop(stream.set_nodelay(true));

@@ -44,7 +44,7 @@ impl<'a> NetworkRef<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Owner {
+enum NetworkOwner {
     Engine,
     Cluster,
     /// Holds the error message.
@@ -99,11 +99,11 @@ impl Gateway {
         let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
         let global = NetworkRef::of(&of_cluster);
         match (owner(&name, local, global), global, cluster) {
-            (Owner::Ambiguous(reason), ..) => Err(ApiError::new(StatusCode::BAD_REQUEST, reason)),
-            (Owner::Cluster, Some(network), _) if is_delete => {
+            (NetworkOwner::Ambiguous(reason), ..) => Err(ApiError::new(StatusCode::BAD_REQUEST, reason)),
+            (NetworkOwner::Cluster, Some(network), _) if is_delete => {
                 self.forward_to_manager(request, &target.at(format!("/networks/{}", network.id))).await
             }
-            (Owner::Cluster, Some(network), Some(response)) => {
+            (NetworkOwner::Cluster, Some(network), Some(response)) => {
                 let backing = match backing {
                     Some(found) if cluster_network_id(&found) == Some(network.id) => Some(found),
                     None if network.id.starts_with(&name) => None,
@@ -267,17 +267,17 @@ impl Gateway {
 }
 
 /// Applies Docker's precedence: full id, full name, id prefix.
-fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef<'_>>) -> Owner {
+fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef<'_>>) -> NetworkOwner {
     let (Some(engine), Some(cluster)) = (engine, cluster) else {
-        return if cluster.is_some() { Owner::Cluster } else { Owner::Engine };
+        return if cluster.is_some() { NetworkOwner::Cluster } else { NetworkOwner::Engine };
     };
-    let ambiguous = |by: &str| Owner::Ambiguous(format!("2 matches found based on {by}: network {input} is ambiguous"));
+    let ambiguous = |by: &str| NetworkOwner::Ambiguous(format!("2 matches found based on {by}: network {input} is ambiguous"));
     match () {
-        () if engine.id == input => Owner::Engine,
-        () if cluster.id == input => Owner::Cluster,
+        () if engine.id == input => NetworkOwner::Engine,
+        () if cluster.id == input => NetworkOwner::Cluster,
         () if engine.name == input && cluster.name == input => ambiguous("name"),
-        () if engine.name == input => Owner::Engine,
-        () if cluster.name == input => Owner::Cluster,
+        () if engine.name == input => NetworkOwner::Engine,
+        () if cluster.name == input => NetworkOwner::Cluster,
         () => ambiguous("ID prefix"),
     }
 }
@@ -368,15 +368,15 @@ mod tests {
     fn full_ids_and_names_take_precedence_over_prefixes() {
         let found = |id, name| Some(NetworkRef { id, name });
         let (engine, cluster) = (found("abc1", "front"), found("abd2", "back"));
-        assert_eq!(owner("abc1", engine, cluster), Owner::Engine);
-        assert_eq!(owner("abd2", engine, cluster), Owner::Cluster);
-        assert_eq!(owner("back", engine, cluster), Owner::Cluster);
+        assert_eq!(owner("abc1", engine, cluster), NetworkOwner::Engine);
+        assert_eq!(owner("abd2", engine, cluster), NetworkOwner::Cluster);
+        assert_eq!(owner("back", engine, cluster), NetworkOwner::Cluster);
         let both = owner("ab", engine, cluster);
-        assert_eq!(both, Owner::Ambiguous("2 matches found based on ID prefix: network ab is ambiguous".into()));
-        assert!(matches!(owner("x", found("1", "x"), found("2", "x")), Owner::Ambiguous(_)));
+        assert_eq!(both, NetworkOwner::Ambiguous("2 matches found based on ID prefix: network ab is ambiguous".into()));
+        assert!(matches!(owner("x", found("1", "x"), found("2", "x")), NetworkOwner::Ambiguous(_)));
         assert_eq!(
             (owner("x", None, cluster), owner("x", engine, None), owner("x", None, None)),
-            (Owner::Cluster, Owner::Engine, Owner::Engine)
+            (NetworkOwner::Cluster, NetworkOwner::Engine, NetworkOwner::Engine)
         );
     }
 

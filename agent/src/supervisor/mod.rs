@@ -262,7 +262,7 @@ pub struct ManagerCounts {
 }
 
 /// Returns `None` if the local manager does not respond.
-pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<ManagerCounts> {
+pub async fn count_managers(socket: &std::path::Path, local_id: NodeId) -> Option<ManagerCounts> {
     let endpoint = Endpoint::Unix(socket.to_owned());
     let response = backend::fetch(&endpoint, Method::GET, "/nodes", STATUS_TIMEOUT, NODES_BYTES_MAX).await.ok()?;
     let nodes: Vec<Node> = serde_json::from_slice(&response.body).ok()?;
@@ -271,7 +271,7 @@ pub async fn count_managers(socket: &std::path::Path, own: NodeId) -> Option<Man
         match node.manager_status.as_ref().map(|status| status.reachability) {
             Some(Reachability::Reachable) => {
                 counts.reachable += 1;
-                counts.is_active |= node.id == own;
+                counts.is_active |= node.id == local_id;
             }
             Some(Reachability::Unreachable) => counts.unreachable += 1,
             Some(Reachability::Unknown) | None => {}

@@ -108,7 +108,7 @@ impl ManagerProcess {
         Ok(Self::of(ProcessIdentity::of(pid).unwrap_or(ProcessIdentity { pid, start_time: 0 }), None, command))
     }
 
-    /// Returns the process that holds the manager's lock. Only the owner of the state folder can take that lock.
+    /// Returns the process that holds the manager's lock. Only the owner of the state directory can take that lock.
     pub(super) fn find(command: &ManagerCommand) -> Option<Self> {
         let identity = ProcessIdentity::of(lock_holder(&command.lock)?)?;
         Some(Self::of(identity, None, command))

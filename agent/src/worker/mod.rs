@@ -110,7 +110,7 @@ impl WorkerHandle {
 
     /// Marks these reports as acknowledged. A newer status of the same task stays unreported.
     pub async fn acknowledge(&self, reports: &[StatusReport]) {
-        self.call(|reply_tx| Request::Taken(reports.to_vec(), reply_tx)).await;
+        self.call(|reply_tx| Request::Acknowledge(reports.to_vec(), reply_tx)).await;
     }
 
     /// Marks every status as unreported, for a new session.

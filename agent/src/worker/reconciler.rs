@@ -36,7 +36,7 @@ const QUEUED_UPDATES_MAX: usize = 1024;
 pub(super) enum Request {
     Assign(Box<Assignment>, oneshot::Sender<Result<(), AssignmentError>>),
     Unreported(oneshot::Sender<Vec<StatusReport>>),
-    Taken(Vec<StatusReport>, oneshot::Sender<()>),
+    Acknowledge(Vec<StatusReport>, oneshot::Sender<()>),
     ReportAllAgain(oneshot::Sender<()>),
     SetNode(Box<NodeContext>, oneshot::Sender<()>),
     Containers(Vec<TaskId>, oneshot::Sender<BTreeMap<TaskId, ContainerId>>),
@@ -210,7 +210,7 @@ impl Reconciler {
             Request::Unreported(reply_tx) => {
                 let _ = reply_tx.send(self.unreported());
             }
-            Request::Taken(reports, reply_tx) => {
+            Request::Acknowledge(reports, reply_tx) => {
                 for report in reports {
                     if let Some(entry) = self.tasks.get_mut(&report.task_id) {
                         entry.reported |= entry.record.status == report.status;

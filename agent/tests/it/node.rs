@@ -251,11 +251,11 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await });
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    peer.send(&swarm_protocol::FromManager::Node(cluster.orders(1, Role::Worker))).await;
+    peer.send(&swarm_protocol::FromManager::Node(cluster.node_config(1, Role::Worker))).await;
     assert_eq!(joining.await.expect("no panic").0.status, 200);
 
     *shared.renew_as.lock().expect("not poisoned") = swarm_pki::Role::Manager;
-    peer.send(&swarm_protocol::FromManager::Node(cluster.orders(2, Role::Manager))).await;
+    peer.send(&swarm_protocol::FromManager::Node(cluster.node_config(2, Role::Manager))).await;
     until("a manager", || !fixture.managers().is_empty()).await;
     let args = fixture.dir.path().join("manager.args");
     until("the manager's flags", || args.exists()).await;
@@ -266,7 +266,7 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     assert_eq!(swarm["ControlAvailable"], true);
 
     *shared.renew_as.lock().expect("not poisoned") = swarm_pki::Role::Worker;
-    peer.send(&swarm_protocol::FromManager::Node(cluster.orders(3, Role::Worker))).await;
+    peer.send(&swarm_protocol::FromManager::Node(cluster.node_config(3, Role::Worker))).await;
     until("the manager ends", || fixture.managers().is_empty() && !fixture.state.join("manager").exists()).await;
     assert_eq!(fixture.until_state("active").await["ControlAvailable"], false);
     let renewals = shared.requests().iter().filter(|call| call.contains(paths::CA_RENEW)).count();

@@ -67,7 +67,7 @@ struct Fixture {
     tasks: FakeTasks,
     managers: watch::Sender<Vec<RemoteManager>>,
     description: watch::Sender<Option<NodeDescription>>,
-    orders: Arc<watch::Sender<Option<swarm_protocol::NodeConfig>>>,
+    node_config: Arc<watch::Sender<Option<swarm_protocol::NodeConfig>>>,
     state: watch::Receiver<SessionState>,
     stop: CancellationToken,
     session: tokio::task::JoinHandle<()>,
@@ -89,7 +89,7 @@ impl Fixture {
         let tasks = FakeTasks::new();
         let managers = watch::channel(managers).0;
         let description = watch::channel(Some(NodeDescription::default())).0;
-        let orders = Arc::new(watch::channel(None).0);
+        let node_config = Arc::new(watch::channel(None).0);
         let (state_sender, state) = watch::channel(SessionState::default());
         let stop = CancellationToken::new();
         let session = Session {
@@ -108,12 +108,12 @@ impl Fixture {
             stored_fallback_addrs: vec![],
             local_manager_addrs: watch::channel(own).1,
             description: description.subscribe(),
-            node_config: Arc::clone(&orders),
+            node_config: Arc::clone(&node_config),
             stored_config_generation: Generation::of(0),
             state: Arc::new(state_sender),
             stop: stop.clone(),
         };
-        Self { tasks, managers, description, orders, state, stop, session: tokio::spawn(session.run()) }
+        Self { tasks, managers, description, node_config, state, stop, session: tokio::spawn(session.run()) }
     }
 }
 
@@ -212,7 +212,7 @@ async fn a_gap_in_assignments_brings_a_new_session() {
     let mut peer = cluster.session().await;
     peer.welcome().await;
     peer.send(&assign(None, 7)).await;
-    until("the assignment is taken", || fixture.tasks.generation() == Generation::of(7)).await;
+    until("the assignment is applied", || fixture.tasks.generation() == Generation::of(7)).await;
     peer.send(&assign(Some(8), 9)).await;
     let mut peer = cluster.session().await;
     let FromAgent::Hello(hello) = peer.receive().await else { panic!("a session begins with a Hello") };
@@ -224,14 +224,14 @@ async fn a_gap_in_assignments_brings_a_new_session() {
 async fn stale_node_configurations_are_ignored() {
     let mut cluster = FakeCluster::start().await;
     let fixture = Fixture::new(&cluster, vec![cluster.remote()], vec![]);
-    let mut orders = fixture.orders.subscribe();
+    let mut node_config = fixture.node_config.subscribe();
     let mut peer = cluster.session().await;
     peer.welcome().await;
-    peer.send(&FromManager::Node(cluster.orders(9, swarm_types::Role::Manager))).await;
-    with_timeout("orders", orders.changed()).await.expect("the session runs");
-    peer.send(&FromManager::Node(cluster.orders(8, swarm_types::Role::Worker))).await;
-    peer.send(&FromManager::Node(cluster.orders(10, swarm_types::Role::Manager))).await;
-    until("the newest node configuration", || orders.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))).await;
+    peer.send(&FromManager::Node(cluster.node_config(9, swarm_types::Role::Manager))).await;
+    with_timeout("the node configuration", node_config.changed()).await.expect("the session runs");
+    peer.send(&FromManager::Node(cluster.node_config(8, swarm_types::Role::Worker))).await;
+    peer.send(&FromManager::Node(cluster.node_config(10, swarm_types::Role::Manager))).await;
+    until("the newest node configuration", || node_config.borrow().as_ref().is_some_and(|o| o.generation == Generation::of(10))).await;
     fixture.stop.cancel();
 }
 
@@ -245,7 +245,7 @@ async fn the_next_manager_is_tried_when_one_is_gone_or_silent() {
     let managers = vec![cluster.remote(), RemoteManager { node_id: own_node(), addr: own.clone() }];
     let fixture = Fixture::new(&cluster, managers, vec![own]);
     let mut peer = cluster.session().await;
-    assert!(started_at.elapsed() >= Duration::from_secs(4), "the own manager comes first");
+    assert!(started_at.elapsed() >= Duration::from_secs(4), "the local manager comes first");
     peer.welcome().await;
     peer.send(&FromManager::Close(CloseReason::TryAnotherManager("stopping".into()))).await;
     until("the close reason", || fixture.state.borrow().error.contains("stopping")).await;

@@ -56,8 +56,8 @@ pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: St
 }
 
 /// Starts the manager of an existing member. A manager without Raft state joins the other managers.
-pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, own: NodeId) -> RunningManager {
-    let others = record.managers.iter().filter(|manager| manager.node_id != own);
+pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, local_id: NodeId) -> RunningManager {
+    let others = record.managers.iter().filter(|manager| manager.node_id != local_id);
     let start = StartMode::Join(others.map(|manager| manager.addr.clone()).collect());
     RunningManager::start(manager_command(host, record, start))
 }
@@ -156,10 +156,10 @@ mod tests {
             kind: None,
             addresses: vec!["10.0.0.5".parse().expect("an address")],
         };
-        let own = |listen, advertise| local_manager_addresses(&record(listen, advertise), std::slice::from_ref(&eth0));
-        assert_eq!(own("0.0.0.0:2377", "10.0.0.5:2377"), ["10.0.0.5:2377", "127.0.0.1:2377"]);
-        assert_eq!(own("0.0.0.0:2377", "192.0.2.1:2377"), ["127.0.0.1:2377"]);
-        assert_eq!(own("10.0.0.5:2377", "10.0.0.5:2377"), ["10.0.0.5:2377"]);
-        assert_eq!(own("[::]:99", "192.0.2.1:2377"), ["[::1]:99"]);
+        let addresses = |listen, advertise| local_manager_addresses(&record(listen, advertise), std::slice::from_ref(&eth0));
+        assert_eq!(addresses("0.0.0.0:2377", "10.0.0.5:2377"), ["10.0.0.5:2377", "127.0.0.1:2377"]);
+        assert_eq!(addresses("0.0.0.0:2377", "192.0.2.1:2377"), ["127.0.0.1:2377"]);
+        assert_eq!(addresses("10.0.0.5:2377", "10.0.0.5:2377"), ["10.0.0.5:2377"]);
+        assert_eq!(addresses("[::]:99", "192.0.2.1:2377"), ["[::1]:99"]);
     }
 }

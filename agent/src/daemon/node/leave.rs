@@ -59,7 +59,7 @@ impl NodeLoop {
         }
         if view.manager != ManagerView::None && !force {
             let counts = match view.node_id {
-                Some(own) => supervisor::count_managers(&self.host.paths.manager_socket, own).await,
+                Some(local_id) => supervisor::count_managers(&self.host.paths.manager_socket, local_id).await,
                 None => None,
             };
             return Err(LeaveError::Manager(leave_warning(counts)));

@@ -93,14 +93,14 @@ fn save_recovered(file: &RecordFile, on_disk: Option<&NodeRecord>, recovered: &N
 /// Tries every manager, because only the leader can do it. The request is idempotent. The node leaves even if it fails.
 async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     let Some(StoredIdentity { roots, credentials }) = stored else { return };
-    let Ok(own) = NodeId::parse(&credentials.identity().node_id) else { return };
+    let Ok(local_id) = NodeId::parse(&credentials.identity().node_id) else { return };
     if role_of(credentials.identity().role) == Role::Worker {
         return;
     }
     let identity = Arc::new(LiveIdentity::new(credentials));
     let call = async {
-        for manager in record.managers.iter().filter(|manager| manager.node_id != own) {
-            match manager_requests::leave_raft(&manager.addr, Arc::clone(&identity), &roots, own).await {
+        for manager in record.managers.iter().filter(|manager| manager.node_id != local_id) {
+            match manager_requests::leave_raft(&manager.addr, Arc::clone(&identity), &roots, local_id).await {
                 Ok(()) => return,
                 Err(error) => tracing::info!(addr = manager.addr, %error, "a manager did not remove this node from the Raft membership"),
             }

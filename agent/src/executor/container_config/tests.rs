@@ -1,3 +1,5 @@
+//! Tests template expansion, mount validation and defaults.
+
 use super::*;
 use swarm_types::{BindOptions, EndpointSpec, NetworkAttachmentConfig, SpecId, TaskSpec, VolumeOptions};
 

@@ -41,8 +41,9 @@ fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = 
 /// Old engines create a container with one network, and the executor connects the others afterwards.
 fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
     let label = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_NETWORKS)?.parse::<usize>().ok());
-    let has = inspected.network_settings.as_ref().and_then(|settings| settings.networks.as_ref()).map_or(0, |networks| networks.len());
-    label.is_some_and(|wanted| has < wanted)
+    let connected =
+        inspected.network_settings.as_ref().and_then(|settings| settings.networks.as_ref()).map_or(0, |networks| networks.len());
+    label.is_some_and(|required| connected < required)
 }
 
 /// Returns `None` for a container that is being removed or still lacks networks. A repeated create adopts and completes the latter.

@@ -191,7 +191,7 @@ mod tests {
         later.remove(task(3)).await.expect("removed");
         assert!(has_directory(&later, task(1)) && !has_directory(&later, task(3)));
         assert!(later.has(task(1)).await.expect("readable") && !later.has(task(3)).await.expect("readable"));
-        fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION)).expect("a folder, as a crash leaves it");
+        fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION)).expect("a directory");
         assert!(!later.has(task(3)).await.expect("readable"), "an unfinished directory does not count");
         later.retain(&BTreeSet::new()).await.expect("cleaned");
         assert_eq!(task_directories(&later.root).expect("readable"), [(task(2), later.root.join(task(2).as_str()))]);

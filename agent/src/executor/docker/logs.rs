@@ -345,7 +345,7 @@ mod tests {
                 requested_tx.send_replace(true);
                 let wrote = if status == "created" { String::new() } else { String::from_utf8(entry(1, "a\n").to_vec()).unwrap() };
                 let inspected = format!(r#"{{"Id":"c","State":{{"Status":"{status}","Running":false,"Error":""}}}}"#);
-                (200, if text.contains("/logs?") { wrote } else { inspected })
+                (200, if text.contains("/c/logs?") { wrote } else { inspected })
             }
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });

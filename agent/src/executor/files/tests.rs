@@ -1,3 +1,5 @@
+//! Tests the paths, owners and templates of secret and config files.
+
 use super::*;
 use swarm_types::{ConfigReference, Driver, PayloadObject, SecretReference, ServiceId, SpecId, TaskId, Timestamp, Version};
 

@@ -1,3 +1,5 @@
+//! Tests persistence, locking and recovery from corruption.
+
 use super::*;
 use swarm_protocol::{Assignment, PayloadDelta};
 

@@ -1,3 +1,5 @@
+//! Tests the task state machine with examples and with random histories.
+
 use super::*;
 use crate::executor::{ContainerId, ExitStatus, RunningStatus};
 use std::time::Duration;

@@ -136,10 +136,10 @@ impl FakeCluster {
 
     pub(crate) async fn accept_all_sessions(mut self, role: swarm_types::Role) {
         while let Some(mut peer) = self.sessions.recv().await {
-            let orders = self.orders(1, role);
+            let node_config = self.node_config(1, role);
             tokio::spawn(async move {
                 peer.welcome().await;
-                peer.send(&FromManager::Node(orders)).await;
+                peer.send(&FromManager::Node(node_config)).await;
                 while let Some(message) = peer.messages_rx.recv().await {
                     if let FromAgent::Statuses { seq, .. } = message {
                         peer.send(&FromManager::StatusesAcked { seq }).await;
@@ -149,7 +149,7 @@ impl FakeCluster {
         }
     }
 
-    pub(crate) fn orders(&self, generation: u64, role: swarm_types::Role) -> NodeConfig {
+    pub(crate) fn node_config(&self, generation: u64, role: swarm_types::Role) -> NodeConfig {
         NodeConfig {
             generation: Generation::of(generation),
             role,

@@ -31,7 +31,7 @@ impl FakeNode {
         *self.view.lock().expect("not poisoned") = view;
     }
 
-    pub(crate) fn called(&self, call: String) {
+    pub(crate) fn record_call(&self, call: String) {
         self.calls.lock().expect("not poisoned").push(call);
     }
 }
@@ -45,19 +45,19 @@ impl Membership for FakeNode {
         Box::pin(async { status })
     }
     fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>> {
-        self.called(format!("init {}", request.listen_addr));
+        self.record_call(format!("init {}", request.listen_addr));
         Box::pin(async { Ok(NodeId::from_random([1; 16])) })
     }
     fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>> {
-        self.called(format!("join {}", request.remote_addrs.join(",")));
+        self.record_call(format!("join {}", request.remote_addrs.join(",")));
         Box::pin(async { Err(JoinError::Timeout) })
     }
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>> {
-        self.called(format!("unlock {key}"));
+        self.record_call(format!("unlock {key}"));
         Box::pin(async { Ok(()) })
     }
     fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>> {
-        self.called(format!("leave {force}"));
+        self.record_call(format!("leave {force}"));
         Box::pin(async { Err(LeaveError::NoSwarm) })
     }
 }
@@ -195,17 +195,17 @@ pub(crate) async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<
 }
 
 /// Serves scripted responses. The callback receives `GET /path?query`, and `None` makes the request hang.
-pub(crate) fn serve_text(socket: PathBuf, answer: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static) {
+pub(crate) fn serve_text(socket: PathBuf, respond: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static) {
     let listener = tokio::net::UnixListener::bind(socket).expect("binds");
-    let answer = Arc::new(answer);
+    let respond = Arc::new(respond);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let answer = Arc::clone(&answer);
+            let respond = Arc::clone(&respond);
             tokio::spawn(async move {
                 let service = service_fn(|request: Request<Incoming>| {
-                    let answered = answer(&format!("{} {}", request.method(), request.uri()));
+                    let scripted = respond(&format!("{} {}", request.method(), request.uri()));
                     async move {
-                        let Some((status, body)) = answered else { return std::future::pending().await };
+                        let Some((status, body)) = scripted else { return std::future::pending().await };
                         let mut response = Response::new(Full::<bytes::Bytes>::from(body));
                         *response.status_mut() = StatusCode::from_u16(status).expect("a status");
                         Ok::<_, Infallible>(response)

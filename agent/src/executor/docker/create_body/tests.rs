@@ -1,3 +1,5 @@
+//! Tests the create request field by field.
+
 use super::*;
 use serde_json::{Value, json};
 use swarm_types::{
@@ -354,14 +356,14 @@ fn old_engines_take_one_network_at_first_and_new_ones_all() {
     };
     let attachments = vec![attachment(1, "front"), attachment(2, "back")];
     let config = ContainerConfig { attachments, ..config(ContainerSpec::default()) };
-    let place = |n: u8| json!({"DriverOpts": {"x": "y", "swarm.address": format!("10.0.{n}.3/24")}});
+    let settings = |n: u8| json!({"DriverOpts": {"x": "y", "swarm.address": format!("10.0.{n}.3/24")}});
     let old = sent(&config, API_20_10);
     assert_eq!(old["HostConfig"], json!({"NetworkMode": "front"}));
-    assert_eq!(old["NetworkingConfig"], json!({"EndpointsConfig": {"front": place(1)}}));
+    assert_eq!(old["NetworkingConfig"], json!({"EndpointsConfig": {"front": settings(1)}}));
     let new = sent(&config, API_NEW);
-    let mut back = place(2);
+    let mut back = settings(2);
     back["DriverOpts"]["swarm.address.ipv6"] = "fd00::3/64".into();
-    assert_eq!(new["NetworkingConfig"], json!({"EndpointsConfig": {"front": place(1), "back": back}}));
+    assert_eq!(new["NetworkingConfig"], json!({"EndpointsConfig": {"front": settings(1), "back": back}}));
 }
 
 #[test]
