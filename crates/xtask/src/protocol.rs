@@ -28,7 +28,7 @@ pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
     let paths: Vec<_> = declared.filter_map(|token| string_literal(token)).filter(|path| path.starts_with('/') && path.len() > 1).collect();
     let mut violations = Vec::from_iter(paths.is_empty().then(|| format!("{PATHS_FILE} declares no path")));
     for file in files {
-        if !file.path.starts_with("crates/protocol/") {
+        if !file.path.starts_with("crates/protocol/") && file.path != file!() {
             let literals = file.tokens.iter().filter_map(|token| string_literal(token));
             let literals = literals.filter(|literal| !ENGINE_API_PATHS.contains(&(&file.path, literal)));
             for literal in literals.filter(|literal| paths.iter().any(|path| starts_with_path(literal, path))) {
