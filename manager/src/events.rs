@@ -171,7 +171,7 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
         (Some(Object::Network(old)), Some(Object::Network(new))) if old.removed_at.is_none() && new.removed_at.is_some() => ("remove", now),
         (Some(Object::Network(old)), None) if old.removed_at.is_some() => return None,
         // Only the allocator's bookkeeping changed.
-        (Some(Object::Network(old)), Some(Object::Network(new))) if old.is_same_to_nodes(new) => return None,
+        (Some(Object::Network(old)), Some(Object::Network(new))) if old.has_same_config(new) => return None,
         (None, Some(new)) => ("create", timestamps(new).0),
         (Some(old), Some(new)) => {
             describe_update(old, new, &mut changed);

@@ -55,7 +55,7 @@ use std::{
 };
 use swarm_dataplane::{Dataplane, Netns, Prefix, UserspaceTunnel};
 use swarm_protocol::Generation;
-use swarm_types::TunnelEnd;
+use swarm_types::TunnelEndpoint;
 use tokio::sync::{mpsc, watch};
 use tunnel_key::KeyFile;
 
@@ -219,9 +219,9 @@ impl Networks {
     ///
     /// On failure it logs the error and returns `None`; the node then cannot use encrypted networks.
     #[must_use]
-    pub fn tunnel_end(&self) -> Option<TunnelEnd> {
+    pub fn tunnel_end(&self) -> Option<TunnelEndpoint> {
         match self.tunnel.key.ensure() {
-            Ok(key) => Some(TunnelEnd { public_key: key.public(), port: self.tunnel.port }),
+            Ok(key) => Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port }),
             Err(error) => {
                 tracing::error!(%error, "this host has no key for encrypted networks");
                 None

@@ -6,7 +6,7 @@ use std::{
 };
 use swarm_dataplane::{DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TunnelConfig, TunnelPeer};
 use swarm_protocol::{DataPathNode, NetworkTable, NetworkView, NodeNetwork};
-use swarm_types::{NodeId, OPTION_KEEP_CLIENT, PortConfig, PortProtocol, ServiceId};
+use swarm_types::{NodeId, OPTION_PRESERVE_CLIENT_IP, PortConfig, PortProtocol, ServiceId};
 
 /// The default UDP port of VXLAN.
 const DATA_PATH_PORT: u16 = 4789;
@@ -75,7 +75,7 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
         match network(node, view, (table, &backends), vxlan_mtu(&table.network, underlay_mtu, vtep)) {
             Ok(network) => {
                 if table.network.ingress {
-                    let keeps_clients = table.network.options.get(OPTION_KEEP_CLIENT).is_none_or(|value| value != "false");
+                    let keeps_clients = table.network.options.get(OPTION_PRESERVE_CLIENT_IP).is_none_or(|value| value != "false");
                     let snat_address = (!keeps_clients).then_some(vtep);
                     mesh = Some(Mesh { network: id.to_string(), ports: ports(node, table, &backends), snat_address });
                 }

@@ -6,8 +6,8 @@ use swarm_protocol::{
     Assignment, CloseReason, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode,
 };
 use swarm_types::{
-    Nanos, NetworkId, NodeDescription, NodeId, Timestamp, TunnelEnd,
-    limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, cut_status_text},
+    Nanos, NetworkId, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
+    limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, truncate_status_text},
 };
 
 /// The agent clamps the manager's heartbeat period to this range.
@@ -104,7 +104,7 @@ impl SessionMachine {
         assignment_generation: Generation,
         config_generation: Generation,
         data_path_addr: Option<IpAddr>,
-        tunnel: Option<TunnelEnd>,
+        tunnel: Option<TunnelEndpoint>,
         has_logs: bool,
     ) -> (Self, Effect) {
         let hello = Hello {
@@ -253,7 +253,7 @@ fn truncate_problems(mut problems: Vec<String>) -> Vec<String> {
     let mut bytes = 0;
     problems.retain_mut(|problem| {
         let fits = bytes < STATUS_TEXT_BYTES_MAX;
-        cut_status_text(problem);
+        truncate_status_text(problem);
         bytes += problem.len();
         fits
     });

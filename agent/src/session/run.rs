@@ -15,7 +15,9 @@ use std::{
 };
 use swarm_pki::ClockFault;
 use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode};
-use swarm_types::{NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEnd, limits::NODE_MESSAGE_BYTES_MAX};
+use swarm_types::{
+    NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX,
+};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
@@ -65,7 +67,7 @@ pub struct Session<T> {
     pub node_id: NodeId,
     /// `None` lets the manager use the source address of the session.
     pub data_path_addr: Option<IpAddr>,
-    pub tunnel: Option<TunnelEnd>,
+    pub tunnel: Option<TunnelEndpoint>,
     /// The generation up to which DNS and load balancing are programmed; `None` without a data plane.
     pub applied_generation: Option<watch::Receiver<Generation>>,
     /// `None` without a data plane.

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
-use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::cut_status_text};
+use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::truncate_status_text};
 use tokio::sync::{mpsc, watch};
 
 /// The reconciler's input to an actor. Lost, merged or repeated notifications cost time, never correctness.
@@ -353,7 +353,7 @@ impl Actor {
 
     /// Shows the error in the task's status, unless it is already there.
     async fn report_transient_error(&mut self, mut err: String) {
-        cut_status_text(&mut err);
+        truncate_status_text(&mut err);
         if self.record.status.err != err && !self.record.status.state.is_terminal() {
             self.record.status.err = err;
             self.record.status.timestamp = now();

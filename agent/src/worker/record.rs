@@ -90,7 +90,7 @@ impl TaskRecord {
             self.status.message = message.to_owned();
         }
         self.status.err = transition.err;
-        self.status.cut_texts();
+        self.status.truncate_texts();
         // As in Docker, the status includes the container from `Starting` on.
         if transition.state >= TaskState::Starting {
             self.update_container_status(observed);

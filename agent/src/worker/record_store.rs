@@ -218,7 +218,7 @@ impl Disk {
             let id: TaskId = id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?;
             let mut record: TaskRecord = decode(&value)?;
             // Earlier versions stored errors of any length, which the managers reject.
-            record.status.cut_texts();
+            record.status.truncate_texts();
             records.insert(id, record);
         }
         Ok(StoredState { view, records, node: self.value(NODE)? })

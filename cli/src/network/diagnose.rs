@@ -92,7 +92,7 @@ fn rows(node: &NodeDiagnosis) -> Vec<Row> {
 }
 
 fn status(network: &NetworkDiagnosis) -> String {
-    let is_right = network.error.is_empty() && network.entries.values().all(swarm_types::DiagnosedEntries::is_right);
+    let is_right = network.error.is_empty() && network.entries.values().all(swarm_types::DiagnosedEntries::is_consistent);
     if is_right { "ok" } else { "wrong" }.to_owned()
 }
 

@@ -65,7 +65,7 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
 #[must_use]
 pub fn bounded_status(status: &TaskStatus, state: &State, task: &Task) -> TaskStatus {
     let mut status = status.clone();
-    status.cut_texts();
+    status.truncate_texts();
     let published = state.spec(task.spec).and_then(|spec| spec.endpoint.as_ref()).map_or(0, |endpoint| endpoint.ports.len());
     let ports = &mut status.port_status.ports;
     ports.truncate(published);

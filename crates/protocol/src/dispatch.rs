@@ -3,7 +3,7 @@
 use crate::{AttachRequest, AttachResponse, CloseReason, DetachRequest, LogSubscription, StatusReport};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::IpAddr};
-use swarm_types::{NetworkId, NodeDescription, NodeId, SessionId, TunnelEnd};
+use swarm_types::{NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint};
 
 /// A manager's report to the leader about its agents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub enum LeaderMessage {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         data_path_addr: Option<IpAddr>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        tunnel: Option<TunnelEnd>,
+        tunnel: Option<TunnelEndpoint>,
     },
     /// The description of a node changed.
     Description { node_id: NodeId, description: Box<NodeDescription> },

@@ -12,7 +12,7 @@ use std::{
     net::IpAddr,
     sync::Arc,
 };
-use swarm_types::{EndpointMode, NetworkId, NodeId, PortConfig, ServiceId, Subnet, TaskId, TunnelEnd};
+use swarm_types::{EndpointMode, NetworkId, NodeId, PortConfig, ServiceId, Subnet, TaskId, TunnelEndpoint};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeNetwork {
@@ -102,7 +102,7 @@ pub struct DataPathNode {
     pub vtep: IpAddr,
     /// The WireGuard endpoint for encrypted networks. Peers accept only its key for this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tunnel: Option<TunnelEnd>,
+    pub tunnel: Option<TunnelEndpoint>,
 }
 
 /// Changes to the networks of a node. Lists without `_removed` contain new and modified objects.

@@ -92,7 +92,7 @@ pub struct Hello {
     pub data_path_addr: Option<std::net::IpAddr>,
     /// The host's WireGuard endpoint for encrypted networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tunnel: Option<swarm_types::TunnelEnd>,
+    pub tunnel: Option<swarm_types::TunnelEndpoint>,
     /// Whether the agent accepts [`FromManager::ReadLogs`].
     #[serde(default)]
     pub has_logs: bool,

@@ -152,10 +152,10 @@ impl State {
                 let Some(old) = self.tasks.get(&task.id) else { return Ok(()) };
                 let (from, to) = (old.status.state, task.status.state);
                 if from != to && !from.allows(to, by) {
-                    return Err(Conflict::Move { task: task.id, from, to });
+                    return Err(Conflict::Transition { task: task.id, from, to });
                 }
                 if task.desired_state < old.desired_state {
-                    return Err(Conflict::Move { task: task.id, from: old.desired_state, to: task.desired_state });
+                    return Err(Conflict::Transition { task: task.id, from: old.desired_state, to: task.desired_state });
                 }
                 Ok(())
             }

@@ -95,7 +95,7 @@ pub enum Conflict {
     Guard(Guard),
     /// The transition of the observed or the desired state is not allowed.
     #[error("task {task} may not move from {from} to {to}")]
-    Move { task: TaskId, from: TaskState, to: TaskState },
+    Transition { task: TaskId, from: TaskState, to: TaskState },
     #[error("port '{port}' is already in use by service '{holder}'")]
     PortTaken { port: u32, protocol: PortProtocol, holder: ServiceId },
     #[error("address {address} of network {network} is in use")]

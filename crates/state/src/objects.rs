@@ -120,7 +120,7 @@ pub struct Node {
     pub data_path_addr: Option<std::net::IpAddr>,
     /// The WireGuard endpoint for encrypted networks. `None` until the agent reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tunnel: Option<swarm_types::TunnelEnd>,
+    pub tunnel: Option<swarm_types::TunnelEndpoint>,
 }
 
 impl Node {
@@ -286,7 +286,7 @@ pub struct Network {
 impl Network {
     /// Whether both versions have the same spec, subnets and VNI.
     #[must_use]
-    pub fn is_same_to_nodes(&self, other: &Self) -> bool {
+    pub fn has_same_config(&self, other: &Self) -> bool {
         self.spec == other.spec && self.subnets == other.subnets && self.vni == other.vni
     }
 
@@ -297,7 +297,7 @@ impl Network {
 
     /// Whether at most the cursors and the quarantine differ. They are hints for the allocator and do not raise the version.
     pub(crate) fn differs_in_hints_only(&self, other: &Self) -> bool {
-        self.is_same_to_nodes(other) && self.created_at == other.created_at && self.removed_at == other.removed_at
+        self.has_same_config(other) && self.created_at == other.created_at && self.removed_at == other.removed_at
     }
 }
 

@@ -22,7 +22,7 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
 ///
 /// A capability is added, dropped or in neither list. Dropping an added capability, or adding a dropped one, only removes it from its list.
 /// A second such update puts it on the other list.
-pub fn updated(add: &mut Vec<String>, drop: &mut Vec<String>, to_add: &[String], to_drop: &[String]) {
+pub fn apply_update(add: &mut Vec<String>, drop: &mut Vec<String>, to_add: &[String], to_drop: &[String]) {
     let (mut added, mut dropped) = (normalized(add), normalized(drop));
     let (mut to_add, mut to_drop) = (normalized(to_add), normalized(to_drop));
     if to_add.remove(RESET) {
@@ -74,7 +74,7 @@ mod tests {
 
     fn changed(add: &str, drop: &str, to_add: &str, to_drop: &str) -> (String, String) {
         let (mut add, mut drop) = (texts(add), texts(drop));
-        updated(&mut add, &mut drop, &texts(to_add), &texts(to_drop));
+        apply_update(&mut add, &mut drop, &texts(to_add), &texts(to_drop));
         (add.join(" "), drop.join(" "))
     }
 

@@ -48,7 +48,7 @@ pub struct DiagnosedEntries {
 
 impl DiagnosedEntries {
     #[must_use]
-    pub fn is_right(&self) -> bool {
+    pub fn is_consistent(&self) -> bool {
         self.missing.is_empty() && self.unexpected.is_empty()
     }
 }

@@ -52,4 +52,4 @@ pub use task::*;
 pub use task_spec::*;
 pub use text_enum::InvalidWord;
 pub use time::{Nanos, Timestamp};
-pub use tunnel::TunnelEnd;
+pub use tunnel::TunnelEndpoint;

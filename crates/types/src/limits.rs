@@ -25,7 +25,7 @@ pub const SNAPSHOT_OBJECT_BYTES_MAX: usize = 96 << 20;
 const ELLIPSIS: &str = " … ";
 
 /// Truncates a text to [`STATUS_TEXT_BYTES_MAX`]. Removes the middle, because an error names its subject first and its cause last.
-pub fn cut_status_text(text: &mut String) {
+pub fn truncate_status_text(text: &mut String) {
     if text.len() <= STATUS_TEXT_BYTES_MAX {
         return;
     }
@@ -48,11 +48,11 @@ mod tests {
     #[test]
     fn a_long_text_keeps_its_beginning_and_its_end() {
         let mut text = format!("starting x failed: {}: no such file", "é".repeat(STATUS_TEXT_BYTES_MAX));
-        cut_status_text(&mut text);
+        truncate_status_text(&mut text);
         assert!(text.starts_with("starting x failed: é") && text.ends_with("é: no such file"), "{text}");
         assert!((STATUS_TEXT_BYTES_MAX - 4..=STATUS_TEXT_BYTES_MAX).contains(&text.len()), "{} bytes", text.len());
         let cut = text.clone();
-        cut_status_text(&mut text);
+        truncate_status_text(&mut text);
         assert_eq!(text, cut);
     }
 

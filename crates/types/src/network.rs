@@ -13,7 +13,7 @@ pub const OPTION_VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_li
 /// The largest VNI of a network. The next one is reserved: hosts use it to reach the ingress network on other nodes.
 pub const VXLAN_ID_MAX: u32 = (1 << 24) - 2;
 /// An option of the ingress network. With `false`, tasks see the address of the entry node instead of the client's, as in Docker.
-pub const OPTION_KEEP_CLIENT: &str = "preserve-client-ip";
+pub const OPTION_PRESERVE_CLIENT_IP: &str = "preserve-client-ip";
 /// The networks that every engine has. A task can use them without a cluster network.
 pub const ENGINE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
 /// Marks the engine's predefined networks. Other networks may not have this label.

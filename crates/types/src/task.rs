@@ -1,7 +1,7 @@
 //! Defines tasks, which are single attempts to run a container, and the state transitions that each actor may perform.
 
 use crate::{
-    GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default, limits::cut_status_text,
+    GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default, limits::truncate_status_text,
     text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
@@ -126,9 +126,9 @@ pub struct TaskStatus {
 
 impl TaskStatus {
     /// Truncates the texts to the stored length.
-    pub fn cut_texts(&mut self) {
+    pub fn truncate_texts(&mut self) {
         let container = self.container_status.as_mut().map(|container| &mut container.container_id);
-        [&mut self.message, &mut self.err].into_iter().chain(container).for_each(cut_status_text);
+        [&mut self.message, &mut self.err].into_iter().chain(container).for_each(truncate_status_text);
     }
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct TunnelEnd {
+pub struct TunnelEndpoint {
     /// The Curve25519 public key. The private key never leaves the node.
     pub public_key: [u8; 32],
     /// The UDP port on the node's data path address.

@@ -15,7 +15,7 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, State};
-use swarm_types::{NodeId, NodeState, Timestamp, limits::cut_status_text};
+use swarm_types::{NodeId, NodeState, Timestamp, limits::truncate_status_text};
 use tokio::{
     sync::{broadcast, mpsc, oneshot},
     time::Instant,
@@ -271,7 +271,7 @@ impl LeaderTerm {
             }
             LeaderMessage::Problems { node_id, problems } => {
                 let mut text = problems.join("; ");
-                cut_status_text(&mut text);
+                truncate_status_text(&mut text);
                 self.writes.queue_request(node_id, NodeUpdate::Problems(text), response_tx);
             }
             LeaderMessage::Statuses { node_id, reports } => {

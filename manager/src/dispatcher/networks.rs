@@ -62,7 +62,7 @@ impl ChangedRows {
                 }
             }
             (Key::Network(id), old, new) => {
-                let same = matches!((old, new), (Some(Object::Network(a)), Some(Object::Network(b))) if a.is_same_to_nodes(b));
+                let same = matches!((old, new), (Some(Object::Network(a)), Some(Object::Network(b))) if a.has_same_config(b));
                 if !same {
                     self.networks.insert(*id);
                 }

@@ -35,7 +35,7 @@ pub(super) enum NodeUpdate {
         /// The address for cluster network traffic; `None` means `addr`.
         data_path_addr: Option<std::net::IpAddr>,
         /// The node's WireGuard endpoint for encrypted networks.
-        tunnel: Option<swarm_types::TunnelEnd>,
+        tunnel: Option<swarm_types::TunnelEndpoint>,
     },
     Description(Box<NodeDescription>),
     /// The host's problems, for the status message; empty if there are none.

@@ -26,7 +26,7 @@ use swarm_protocol::{
 use swarm_state::State;
 use swarm_types::{
     NodeDescription, NodeId, SessionId, TaskId,
-    limits::{NODE_MESSAGE_BYTES_MAX, cut_status_text},
+    limits::{NODE_MESSAGE_BYTES_MAX, truncate_status_text},
 };
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
@@ -70,7 +70,7 @@ pub(super) fn open(shared: Arc<DispatcherState>, peer: NodeIdentity, from: Socke
         if let SessionEnd::Close(mut reason) = end {
             // A refusal quotes what the agent sent.
             if let CloseReason::Refused(text) = &mut reason {
-                cut_status_text(text);
+                truncate_status_text(text);
             }
             tracing::debug!(node = %peer.node_id, ?reason, "session closed");
             // An agent that misses this frame sees the end of the stream.

@@ -76,7 +76,7 @@ async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderResp
         }
         match store.propose_in_parts(Actor::Agent, changes).await {
             Ok(()) => return LeaderResponse::Done,
-            Err(ProposeError::Conflict(Conflict::Move { task, from, to })) => {
+            Err(ProposeError::Conflict(Conflict::Transition { task, from, to })) => {
                 tracing::warn!(%task, %from, %to, "a status report contains an invalid task state transition");
             }
             Err(ProposeError::Conflict(_)) => {}

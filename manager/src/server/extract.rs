@@ -13,7 +13,7 @@ use swarm_pki::{NodeIdentity, Peer, PermissionDenied};
 use swarm_protocol::{ErrorBody, ErrorCode, headers};
 use swarm_types::{
     NodeId,
-    limits::{RAFT_MESSAGE_BYTES_MAX, cut_status_text},
+    limits::{RAFT_MESSAGE_BYTES_MAX, truncate_status_text},
 };
 
 /// A larger message is decoded on a blocking thread, so that it does not delay heartbeats.
@@ -50,7 +50,7 @@ impl From<PermissionDenied> for CallError {
 impl IntoResponse for CallError {
     fn into_response(mut self) -> Response {
         // The message may quote a large request.
-        cut_status_text(&mut self.message);
+        truncate_status_text(&mut self.message);
         let mut response = (self.status, axum::Json(ErrorBody { message: self.message })).into_response();
         if let Some(leader) = self.leader.and_then(|l| HeaderValue::from_str(&l).ok()) {
             response.headers_mut().insert(headers::LEADER, leader);

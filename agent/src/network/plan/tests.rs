@@ -3,7 +3,7 @@
 use super::*;
 use std::sync::Arc;
 use swarm_protocol::{NetworkEndpoint, NetworkService, NodeNetwork};
-use swarm_types::{EndpointMode, NetworkId, PortConfig, PublishMode, TaskId, TunnelEnd};
+use swarm_types::{EndpointMode, NetworkId, PortConfig, PublishMode, TaskId, TunnelEndpoint};
 
 fn node(n: u8) -> NodeId {
     NodeId::from_random([n; 16])
@@ -70,7 +70,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
     };
     edit(&mut table);
     let peer = |n: u8| {
-        let tunnel = Some(TunnelEnd { public_key: [n; 32], port: 51_819 + u16::from(n) });
+        let tunnel = Some(TunnelEndpoint { public_key: [n; 32], port: 51_819 + u16::from(n) });
         DataPathNode { node: node(n), index: n.into(), vtep: address(&format!("192.0.2.{n}")), tunnel }
     };
     NetworkView {
@@ -116,7 +116,7 @@ fn the_ingress_network_publishes_ports() {
     assert_eq!(mesh.snat_address, None, "clients keep their addresses");
     let docker = view(|table| {
         table.network.ingress = true;
-        table.network.options = [(OPTION_KEEP_CLIENT.to_owned(), "false".to_owned())].into();
+        table.network.options = [(OPTION_PRESERVE_CLIENT_IP.to_owned(), "false".to_owned())].into();
     });
     let desired = plan(node(1), &docker, 1500, end()).expect("plans").desired;
     assert_eq!(desired.mesh.expect("a mesh").snat_address, Some(desired.vtep));

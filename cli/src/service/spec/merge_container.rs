@@ -42,7 +42,7 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
     set_if_some(&mut container.stop_signal, given.stop_signal.clone());
     if !given.cap_add.is_empty() || !given.cap_drop.is_empty() {
         let ContainerSpec { capability_add, capability_drop, .. } = container;
-        capabilities::updated(capability_add, capability_drop, &given.cap_add, &given.cap_drop);
+        capabilities::apply_update(capability_add, capability_drop, &given.cap_add, &given.cap_drop);
     }
     Ok(())
 }

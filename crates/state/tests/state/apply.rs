@@ -168,7 +168,7 @@ fn the_desired_state_never_moves_backward() {
         let moved = apply(&mut state, Actor::Planner, vec![Change::update(Object::Task(Arc::new(new)))]);
         assert_eq!(moved.is_ok(), allowed);
         if !allowed {
-            assert_eq!(moved, Err(Conflict::Move { task: web1, from, to: desired }));
+            assert_eq!(moved, Err(Conflict::Transition { task: web1, from, to: desired }));
         }
     }
 }

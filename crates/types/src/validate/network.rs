@@ -3,7 +3,7 @@
 use super::{InvalidSpec, check_service_name};
 use crate::{
     DRIVER_OVERLAY, Ipam, IpamConfig, IpamOptions, LABEL_PREDEFINED, NetworkCreate, NetworkDriver, NetworkSpec, OPTION_ENCRYPTED,
-    OPTION_KEEP_CLIENT, OPTION_MTU, OPTION_VXLAN_IDS, SCOPE_SWARM, Subnet, VXLAN_ID_MAX,
+    OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, SCOPE_SWARM, Subnet, VXLAN_ID_MAX,
 };
 use ipnet::IpNet;
 use std::{collections::BTreeMap, net::IpAddr};
@@ -69,10 +69,10 @@ pub enum InvalidNetwork {
     #[error("invalid MTU value: {given}: this network needs at least {minimum} for IPv6")]
     MtuOfIpv6 { given: u32, minimum: u32 },
     /// All other networks always preserve the client address.
-    #[error("{OPTION_KEEP_CLIENT} is an option of the ingress network only")]
-    KeepClient,
-    #[error("invalid value of {OPTION_KEEP_CLIENT}: {0:?}: expected true or false")]
-    KeepClientValue(String),
+    #[error("{OPTION_PRESERVE_CLIENT_IP} is an option of the ingress network only")]
+    PreserveClientIp,
+    #[error("invalid value of {OPTION_PRESERVE_CLIENT_IP}: {0:?}: expected true or false")]
+    PreserveClientIpValue(String),
     /// A network has one VNI, regardless of the number of its subnets.
     #[error("invalid value of {OPTION_VXLAN_IDS}: {0:?}: expected one number between 1 and {VXLAN_ID_MAX}")]
     VxlanIds(String),
@@ -118,10 +118,10 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     let ipv6 = create.enable_ipv6.unwrap_or_default();
     let subnets = check_subnets(&ipam.config, ipv6)?;
     let vni = check_options(&create.options, ipv6)?;
-    match create.options.get(OPTION_KEEP_CLIENT).map(String::as_str) {
-        Some(_) if !create.ingress => return Err(InvalidNetwork::KeepClient),
+    match create.options.get(OPTION_PRESERVE_CLIENT_IP).map(String::as_str) {
+        Some(_) if !create.ingress => return Err(InvalidNetwork::PreserveClientIp),
         None | Some("true" | "false") => {}
-        Some(other) => return Err(InvalidNetwork::KeepClientValue(other.to_owned())),
+        Some(other) => return Err(InvalidNetwork::PreserveClientIpValue(other.to_owned())),
     }
     let spec = NetworkSpec {
         name: create.name,
@@ -282,7 +282,7 @@ mod tests {
             assert!(option(OPTION_VXLAN_IDS, bad).is_err_and(|e| e.contains("expected one number")), "{bad}");
         }
         let keep = |ingress: bool, value: &str| {
-            let options = [(OPTION_KEEP_CLIENT.to_owned(), value.to_owned())].into();
+            let options = [(OPTION_PRESERVE_CLIENT_IP.to_owned(), value.to_owned())].into();
             create(|c| (c.ingress, c.options) = (ingress, options)).map(|_| ())
         };
         assert_eq!((keep(true, "true"), keep(true, "false")), (Ok(()), Ok(())));
