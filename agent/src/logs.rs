@@ -58,7 +58,7 @@ enum SubscriptionError {
     Panicked(#[from] JoinError),
 }
 
-type Outgoing = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+type UploadBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
 impl LogReader {
     /// Serves subscriptions until the channel closes.
@@ -127,7 +127,7 @@ impl LogReader {
         }
     }
 
-    async fn connect(&self, manager: &RemoteManager) -> Result<Connection<Outgoing>, RpcError> {
+    async fn connect(&self, manager: &RemoteManager) -> Result<Connection<UploadBody>, RpcError> {
         let is_local = manager.node_id == self.node_id;
         let mut addrs = if is_local { self.local_manager_addrs.borrow().clone() } else { Vec::new() };
         addrs.retain(|addr| *addr != manager.addr);

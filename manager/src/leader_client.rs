@@ -55,7 +55,7 @@ impl LeaderClient {
     pub async fn leave_raft(&self, node_id: NodeId) -> Result<(), MembershipError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
-            Leadership::Own { .. } => {
+            Leadership::Local { .. } => {
                 let now = Timestamp::from_system(std::time::SystemTime::now());
                 self.membership.leave(node_id, now).await
             }
@@ -72,7 +72,7 @@ impl LeaderClient {
     }
 
     /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership. Raft replaces a hung leader long before its connection fails.
-    async fn deposed(&self, leader: &RemoteManager) {
+    async fn wait_until_deposed(&self, leader: &RemoteManager) {
         let mut leadership = self.store.leadership();
         let is_still_leader = |l: &Leadership| matches!(l, Leadership::Other(other) if other.node_id == leader.node_id);
         // An error means that Raft has stopped, so there is no leader either.
@@ -84,7 +84,7 @@ impl LeaderClient {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
             Leadership::None => Err(LinkError::NoLeader),
-            Leadership::Own { .. } => {
+            Leadership::Local { .. } => {
                 let dispatcher = self.dispatcher.get().ok_or(LinkError::NoLeader)?;
                 Ok(dispatcher.handle_leader_message(self.node_id, message).await)
             }
@@ -223,7 +223,7 @@ impl api::Forwarder for LeaderClient {
             }
             let response = tokio::select! {
                 response = self.peers.send(&to.addr, request) => response.map_err(|e| failed(crate::chain(&e), !e.is_unreachable()))?,
-                () = self.deposed(to) => return Err(failed("it lost the leadership before it responded".into(), true)),
+                () = self.wait_until_deposed(to) => return Err(failed("it lost the leadership before it responded".into(), true)),
             };
             Ok(response.map(Body::new))
         })

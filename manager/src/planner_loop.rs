@@ -141,9 +141,12 @@ mod tests {
     async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
         let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
         tokio::spawn(run(store.clone()));
-        for (next, empty_batches) in
-            [(Leadership::Own { term: 1 }, 0), (Leadership::None, 0), (Leadership::Own { term: 1 }, 1), (Leadership::Own { term: 2 }, 1)]
-        {
+        for (next, empty_batches) in [
+            (Leadership::Local { term: 1 }, 0),
+            (Leadership::None, 0),
+            (Leadership::Local { term: 1 }, 1),
+            (Leadership::Local { term: 2 }, 1),
+        ] {
             leadership.send_replace(next);
             tokio::time::sleep(IDLE_MAX).await;
             assert_eq!(store.state().applied(), empty_batches);

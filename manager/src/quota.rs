@@ -68,16 +68,16 @@ impl<K: Hash + Eq + Clone> Drop for Reservation<K> {
 /// Returns the same bytes, which keep `guard` as long as they exist. hyper queues the bytes of a response until the peer reads them, and
 /// may drop the body before that.
 pub(crate) fn guard_bytes(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
-    struct Guarded<G> {
+    struct GuardedBytes<G> {
         bytes: Bytes,
         _guard: G,
     }
-    impl<G> AsRef<[u8]> for Guarded<G> {
+    impl<G> AsRef<[u8]> for GuardedBytes<G> {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
-    Bytes::from_owner(Guarded { bytes, _guard: guard })
+    Bytes::from_owner(GuardedBytes { bytes, _guard: guard })
 }
 
 #[cfg(test)]

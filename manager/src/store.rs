@@ -39,7 +39,7 @@ pub enum Leadership {
     #[default]
     None,
     /// This manager leads, and has applied all entries of earlier terms.
-    Own {
+    Local {
         term: u64,
     },
     Other(RemoteManager),
@@ -49,7 +49,7 @@ impl Leadership {
     /// Whether this manager leads.
     #[must_use]
     pub fn is_own(&self) -> bool {
-        matches!(self, Self::Own { .. })
+        matches!(self, Self::Local { .. })
     }
 }
 
@@ -67,13 +67,12 @@ pub struct Peer {
     pub reachable: Option<bool>,
 }
 
-/// A proposal failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
     /// The state changed concurrently. Read it again and retry.
     #[error(transparent)]
     Conflict(#[from] Conflict),
-    #[error("this manager does not lead")]
+    #[error("this manager is not the leader")]
     NotLeader(Option<RemoteManager>),
     /// No quorum confirmed the batch before a timeout or a leader change. The batch may still commit.
     #[error("no majority of the managers confirmed it, and it may still be stored")]
@@ -323,7 +322,7 @@ pub mod testing {
                 reads_blocked: AtomicBool::new(false),
                 lag: AtomicU64::new(0),
             });
-            let leadership = watch::Sender::new(Leadership::Own { term: 1 });
+            let leadership = watch::Sender::new(Leadership::Local { term: 1 });
             let store = Store::new(&log.publisher, leadership.subscribe(), Arc::clone(&log) as Arc<dyn Log>);
             (store, log, leadership)
         }

@@ -211,7 +211,7 @@ fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec
 fn forward(endpoints: &[ClientEndpoint<'_>], servers: Option<&Vec<IpAddr>>) -> Forward {
     let servers = servers.filter(|servers| !servers.is_empty());
     if endpoints.iter().all(|endpoint| endpoint.table.network.internal) {
-        return Forward::Nowhere(servers.is_some());
+        return Forward::Disabled(servers.is_some());
     }
     match servers {
         Some(servers) => Forward::Servers(servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT)).collect()),

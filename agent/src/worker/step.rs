@@ -84,18 +84,18 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         return Action::Inspect;
     }
     if input.goal == TaskGoal::Removed {
-        return wind_down(input.observed, Action::Remove, Action::Forget);
+        return stop_if_running(input.observed, Action::Remove, Action::Forget);
     }
     if record.status.state.is_terminal() {
         return match input.observed {
             // Avoids an inspection of every historic task at each agent start.
             Observation::Unknown => Action::Wait,
-            observed => wind_down(observed, Action::Wait, Action::Wait),
+            observed => stop_if_running(observed, Action::Wait, Action::Wait),
         };
     }
     if input.goal == TaskGoal::Stopped {
         let shutdown = Action::Transition(Transition::to(TaskState::Shutdown, "shutdown"));
-        return wind_down(input.observed, shutdown.clone(), shutdown);
+        return stop_if_running(input.observed, shutdown.clone(), shutdown);
     }
     match record.status.state {
         TaskState::Accepted => Action::Transition(Transition::to(TaskState::Preparing, "preparing")),
@@ -107,7 +107,7 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
 }
 
 /// Stops a running container. Otherwise returns `stopped`, or `missing` if there is no container.
-fn wind_down(observed: &Observation, stopped: Action, missing: Action) -> Action {
+fn stop_if_running(observed: &Observation, stopped: Action, missing: Action) -> Action {
     match observed {
         Observation::Unknown | Observation::Stale => Action::Inspect,
         Observation::Missing => missing,

@@ -141,11 +141,11 @@ mod tests {
         let mut table = String::new();
         for permission in [Permission::Anyone, Permission::Node, Permission::ManagerCertificate, Permission::ManagerOnly] {
             for (name, peer, role_in_state) in &peers {
-                let verdict = match permits(permission, peer, "c1", |_| *role_in_state) {
+                let decision = match permits(permission, peer, "c1", |_| *role_in_state) {
                     Ok(()) => "ok".to_owned(),
                     Err(denied) => denied.to_string().replace("Permission denied: ", ""),
                 };
-                table.push_str(&format!("{permission:?}, {name}: {verdict}\n"));
+                table.push_str(&format!("{permission:?}, {name}: {decision}\n"));
             }
         }
         assert_eq!(table, TABLE);

@@ -61,7 +61,7 @@ impl Credentials {
         &self.identity
     }
 
-    pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
+    pub(crate) fn certified_key(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.certified)
     }
 }

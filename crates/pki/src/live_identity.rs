@@ -31,14 +31,14 @@ impl LiveIdentity {
 
 impl ResolvesServerCert for LiveIdentity {
     fn resolve(&self, _client_hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current().certified())
+        Some(self.current().certified_key())
     }
 }
 
 impl ResolvesClientCert for LiveIdentity {
     fn resolve(&self, _root_hint_subjects: &[&[u8]], _sigschemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         // Always offer the certificate: a failed verification gives a clearer error than a missing certificate.
-        Some(self.current().certified())
+        Some(self.current().certified_key())
     }
 
     fn has_certs(&self) -> bool {

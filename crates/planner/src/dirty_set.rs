@@ -73,7 +73,7 @@ impl DirtySet {
     }
 
     /// Marks again what a pass could not finish.
-    pub(crate) fn put_back(&mut self, service: ServiceId, dirty: DirtySlots) {
+    pub(crate) fn requeue_slots(&mut self, service: ServiceId, dirty: DirtySlots) {
         let present = self.services.entry(service).or_default();
         present.all |= dirty.all;
         present.slots.extend(dirty.slots);

@@ -179,7 +179,7 @@ impl Planner {
             match progress {
                 Progress::Complete => continue,
                 Progress::SlotsOnly => pass.dirty_set.mark_service(id),
-                Progress::Partial => pass.dirty_set.put_back(id, dirty),
+                Progress::Partial => pass.dirty_set.requeue_slots(id, dirty),
             }
             break;
         }

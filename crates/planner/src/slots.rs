@@ -139,7 +139,7 @@ impl ServiceView {
     }
 
     /// Returns the number of slots that count as replicas.
-    pub(crate) fn taken(&self) -> usize {
+    pub(crate) fn replica_count(&self) -> usize {
         self.taken
     }
 

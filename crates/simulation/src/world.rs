@@ -364,7 +364,7 @@ impl World {
         let host = &self.hosts[host_index];
         let running = host.manager_setup.running.lock().expect("the lock is not poisoned").clone();
         if let Some(running) = running {
-            if let Leadership::Own { term } = *running.store.leadership().borrow() {
+            if let Leadership::Local { term } = *running.store.leadership().borrow() {
                 self.oracle.record_leader(host.manager_setup.host_index, term);
             }
             let states = running.store.watch_state();

@@ -44,7 +44,7 @@ impl Authority {
     pub(super) async fn extend_expiry_bound(&self, until: Timestamp) -> Result<(), CallError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
-            Leadership::Own { .. } => commit_expiry_bound(&self.store, until).await,
+            Leadership::Local { .. } => commit_expiry_bound(&self.store, until).await,
             Leadership::Other(leader) => {
                 let result = self.peers.call::<_, ()>(&leader.addr, paths::CA_RECORD_EXPIRY, &until).await;
                 result.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))

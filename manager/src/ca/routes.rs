@@ -87,7 +87,7 @@ impl Authority {
         let body = body.map_err(|e| CallError::new(StatusCode::PAYLOAD_TOO_LARGE, e.to_string()))?;
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
-            Leadership::Own { .. } => {
+            Leadership::Local { .. } => {
                 let parsed: IssueRequest =
                     serde_json::from_slice(&body).map_err(|e| CallError::new(StatusCode::BAD_REQUEST, e.to_string()))?;
                 let issued = admit(self, parsed, from).await?;

@@ -34,8 +34,8 @@ pub(super) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch
             }
             let applied = metrics.last_applied.map_or(0, |l| l.index);
             let current = match leadership_of(&metrics, raft_id) {
-                Leadership::Own { .. } if term_start.is_none_or(|(_, end)| applied < end) => Leadership::None,
-                Leadership::Own { .. } if is_transferring.load(Ordering::Relaxed) => Leadership::None,
+                Leadership::Local { .. } if term_start.is_none_or(|(_, end)| applied < end) => Leadership::None,
+                Leadership::Local { .. } if is_transferring.load(Ordering::Relaxed) => Leadership::None,
                 known => known,
             };
             (current, is_leader)
@@ -86,7 +86,7 @@ pub(super) fn leadership_of(metrics: &RaftMetrics<u64, Member>, raft_id: u64) ->
             let is_only_voter = metrics.membership_config.membership().voter_ids().take(2).count() < 2;
             let has_quorum = is_only_voter || metrics.millis_since_quorum_ack.is_some_and(|since| since < QUORUM_LOST_AFTER_MS);
             if metrics.state == ServerState::Leader && caught_up && has_quorum {
-                Leadership::Own { term: metrics.current_term }
+                Leadership::Local { term: metrics.current_term }
             } else {
                 Leadership::None
             }

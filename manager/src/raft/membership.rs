@@ -40,7 +40,7 @@ const UPDATE_ATTEMPTS_MAX: usize = 10;
 /// A manager could not be added or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
-    #[error("this manager does not lead")]
+    #[error("this manager is not the leader")]
     NotLeader(Option<RemoteManager>),
     #[error("the new manager does not respond at {addr}: {reason}")]
     Unreachable { addr: String, reason: String },
@@ -276,8 +276,8 @@ impl Membership {
     fn require_leadership(&self) -> Result<(), MembershipError> {
         match &*self.store.leadership().borrow() {
             // The leadership watch may lag behind a leader that has just removed itself.
-            Leadership::Own { .. } if !self.node.is_leading_member() => Err(MembershipError::NotLeader(None)),
-            Leadership::Own { .. } => Ok(()),
+            Leadership::Local { .. } if !self.node.is_leading_member() => Err(MembershipError::NotLeader(None)),
+            Leadership::Local { .. } => Ok(()),
             Leadership::Other(leader) => Err(MembershipError::NotLeader(Some(leader.clone()))),
             Leadership::None => Err(MembershipError::NotLeader(None)),
         }

@@ -75,7 +75,7 @@ fn path_to(path: &str, target: u64) -> String {
     format!("{path}?to={target}")
 }
 
-/// Where a member says what it is.
+/// Returns the path at which the member `raft_id` reports its status.
 pub(super) fn status_path(raft_id: u64) -> String {
     path_to(paths::RAFT_STATUS, raft_id)
 }

@@ -195,7 +195,7 @@ pub async fn is_member(State(routes): State<RaftRoutes>, Msgpack(raft_id): Msgpa
     known.map(Msgpack).map_err(|e| {
         let leader = match &*routes.node.store().leadership().borrow() {
             Leadership::Other(leader) => Some(leader.addr.clone()),
-            Leadership::Own { .. } | Leadership::None => None,
+            Leadership::Local { .. } | Leadership::None => None,
         };
         CallError { status: StatusCode::SERVICE_UNAVAILABLE, message: e.to_string(), leader, code: None }
     })

@@ -64,7 +64,7 @@ impl Log for RaftBackedLog {
             if !self.leadership.borrow().is_own() {
                 let leader = match leadership_of(&self.raft.metrics().borrow(), self.raft_id) {
                     Leadership::Other(leader) => Some(leader),
-                    Leadership::Own { .. } | Leadership::None => None,
+                    Leadership::Local { .. } | Leadership::None => None,
                 };
                 return Err(ProposeError::NotLeader(leader));
             }

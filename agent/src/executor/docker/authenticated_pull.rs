@@ -31,7 +31,7 @@ struct ErrorBody {
 }
 
 pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, auth: &RegistryAuth, idle_timeout: Duration) -> PullResult {
-    let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(client.lost(engine, error)));
+    let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(client.connection_lost(engine, error)));
     let endpoint = client.endpoint().map_err(|error| lost(Box::new(error)))?;
     // `:` and `@` are the only characters of an image reference that need escaping.
     let name = image.replace(':', "%3A").replace('@', "%40");

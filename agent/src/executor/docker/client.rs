@@ -131,7 +131,7 @@ impl EngineClient {
     }
 
     /// Converts the transport error of a request that bypassed bollard, and drops the shared connection.
-    pub(super) fn lost(&self, engine: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> ExecutorError {
+    pub(super) fn connection_lost(&self, engine: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> ExecutorError {
         self.drop_connection(engine);
         ExecutorError::Unreachable { host: self.host.to_string(), source: error }
     }

@@ -59,9 +59,9 @@ pub(super) async fn until_started(
 
 pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
     let engine = client.engine().await?;
-    let lost = |error: io::Error| client.lost(&engine, Box::new(error));
+    let lost = |error: io::Error| client.connection_lost(&engine, Box::new(error));
     let endpoint = client.endpoint().map_err(|error| ExecutorError::Rejected(error.to_string()))?;
-    let mut socket = backend::connect(&endpoint).await.map_err(|error| client.lost(&engine, Box::new(error)))?;
+    let mut socket = backend::connect(&endpoint).await.map_err(|error| client.connection_lost(&engine, Box::new(error)))?;
     let request = format!("GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n", engine.api, query(options));
     socket.write_all(request.as_bytes()).await.map_err(lost)?;
     let mut raw = BytesMut::new();
@@ -166,7 +166,7 @@ impl LogStream {
             match read {
                 Ok(0) => self.is_eof = true,
                 Ok(_) => {}
-                Err(error) => return Err(self.lost(error).await),
+                Err(error) => return Err(self.connection_lost(error).await),
             }
         }
     }
@@ -221,9 +221,9 @@ impl LogStream {
         if self.options.follow && runs { Err(truncated("the engine closed the log of a running container")) } else { Ok(()) }
     }
 
-    async fn lost(&mut self, error: io::Error) -> ExecutorError {
+    async fn connection_lost(&mut self, error: io::Error) -> ExecutorError {
         match self.client.engine().await {
-            Ok(engine) => self.client.lost(&engine, Box::new(error)),
+            Ok(engine) => self.client.connection_lost(&engine, Box::new(error)),
             Err(error) => error,
         }
     }

@@ -152,8 +152,8 @@ fn forwarding_follows_the_spec_and_is_off_for_internal_networks() {
     let given = Forward::Servers(vec!["192.0.2.1:53".parse().expect("an address")]);
     assert_eq!(forward(vec![table(1, "net", 2, |_| ())], &[]), Forward::Host);
     assert_eq!(forward(vec![table(1, "net", 2, |_| ())], &[(1, "192.0.2.1")]), given);
-    assert_eq!(forward(vec![table(1, "net", 2, internal)], &[]), Forward::Nowhere(false));
-    assert_eq!(forward(vec![table(1, "net", 2, internal)], &[(1, "192.0.2.1")]), Forward::Nowhere(true));
+    assert_eq!(forward(vec![table(1, "net", 2, internal)], &[]), Forward::Disabled(false));
+    assert_eq!(forward(vec![table(1, "net", 2, internal)], &[(1, "192.0.2.1")]), Forward::Disabled(true));
     assert_eq!(forward(vec![table(1, "net", 2, internal), table(2, "out", 2, |_| ())], &[]), Forward::Host);
 }
 

@@ -146,8 +146,8 @@ fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport
     let fail = |code| Decision::Reply(reply(request, code, Vec::new(), transport));
     match &client.forward {
         Forward::Host => Decision::ForwardToHost,
-        Forward::Nowhere(false) => fail(ResponseCode::NXDomain),
-        Forward::Nowhere(true) => fail(ResponseCode::ServFail),
+        Forward::Disabled(false) => fail(ResponseCode::NXDomain),
+        Forward::Disabled(true) => fail(ResponseCode::ServFail),
         Forward::Servers(servers) => {
             let inside = |address| tables.zones_of(client).any(|zone| zone.contains(address));
             let servers: Vec<_> = servers.iter().filter(|server| !inside(server.ip())).copied().collect();
@@ -205,7 +205,7 @@ fn reply(request: &Message, code: ResponseCode, records: Vec<Record>, transport:
     });
     // Reserve space for the OPT record, which the encoder would not do.
     let budget = bytes_max(request, transport) - if edns.is_some() { EDNS_BYTES } else { 0 };
-    let fitting = fitting(&message, budget);
+    let fitting = count_fitting_records(&message, budget);
     if fitting < message.answers.len() {
         message.answers.truncate(fitting);
         message.metadata.truncation = true;
@@ -223,7 +223,7 @@ fn bytes_max(request: &Message, transport: Transport) -> u16 {
 }
 
 /// Returns how many answer records fit in `bytes_max`.
-fn fitting(message: &Message, bytes_max: u16) -> usize {
+fn count_fitting_records(message: &Message, bytes_max: u16) -> usize {
     let mut buffer = Vec::with_capacity(usize::from(UDP_BYTES_MIN));
     let mut encoder = BinEncoder::new(&mut buffer);
     encoder.set_max_size(bytes_max);

@@ -49,12 +49,12 @@ pub struct Counters {
 /// The node's DNS server. Dropping it closes its sockets.
 #[derive(Debug)]
 pub struct Server {
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     listeners: Mutex<HashMap<String, Listener>>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ServerState {
     tables: RwLock<Arc<Tables>>,
     host: ResolvConf,
     upstream: Upstream,
@@ -83,7 +83,7 @@ impl Server {
     /// Creates a server without tables or sockets. `resolv_conf` is the path of the host's file.
     #[must_use]
     pub fn new(resolv_conf: PathBuf) -> Self {
-        let shared = Shared {
+        let shared = ServerState {
             tables: RwLock::default(),
             host: ResolvConf::new(resolv_conf),
             upstream: Upstream::default(),
@@ -177,7 +177,7 @@ fn open(address: IpAddr, kind: Type) -> io::Result<Socket> {
     Ok(socket)
 }
 
-impl Shared {
+impl ServerState {
     fn tables(&self) -> Arc<Tables> {
         self.tables.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -234,7 +234,7 @@ enum Action {
     ForwardTo(Arc<[SocketAddr]>, Permit),
 }
 
-async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSocket) {
+async fn serve_datagrams(shared: Arc<ServerState>, network: Arc<str>, socket: UdpSocket) {
     let socket = Arc::new(socket);
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     let mut in_flight = JoinSet::new();
@@ -266,7 +266,7 @@ async fn serve_datagrams(shared: Arc<Shared>, network: Arc<str>, socket: UdpSock
     }
 }
 
-async fn serve_streams(shared: Arc<Shared>, network: Arc<str>, listener: TcpListener) {
+async fn serve_streams(shared: Arc<ServerState>, network: Arc<str>, listener: TcpListener) {
     let mut streams = JoinSet::new();
     loop {
         while streams.try_join_next().is_some() {}
@@ -289,7 +289,7 @@ async fn serve_streams(shared: Arc<Shared>, network: Arc<str>, listener: TcpList
     }
 }
 
-async fn serve_stream(shared: &Shared, network: &str, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
+async fn serve_stream(shared: &ServerState, network: &str, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut query = Vec::new();
     loop {

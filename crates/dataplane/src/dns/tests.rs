@@ -133,7 +133,7 @@ fn reverse_lookups_return_names() {
 fn an_internal_client_cannot_resolve_external_names() {
     for (go_on, expected) in [(false, "NXDomain"), (true, "ServFail")] {
         let mut tables = tables();
-        let client = Arc::new(Client { networks: vec!["n1".into()], forward: Forward::Nowhere(go_on) });
+        let client = Arc::new(Client { networks: vec!["n1".into()], forward: Forward::Disabled(go_on) });
         tables.clients.insert("n1".into(), HashMap::from([(ip("10.0.1.9"), client)]));
         let query = question("example.com", RecordType::A).to_vec().expect("a message");
         let Decision::Reply(reply) = decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0) else { panic!("no reply") };

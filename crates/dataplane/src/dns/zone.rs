@@ -103,7 +103,7 @@ pub enum Forward {
     /// and the container's resolver queries them itself.
     Servers(Vec<SocketAddr>),
     /// The client has only internal networks. `true` means that it has other servers, so it gets SERVFAIL instead of NXDOMAIN.
-    Nowhere(bool),
+    Disabled(bool),
 }
 
 /// A container that may send queries.

@@ -36,13 +36,13 @@ const HANDSHAKES_PER_SECOND: u64 = 200;
 /// Owns the threads of one tunnel and stops them on drop.
 #[derive(Debug)]
 pub(super) struct Forwarder {
-    shared: Arc<Shared>,
+    shared: Arc<ForwarderState>,
     /// Dropping this end wakes the threads, which poll the other end.
     stop: Option<UnixStream>,
     threads: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+struct ForwarderState {
     key: StaticSecret,
     public: PublicKey,
     own: Ipv4Addr,
@@ -55,9 +55,9 @@ struct Shared {
     is_broken: AtomicBool,
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for ForwarderState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared").field("own", &self.own).field("socket", &self.socket).finish_non_exhaustive()
+        f.debug_struct("ForwarderState").field("own", &self.own).field("socket", &self.socket).finish_non_exhaustive()
     }
 }
 
@@ -85,7 +85,7 @@ impl Forwarder {
     pub(super) fn start(key: &PrivateKey, own: Ipv4Addr, device: File, socket: UdpSocket) -> io::Result<Self> {
         let public = PublicKey::from(&key.secret());
         socket.set_nonblocking(true)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ForwarderState {
             key: key.secret(),
             public,
             own,
@@ -98,7 +98,7 @@ impl Forwarder {
         });
         let (stop, stopped) = UnixStream::pair()?;
         let mut forwarder = Self { shared, stop: Some(stop), threads: Vec::new() };
-        for (name, work) in [("encrypt", encrypt as fn(&Shared, &UnixStream)), ("decrypt", decrypt), ("tunnel-timer", run_timers)] {
+        for (name, work) in [("encrypt", encrypt as fn(&ForwarderState, &UnixStream)), ("decrypt", decrypt), ("tunnel-timer", run_timers)] {
             let (shared, stopped) = (Arc::clone(&forwarder.shared), stopped.try_clone()?);
             forwarder.threads.push(thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?);
         }
@@ -152,7 +152,7 @@ impl Drop for Forwarder {
     }
 }
 
-impl Shared {
+impl ForwarderState {
     fn peer(&self, address: Ipv4Addr, config: TunnelPeer) -> Peer {
         // A peer index has 24 bits, which do not wrap within the lifetime of a process.
         let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff).expect("24 bits");
@@ -254,7 +254,7 @@ fn wait(readable: BorrowedFd<'_>, stopped: &UnixStream) -> bool {
     }
 }
 
-fn encrypt(shared: &Shared, stopped: &UnixStream) {
+fn encrypt(shared: &ForwarderState, stopped: &UnixStream) {
     let (mut packet, mut out) = (vec![0; PACKET_MAX], vec![0; PACKET_MAX + 256]);
     while wait(shared.device.as_fd(), stopped) {
         for _ in 0..BURST {
@@ -272,7 +272,7 @@ fn encrypt(shared: &Shared, stopped: &UnixStream) {
     }
 }
 
-fn decrypt(shared: &Shared, stopped: &UnixStream) {
+fn decrypt(shared: &ForwarderState, stopped: &UnixStream) {
     let (mut datagram, mut out) = (vec![0; PACKET_MAX], vec![0; PACKET_MAX + 256]);
     while wait(shared.socket.as_fd(), stopped) {
         for _ in 0..BURST {
@@ -286,7 +286,7 @@ fn decrypt(shared: &Shared, stopped: &UnixStream) {
     }
 }
 
-fn run_timers(shared: &Shared, stopped: &UnixStream) {
+fn run_timers(shared: &ForwarderState, stopped: &UnixStream) {
     let mut out = vec![0; PACKET_MAX];
     let tick = PollTimeout::try_from(TICK).expect("a short time");
     loop {

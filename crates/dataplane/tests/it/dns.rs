@@ -162,7 +162,7 @@ fn answer_with(message: &mut Message, address: [u8; 4]) {
     message.add_answer(Record::from_rdata(name, 60, RData::A(Ipv4Addr::from(address).into())));
 }
 
-fn knows(message: &mut Message, _is_udp: bool) {
+fn resolves(message: &mut Message, _is_udp: bool) {
     answer_with(message, [192, 0, 2, 80]);
 }
 
@@ -210,7 +210,7 @@ fn unknown_clients_are_refused() {
 #[test]
 fn forwarding_fails_over_between_upstream_servers() {
     let fixture = DnsFixture::new();
-    let (knowing, attempt) = upstream(1, Some(knows));
+    let (knowing, attempt) = upstream(1, Some(resolves));
     let (failing, failed) = upstream(2, Some(fails));
     let (silent, waited_for) = upstream(3, None);
     let closed = SocketAddr::from(([127, 0, 77, 4], 9));
@@ -252,7 +252,7 @@ fn forwarding_uses_the_hosts_current_resolv_conf() {
         let mut buffer = [0; 4096];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let mut message = Message::from_vec(&buffer[..length]).expect("a question").into_response();
-            knows(&mut message, true);
+            resolves(&mut message, true);
             socket.send_to(&message.to_vec().expect("a message"), from).expect("an answer sent");
         }
     });

@@ -70,7 +70,7 @@ pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKe
 
 fn taken_count(pass: &ServicePass<'_, '_>) -> u64 {
     let view = pass.view;
-    let mut taken = view.map_or(0, |v| v.taken());
+    let mut taken = view.map_or(0, |v| v.replica_count());
     for key in pass.planning.edited_slots(pass.id) {
         taken = taken + usize::from(pass.is_taken(key)) - usize::from(view.is_some_and(|v| v.is_taken(key)));
     }

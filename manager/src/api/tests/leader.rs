@@ -104,7 +104,7 @@ async fn without_a_leader_a_write_waits_for_one_and_then_fails() {
     });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!waiting.is_finished());
-    world.leadership.send_replace(Leadership::Own { term: 2 });
+    world.leadership.send_replace(Leadership::Local { term: 2 });
     assert_eq!(waiting.await.unwrap(), StatusCode::CREATED);
 }
 

@@ -18,7 +18,7 @@ async fn reports_wait_for_a_leader() {
     let id = TaskId::from_random([1; 16]);
     agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
     agent.send(FromAgent::Heartbeat).await;
-    world.leadership.send_replace(Leadership::Own { term: 2 });
+    world.leadership.send_replace(Leadership::Local { term: 2 });
     until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running)).await;
 }
 
@@ -73,7 +73,7 @@ async fn agents_do_not_notice_an_election_however_long() {
     let id = TaskId::from_random([1; 16]);
     agent.send(FromAgent::Statuses { seq: 1, reports: vec![StatusReport { task_id: id, status: running }] }).await;
     assert_eq!(closed_within(&mut agent, Duration::from_secs(120)).await, None);
-    world.leadership.send_replace(Leadership::Own { term: 2 });
+    world.leadership.send_replace(Leadership::Local { term: 2 });
     until_state(&world.store, |s| s.task(id).is_some_and(|t| t.status.state == TaskState::Running)).await;
     assert_eq!(closed_within(&mut agent, Duration::from_secs(30)).await, None);
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
@@ -130,7 +130,7 @@ async fn a_manager_without_a_leader_redirects_new_sessions_quickly() {
     let second = elsewhere().await;
     assert!(second < Duration::from_millis(500), "{second:?}");
     world.log.set_reads_blocked(false);
-    world.leadership.send_replace(Leadership::Own { term: 2 });
+    world.leadership.send_replace(Leadership::Local { term: 2 });
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     assert!(matches!(agent.receive().await, FromManager::Welcome { .. }));
 }
