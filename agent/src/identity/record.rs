@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind, Write as _},
+    net::{IpAddr, SocketAddr},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
@@ -39,6 +41,12 @@ pub struct NodeRecord {
     /// `IP:PORT`. May be empty until a joining host has connected to a manager.
     #[serde(default)]
     pub advertise_addr: String,
+    /// The host name that the manager advertises in place of the IP address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertise_name: Option<String>,
+    /// An entry for each IP address of this record that has been local.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub address_origins: BTreeMap<IpAddr, AddressOrigin>,
     /// The source address of VXLAN traffic. Empty stands for the advertise address.
     #[serde(default)]
     pub data_path_addr: String,
@@ -50,6 +58,38 @@ pub struct NodeRecord {
     /// The generation of the newest node configuration.
     #[serde(default)]
     pub config_generation: Generation,
+}
+
+impl NodeRecord {
+    /// Returns a record without an identity and without addresses.
+    #[must_use]
+    pub fn new(phase: Phase) -> Self {
+        Self {
+            phase,
+            node_id: None,
+            cluster_id: None,
+            listen_addr: String::new(),
+            advertise_addr: String::new(),
+            advertise_name: None,
+            address_origins: BTreeMap::new(),
+            data_path_addr: String::new(),
+            managers: vec![],
+            fallback_addrs: vec![],
+            config_generation: Generation::default(),
+        }
+    }
+
+    pub(crate) fn advertised_socket(&self) -> Option<SocketAddr> {
+        self.advertise_addr.parse().ok()
+    }
+}
+
+/// Tells where to find the replacement of an address that disappears.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressOrigin {
+    pub interface: String,
+    /// The address before any automatic replacement. The node returns to it when it reappears.
+    pub configured: IpAddr,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -161,17 +201,7 @@ mod tests {
     use super::*;
 
     fn record(phase: Phase, node: Option<u8>) -> NodeRecord {
-        NodeRecord {
-            phase,
-            node_id: node.map(|n| NodeId::from_random([n; 16])),
-            cluster_id: None,
-            listen_addr: "0.0.0.0:2377".into(),
-            advertise_addr: String::new(),
-            data_path_addr: String::new(),
-            managers: vec![],
-            fallback_addrs: vec![],
-            config_generation: Generation::default(),
-        }
+        NodeRecord { node_id: node.map(|n| NodeId::from_random([n; 16])), listen_addr: "0.0.0.0:2377".into(), ..NodeRecord::new(phase) }
     }
 
     #[test]

@@ -79,6 +79,8 @@ pub struct Session<T> {
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
     pub stored_fallback_addrs: Vec<String>,
+    /// Unverified addresses at which a manager may run.
+    pub hint_rx: Option<watch::Receiver<String>>,
     /// In order of preference.
     pub local_manager_addrs: watch::Receiver<Vec<String>>,
     /// `None` while the engine is unavailable. The agent has no session then.
@@ -125,6 +127,8 @@ impl<T: TaskWorker> Session<T> {
         let mut previous: Option<String> = None;
         let mut rotation = FallbackRotation::default();
         let mut fallback = None;
+        // Hints alternate with the known managers, so forged hints cannot starve them.
+        let mut may_try_hint = false;
         let first = rand::random_range(0..usize::MAX);
         loop {
             if candidates.is_empty() {
@@ -132,6 +136,9 @@ impl<T: TaskWorker> Session<T> {
                 fallback = rotation.next(&self.fallback_addrs(), first).map(str::to_owned);
                 candidates.extend(fallback.clone());
             }
+            let hint = may_try_hint.then(|| self.take_hint()).flatten();
+            may_try_hint = hint.is_none();
+            candidates.splice(..0, hint);
             let (mut is_fallback, mut is_local) = (false, false);
             let ended = if candidates.is_empty() {
                 SessionEnd::TryAnotherManager("no manager is known".to_owned())
@@ -145,6 +152,8 @@ impl<T: TaskWorker> Session<T> {
                     rotation.reset();
                     candidates.clear();
                     previous = Some(addr);
+                    // Another known manager is a better first choice.
+                    may_try_hint = self.managers.borrow().len() == 1;
                 }
                 ended
             };
@@ -169,6 +178,12 @@ impl<T: TaskWorker> Session<T> {
                 Ok(()) = self.managers.changed(), if matches!(ended, SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) | SessionEnd::Clock(_)) => candidates.clear(),
             }
         }
+    }
+
+    /// Returns the newest hint once, unless it names a known manager.
+    fn take_hint(&mut self) -> Option<String> {
+        let hint = self.hint_rx.as_mut()?.borrow_and_update();
+        (hint.has_changed() && self.managers.borrow().iter().all(|manager| manager.addr != *hint)).then(|| hint.clone())
     }
 
     fn dial_order(&mut self, previous: Option<String>) -> Vec<String> {

@@ -43,3 +43,9 @@ pub struct ReadIndexRequest {
     /// The caller. The leader responds to a removed member with 410, because its log would never reach the index.
     pub raft_id: Option<u64>,
 }
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AnnounceResponse {
+    /// The newest addresses of all members that the receiver knows. The caller announces itself there too.
+    pub contacts: Vec<String>,
+}

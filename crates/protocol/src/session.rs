@@ -147,6 +147,19 @@ pub enum CloseReason {
     TooSlow,
 }
 
+/// The default port of sessions (TCP) and of [`ManagerHint`] (UDP).
+pub const CLUSTER_PORT: u16 = 2377;
+
+/// A UDP datagram in JSON that points a node to a manager at an address which the node may not know.
+///
+/// The hint is not authenticated. The agent dials it only when the known managers fail, and TLS then verifies the manager.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerHint {
+    /// The receiver. Other nodes ignore the hint.
+    pub node_id: NodeId,
+    pub addr: String,
+}
+
 /// The cluster's settings for one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeConfig {

@@ -27,7 +27,7 @@ use openraft::{
 };
 use std::{net::SocketAddr, time::SystemTime};
 use swarm_pki::{Peer, PermissionDenied, RoleInState};
-use swarm_protocol::{ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
+use swarm_protocol::{AnnounceResponse, ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
 use swarm_types::{NodeId, Timestamp};
 
 #[derive(Clone)]
@@ -226,6 +226,18 @@ pub async fn join(
     let now = Timestamp::from_system(SystemTime::now());
     routes.membership.join(&request, now).await.map_err(membership_status)?;
     Ok(Msgpack(request.addr))
+}
+
+/// Accepts the current address of the calling member. Fails with 403 for a request about another node.
+pub async fn announce(
+    State(routes): State<RaftRoutes>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(request): Msgpack<RaftJoinRequest>,
+) -> Result<Msgpack<AnnounceResponse>, CallError> {
+    if node_of(caller(&peer)?)? != request.node_id {
+        return Err(CallError::new(StatusCode::FORBIDDEN, "a node can announce only its own address"));
+    }
+    Ok(Msgpack(AnnounceResponse { contacts: routes.membership.accept_address(&request).await.map_err(membership_status)? }))
 }
 
 /// Removes the calling manager from the group. Fails like [`join`].

@@ -15,7 +15,7 @@ fn config(dir: &Path, join: &[&str]) -> Config {
         certs: dir.join("certificates"),
         socket: PathBuf::new(),
         listen_addr: "127.0.0.1:2377".parse().expect("an address"),
-        advertise_addr: "127.0.0.1:2377".parse().expect("an address"),
+        advertise_addr: "127.0.0.1:2377".to_owned(),
         init: None,
         join: join.iter().map(ToString::to_string).collect(),
         log_level: "info".into(),

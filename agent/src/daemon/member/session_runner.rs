@@ -6,7 +6,7 @@ use crate::{
     daemon::host::HostContext,
     logs::LogReader,
     network::{AttachmentApi, Networks},
-    session::{Session, SessionState, TlsDialer},
+    session::{Session, SessionState, TlsDialer, receive_hints},
     worker::{WorkerConfig, WorkerHandle},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -31,6 +31,8 @@ pub(crate) struct SessionRunner {
     pub(crate) identity: Arc<LiveIdentity>,
     pub(crate) roots: watch::Receiver<RootBundle>,
     pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
+    pub(crate) listen_addr: String,
+    pub(crate) hint_tx: watch::Sender<String>,
     pub(crate) stored_fallback_addrs: Vec<String>,
     pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
@@ -74,6 +76,7 @@ impl SessionRunner {
             log_subscriptions_tx: Some(log_subscriptions_tx),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
             managers: self.managers,
+            hint_rx: Some(self.hint_tx.subscribe()),
             stored_fallback_addrs: self.stored_fallback_addrs,
             local_manager_addrs: self.local_manager_addrs,
             description: self.description,
@@ -87,6 +90,7 @@ impl SessionRunner {
         tokio::select! {
             () = session.run() => {}
             () = accepted => {}
+            () = receive_hints(&self.listen_addr, self.node_id, &self.hint_tx) => {}
             () = logs.run(log_subscriptions_rx) => {}
         }
     }
