@@ -22,6 +22,8 @@ nsenter util-linux
 flock util-linux
 hostname hostname
 git git
+age age
+zstd zstd
 "
 
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
