@@ -36,6 +36,9 @@ pub struct MemberStatus {
     /// Whether the clocks of the other managers contradict this member's clock.
     #[serde(default)]
     pub has_clock_fault: bool,
+    /// The member's release, such as `0.1.0`. A later release must not store new fields until every member reports that release.
+    #[serde(default)]
+    pub version: String,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -186,7 +186,16 @@ pub async fn status(
     require_raft_id(&routes, &to)?;
     let (has_disk_space, log_end) = (routes.node.disk_space.check(WriteClass::Addition, 0).is_ok(), routes.node.log_end());
     let (clock, has_clock_fault) = (Some(SystemTime::now()), routes.node.clock_fault().is_some());
-    Ok(Msgpack(MemberStatus { node_id: routes.node_id, raft_id: routes.node.raft_id, has_disk_space, log_end, clock, has_clock_fault }))
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    Ok(Msgpack(MemberStatus {
+        node_id: routes.node_id,
+        raft_id: routes.node.raft_id,
+        has_disk_space,
+        log_end,
+        clock,
+        has_clock_fault,
+        version,
+    }))
 }
 
 /// Returns whether the group has a member with this id. Fails with 503 without a quorum or on a follower, which names the leader if it can.
