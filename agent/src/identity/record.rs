@@ -247,4 +247,20 @@ mod tests {
         file.remove().expect("removes nothing");
         assert!(file.load().expect("loads").is_none());
     }
+
+    #[test]
+    fn golden_records_and_certificates_give_a_member() {
+        for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
+            let dir = tempfile::tempdir().expect("a directory");
+            golden.unpack("agent", dir.path()).expect("unpacks");
+            // Loading does not check the expiry of the certificate.
+            let stored = swarm_pki::CertStore::new(dir.path()).load().expect("loads").expect("a certificate");
+            let node_id = NodeId::parse(&stored.credentials.identity().node_id).ok();
+            let record = RecordFile::new(dir.path()).load().expect("loads");
+            let StoredMembership::Member(record) = recover_membership(record, node_id) else { panic!("{golden:?} is not a member") };
+            assert_eq!(golden.objects("swarm").expect("reads")[0]["ID"], record.cluster_id.expect("a cluster").as_str());
+            assert_eq!(record.managers.len(), 1);
+            assert!(!record.advertise_addr.is_empty() && record.config_generation.index > 0);
+        }
+    }
 }
