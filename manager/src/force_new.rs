@@ -111,7 +111,7 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
         }
         match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
             Ok(_) => break,
-            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "the nodes changed meanwhile"),
+            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "a node changed concurrently; retrying"),
             Err(error) => return Err(error).context("could not record the new cluster"),
         }
     }

@@ -25,7 +25,7 @@ use std::{
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::paths;
-use swarm_state::{Batch, Change, Node, Object, State};
+use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{
     Actor, Role, Timestamp,
     backup::{BackupHeader, TRAILER},
@@ -40,6 +40,8 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&roots))));
     require_managers_gone(&state, &peers).await?;
 
+    let restored = Cluster { restored_at: Some(crate::now()), ..(**cluster).clone() };
+    apply(&mut state, vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
     // The state does not contain `node` yet, so this demotes every manager.
     let demotions = force_new::plan_new_cluster(&state, node.id(), 0, "", force_new::unix_time());
     apply(&mut state, demotions)?;

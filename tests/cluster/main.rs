@@ -1,7 +1,9 @@
 //! Runs every cluster test: `cluster-tests --help`.
 
+mod addresses;
 mod agents;
 mod autolock_and_ca;
+mod backup;
 mod bad_input;
 mod clocks;
 mod conformance;
@@ -46,6 +48,8 @@ fn main() -> ExitCode {
         host_failures::scenarios,
         updates::scenarios,
         failover::scenarios,
+        addresses::scenarios,
+        backup::scenarios,
         upgrade::scenarios,
         joining::scenarios,
         services_lifecycle::scenarios,

@@ -5,7 +5,7 @@
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::{env, fs, thread};
+use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -62,14 +62,7 @@ fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("changing", HOSTS.into(), TIMEOUT)?;
 
     let recorder = &WriteRecorder::default();
-    thread::scope(|scope| {
-        for number in 1..=MANAGERS {
-            scope.spawn(move || recorder.write(cluster, number, "upgrade"));
-        }
-        let upgraded = upgrade_hosts(cluster, recorder);
-        recorder.stop();
-        upgraded
-    })?;
+    recorder.during(cluster, "upgrade", || upgrade_hosts(cluster, recorder))?;
     update_service(cluster, "upgraded")?;
     expect_on_all_managers(cluster, &recorder.names())?;
     expect_overlay_traffic(cluster)?;

@@ -60,7 +60,8 @@ impl AddressEvents {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned()))?;
-        AsyncFd::new(socket).map(Self)
+        // SAFETY: an `OwnedFd` keeps its descriptor open and unchanged until it is dropped.
+        Ok(Self(unsafe { AsyncFd::register(socket) }?))
     }
 
     /// Waits for a notification, and discards all that are queued. Cancel-safe.

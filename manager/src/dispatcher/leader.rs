@@ -27,6 +27,8 @@ const MESSAGES_WAITING_MAX: usize = 4096;
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// A tick that is this late means that the process was paused and could not read heartbeats.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
+/// After a restore, nodes have this much more time to connect. The operator may have to point each of them to the new manager.
+const RESTORE_GRACE: Duration = Duration::from_secs(120);
 /// Docker's default period of heartbeats.
 const PERIOD_DEFAULT: Duration = Duration::from_secs(5);
 /// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small load.
@@ -179,7 +181,9 @@ impl LeaderTerm {
         let state = store.state();
         let clock = MonotonicClock::start();
         let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
-        let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now());
+        let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
+        let extension = restored_at.map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
+        let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
         let (started_at, dead_hosts, writes) = (clock.now(), find_dead_hosts(store, link), NodeWrites::default());
         Self { store: store.clone(), timing, started_at, ticked_at: started_at, clock, liveness, dead_hosts, writes, statuses }
     }
