@@ -23,6 +23,7 @@ flock util-linux
 hostname hostname
 git git
 age age
+jq jq
 zstd zstd
 "
 

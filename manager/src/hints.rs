@@ -16,9 +16,10 @@ use swarm_types::NodeState;
 use tokio::{sync::watch, time::sleep};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// These rounds cover the 20 s in which a node without a session still counts as ready for a new leader.
-const ROUNDS_TO_ALL_NODES: u64 = 20;
-/// A node that is down may stay so for months.
+/// These rounds cover the time after a restore in which a node without a session still counts as ready.
+const ROUNDS_TO_ALL_NODES: u64 = 200;
+/// Most nodes receive one of these first hints. Later hints are sparser.
+const ROUNDS_WITHOUT_PAUSE: u64 = 5;
 const ROUNDS_PER_REMINDER: u64 = 5;
 
 pub(crate) async fn run(store: Store, addresses_rx: watch::Receiver<ManagerAddresses>) {
@@ -28,9 +29,8 @@ pub(crate) async fn run(store: Store, addresses_rx: watch::Receiver<ManagerAddre
             (addr, round) = (addresses_rx.borrow().advertise.clone(), 0);
         }
         if store.leadership().borrow().is_own() {
-            let is_due = |node: &Node| {
-                round < ROUNDS_TO_ALL_NODES || (round % ROUNDS_PER_REMINDER == 0 && node.api.status.state != NodeState::Ready)
-            };
+            let is_active_round = round < ROUNDS_WITHOUT_PAUSE || round % ROUNDS_PER_REMINDER == 0;
+            let is_due = |node: &Node| is_active_round && (round < ROUNDS_TO_ALL_NODES || node.api.status.state != NodeState::Ready);
             for node in store.state().nodes().filter(|node| is_due(node)) {
                 if let Err(error) = send_hint(node, &addr) {
                     tracing::debug!(node = %node.id(), %error, "could not send this manager's address to a node");

@@ -6,7 +6,7 @@
 
 use crate::{
     blocking, ca, force_new,
-    peer::Peers,
+    peer::{DIAL_TIMEOUT, Peers},
     raft::{Member, RaftNode, StateSnapshot},
     store::Leadership,
 };
@@ -21,7 +21,7 @@ use std::{
     os::unix::net::UnixStream,
     path::Path,
     sync::Arc,
-    time::SystemTime,
+    time::{Instant, SystemTime},
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::paths;
@@ -30,6 +30,9 @@ use swarm_types::{
     Actor, Role, Timestamp,
     backup::{BackupHeader, TRAILER},
 };
+
+/// A busy manager or a lost packet can make one probe time out. A refused probe is not repeated.
+const PROBES_MAX: u32 = 3;
 
 /// Reads the backup from `socket`, and returns its state with `node` as the only manager. Saves a certificate for that node.
 pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) -> Result<State> {
@@ -47,7 +50,12 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     apply(&mut state, demotions)?;
 
     let key = NodeKey::generate().context("could not create this node's key")?;
-    let signed = ca::issue_certificate(&peers, &state, &key.csr_pem()?, node.id(), Role::Manager, SystemTime::now()).await;
+    let (csr, now) = (key.csr_pem()?, SystemTime::now());
+    // The root key comes first, because an external CA may require a client certificate, and this node has none yet.
+    let signed = match ca::sign(&state, &csr, node.id(), Role::Manager, now) {
+        Ok(chain) => Ok(chain),
+        Err(_) => ca::issue_certificate(&peers, &state, &csr, node.id(), Role::Manager, now).await,
+    };
     let chain = signed.map_err(|error| anyhow::anyhow!("could not sign this node's certificate: {}", error.message))?;
     let credentials = Credentials::new(&chain, key)?;
     node.certificate_until = Timestamp::from_system(credentials.identity().not_after);
@@ -70,9 +78,17 @@ fn read_backup(mut input: impl BufRead) -> Result<State> {
 /// A running manager has a newer state than the backup, and two clusters with one identity would compete for the workers.
 async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
     let probe = async |addr| {
-        let request = Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
-        // TLS verifies that the server belongs to this cluster.
-        peers.send(addr, request).await.is_ok().then_some(addr)
+        for _ in 0..PROBES_MAX {
+            let started = Instant::now();
+            let request = Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
+            // TLS verifies that the server belongs to this cluster.
+            match peers.send(addr, request).await {
+                Ok(_) => return Some(addr),
+                Err(_) if started.elapsed() < DIAL_TIMEOUT => break,
+                Err(error) => tracing::info!(%error, "a manager of the backup does not respond"),
+            }
+        }
+        None
     };
     let probes = state.managers().filter_map(|node| node.manager_addr.as_deref()).map(probe);
     if let Some(addr) = join_all(probes).await.into_iter().flatten().next() {

@@ -34,8 +34,6 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(3, 1)?;
-    // Some checks stop agents. On a busy machine they would stay away for longer than the default grace period.
-    swarm_stdout(&cluster, "update --dispatcher-heartbeat 60s")?;
     swarm_stdout(&cluster, "network create --driver overlay plain")?;
     swarm_stdout(&cluster, "network create --driver overlay --opt encrypted private")?;
     create(&cluster, &format!("--name web --mode global --network plain --network private {WEB_1}"))?;
@@ -103,6 +101,8 @@ fn stop_manager_host(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 fn moved_manager_restores_quorum(cluster: &Cluster, _: &WriteRecorder) -> Result<()> {
+    // This check and the next ones stop agents. On a busy machine they would stay away for longer than the default grace period.
+    swarm_stdout(cluster, "update --dispatcher-heartbeat 60s")?;
     stop_manager_host(cluster, 3)?;
     wait_for_manager_at(cluster, 2, move_host(cluster, 2, 2)?)?;
     // The third manager missed that move, and finds its own address changed when it starts.
@@ -156,5 +156,5 @@ fn last_manager_starts_over(cluster: &Cluster, writes: &WriteRecorder) -> Result
 }
 
 fn only_manager_moves(cluster: &Cluster, _: &WriteRecorder) -> Result<()> {
-    wait_for_manager_at(cluster, 1, move_host(cluster, 1, 6)?)
+    move_host(cluster, 1, 6).and_then(|ip| wait_for_manager_at(cluster, 1, ip))
 }

@@ -66,7 +66,8 @@ fn kill_agent_and_manager(cluster: &Cluster, number: u8) -> Result<()> {
 
 /// Checks that all containers of `before` still run and were not restarted.
 pub(crate) fn expect_no_restarts(cluster: &Cluster, before: &BTreeMap<String, ContainerRun>) -> Result<()> {
-    let after = task_containers_on(cluster, 1..=HOSTS)?;
+    let hosts = cluster.testbed().hosts().iter().filter(|host| host.is_on());
+    let after = task_containers_on(cluster, hosts.map(|host| host.number()))?;
     let touched: Vec<_> = before.iter().filter(|(id, run)| after.get(*id) != Some(*run)).collect();
     ensure!(touched.is_empty(), "containers were stopped or restarted: {touched:?}");
     Ok(())

@@ -15,6 +15,6 @@ mod run;
 mod tasks;
 
 pub use dial::{Dialer, SessionStream, TlsDialer};
-pub(crate) use hints::receive_hints;
+pub(crate) use hints::HintListener;
 pub use run::{NetworkInspector, Session, SessionState};
 pub use tasks::TaskWorker;

@@ -19,29 +19,33 @@ const DAMAGED: &str = "the backup is damaged or incomplete";
 pub(super) fn write_file(stream: impl BufRead, encryptor: Encryptor, file: &File) -> CliResult<BackupHeader> {
     let mut compressor = zstd::Encoder::new(encryptor.wrap_output(file)?, COMPRESSION_LEVEL)?;
     compressor.include_checksum(true)?;
-    let header = copy_and_verify(stream, &mut compressor)?;
+    let header = copy_and_verify(stream, &mut compressor, |mut line| BackupHeader::read_any_version(&mut line))?;
     compressor.finish()?.finish()?;
     Ok(header)
 }
 
 /// Verifies a whole file in constant memory.
 pub(super) fn verify_file(path: &str, flags: &DecryptionFlags) -> CliResult<BackupHeader> {
-    copy_and_verify(BufReader::with_capacity(CHUNK_BYTES, open_file(path, flags)?), io::sink())
+    copy_and_verify(BufReader::with_capacity(CHUNK_BYTES, open_file(path, flags)?), io::sink(), |mut line| BackupHeader::read(&mut line))
 }
 
 /// Verifies a whole file and returns its stream.
 pub(crate) fn load_file(path: &str, flags: &DecryptionFlags) -> CliResult<Vec<u8>> {
     let mut stream = Vec::new();
     open_file(path, flags)?.read_to_end(&mut stream).map_err(describe_read_error)?;
-    copy_and_verify(stream.as_slice(), io::sink())?;
+    copy_and_verify(stream.as_slice(), io::sink(), |mut line| BackupHeader::read(&mut line))?;
     Ok(stream)
 }
 
 /// Copies a stream, and checks its header and its trailer.
-fn copy_and_verify(mut stream: impl BufRead, mut output: impl Write) -> CliResult<BackupHeader> {
+fn copy_and_verify(
+    mut stream: impl BufRead,
+    mut output: impl Write,
+    parse_header: fn(&[u8]) -> Result<BackupHeader, BackupHeaderError>,
+) -> CliResult<BackupHeader> {
     let mut line = Vec::new();
     stream.by_ref().take(CHUNK_BYTES as u64).read_until(b'\n', &mut line).map_err(describe_read_error)?;
-    let header = BackupHeader::read(&mut line.as_slice()).map_err(|error| error.to_string())?;
+    let header = parse_header(&line).map_err(|error| error.to_string())?;
     output.write_all(&line)?;
     let mut tail = Vec::new();
     loop {

@@ -23,6 +23,8 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 /// Compression and encryption yield the CPU to the manager and to the tasks.
 const NICENESS: i32 = 10;
+/// A periodic backup that failed, for example before the first election after a boot, does not wait for a whole period.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Much longer than an election. A backup fails if the daemon sends nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -74,6 +76,7 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
         interval.tick().await;
         if let Err(error) = save_and_prune().await {
             warn(&error.to_string());
+            interval.reset_after(period.min(RETRY_DELAY));
         }
     }
 }

@@ -158,7 +158,7 @@ pub const CLUSTER_PORT: u16 = 2377;
 
 /// A UDP datagram in JSON that points a node to a manager at an address which the node may not know.
 ///
-/// The hint is not authenticated. The agent dials it only when the known managers fail, and TLS then verifies the manager.
+/// The hint is not authenticated. The agent verifies the manager with TLS, and follows it only when the known managers fail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerHint {
     /// The receiver. Other nodes ignore the hint.

@@ -48,8 +48,18 @@ pub enum BackupHeaderError {
 }
 
 impl BackupHeader {
-    /// Consumes the first line of a stream.
+    /// Consumes the first line of a stream that this build can restore.
     pub fn read(input: &mut impl BufRead) -> Result<Self, BackupHeaderError> {
+        let header = Self::read_any_version(input)?;
+        let numbers = |version: &str| version.split(['.', '-', '+']).take(3).map(|part| part.parse().ok()).collect::<Vec<Option<u64>>>();
+        if numbers(&header.version) > numbers(VERSION) {
+            return Err(BackupHeaderError::Newer { version: header.version, format: header.format });
+        }
+        Ok(header)
+    }
+
+    /// Like [`Self::read`], but accepts a newer version with the same format. A scheduled backup must survive an upgrade of the manager.
+    pub fn read_any_version(input: &mut impl BufRead) -> Result<Self, BackupHeaderError> {
         /// The fields that every future format keeps.
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -60,8 +70,7 @@ impl BackupHeader {
         let mut line = Vec::new();
         input.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
         let Origin { format, version } = serde_json::from_slice(&line).map_err(|_| BackupHeaderError::NotBackup)?;
-        let numbers = |version: &str| version.split(['.', '-', '+']).take(3).map(|part| part.parse().ok()).collect::<Vec<Option<u64>>>();
-        if format > FORMAT || numbers(&version) > numbers(VERSION) {
+        if format > FORMAT {
             return Err(BackupHeaderError::Newer { version, format });
         }
         serde_json::from_slice(&line).map_err(|_| BackupHeaderError::NotBackup)

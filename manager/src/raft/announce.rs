@@ -57,6 +57,8 @@ async fn announce(node: &RaftNode, request: &RaftJoinRequest, mut contacts: Vec<
     loop {
         responses.extend(contacts.drain(..).filter(|addr| contacted.insert(addr.clone())).map(send));
         match responses.next().await {
+            // The log informs the other members, so a leader need not wait for the dead ones.
+            Some(Some(_)) if node.store.leadership().borrow().is_own() => return true,
             Some(Some(response)) => (is_accepted, contacts) = (true, response.contacts),
             Some(None) => {}
             None => return is_accepted,

@@ -54,10 +54,11 @@ impl Member {
         };
         let mut record = self.record.clone();
         relocation::follow_interfaces(&mut record, &interfaces);
-        // A local address takes precedence, because DNS may lag behind it.
+        // DNS decides only behind a NAT, because it may lag behind the interfaces. The overlay networks need one address family.
         if let (Some(name), Some(socket)) = (&record.advertise_name, record.advertised_socket())
-            && !address::is_local(socket.ip(), &interfaces)
+            && !record.address_origins.contains_key(&socket.ip())
             && let Some(ip) = host_name::select_address(&host_name::lookup(name).await, &interfaces)
+            && ip.is_ipv4() == socket.is_ipv4()
         {
             record.advertise_addr = SocketAddr::new(ip, socket.port()).to_string();
         }
@@ -87,7 +88,10 @@ impl Member {
             self.file.save(&record).map_err(|error| InitError::State(chain(&error)))?;
             self.adopt_addresses(record).await;
         }
-        self.requested_manager = manager.or(self.requested_manager.take());
+        if let Some(addr) = manager {
+            self.hint_tx.send_replace(addr.clone());
+            self.requested_manager = Some(addr);
+        }
         Ok(())
     }
 
@@ -105,10 +109,7 @@ impl Member {
         }
     }
 
-    pub(super) fn publish_addresses(&mut self) {
-        if let Some(addr) = &self.requested_manager {
-            self.hint_tx.send_replace(addr.clone());
-        }
+    pub(super) fn publish_addresses(&self) {
         if let ManagerLifecycle::Running(manager) = &self.manager {
             let mut addresses = manager_addresses(&self.record);
             addresses.contacts.extend(self.requested_manager.clone());

@@ -538,6 +538,7 @@ impl Member {
             node_config: Arc::clone(&self.node_config),
             listen_addr: self.record.listen_addr.clone(),
             hint_tx: self.hint_tx.clone(),
+            hint_rx: self.hint_tx.subscribe(),
             stored_fallback_addrs: self.record.fallback_addrs.clone(),
             stored_config_generation: self.record.config_generation,
             state: Arc::clone(&self.session_state),
