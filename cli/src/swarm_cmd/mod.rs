@@ -5,6 +5,7 @@ mod external_ca;
 mod flags;
 mod reconnect;
 mod restore;
+mod stored_spec;
 mod unlock;
 
 pub(crate) use reconnect::{ReconnectArgs, reconnect};
@@ -18,7 +19,8 @@ use crate::output::{print, print_line};
 use crate::query::escape;
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
-use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec, Version};
+use stored_spec::stored_spec;
+use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec};
 use unlock::{UnlockArgs, UnlockKeyArgs, print_unlock_instructions};
 
 #[derive(clap::Subcommand, Debug)]
@@ -273,16 +275,4 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
         print_unlock_instructions(cli).await?;
     }
     Ok(())
-}
-
-/// Returns the cluster's version and its spec as raw JSON.
-async fn stored_spec(cli: &Cli) -> CliResult<(Version, serde_json::Value)> {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct StoredSwarm {
-        version: Version,
-        spec: serde_json::Value,
-    }
-    let stored: StoredSwarm = cli.api.get("/swarm").await?;
-    Ok((stored.version, stored.spec))
 }

@@ -1,6 +1,6 @@
 //! `unlock` and `unlock-key`: unlock a manager, and print or rotate the unlock key.
 
-use super::stored_spec;
+use super::stored_spec::stored_spec;
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
