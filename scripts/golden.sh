@@ -68,6 +68,11 @@ create --name job --mode replicated-job --entrypoint true swarm-test/busybox:lat
 wait_until has_tasks 2 running
 wait_until has_tasks 1 complete
 
+# A worker stores the task defaults only if they are set.
+get swarm | jq '.Spec | .TaskDefaults.LogDriver = {Name: "json-file", Options: {"max-size": "1m"}}' |
+	curl -fsS --unix-socket "$hosts/h1/run/swarm.sock" -H 'Content-Type: application/json' -d @- \
+		"http://localhost/swarm/update?version=$(get swarm | jq .Version.Index)"
+
 # A restart moves the entries from the journal into the database. This PID namespace has only one manager.
 manager=$(pidof swarm-manager)
 kill "$manager"
