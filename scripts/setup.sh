@@ -22,9 +22,6 @@ nsenter util-linux
 flock util-linux
 hostname hostname
 git git
-age age
-jq jq
-zstd zstd
 "
 
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin

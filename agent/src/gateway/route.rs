@@ -17,8 +17,6 @@ pub enum Route {
     ContainerCreate,
     Init,
     Join,
-    Restore,
-    Reconnect,
     Leave,
     Unlock,
     /// Forwarded to the local manager.
@@ -44,8 +42,6 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/events" => only(&Method::GET, Route::Events),
         "/swarm/init" => only(&Method::POST, Route::Init),
         "/swarm/join" => only(&Method::POST, Route::Join),
-        "/swarm/restore" => only(&Method::POST, Route::Restore),
-        "/swarm/reconnect" => only(&Method::POST, Route::Reconnect),
         "/swarm/leave" => only(&Method::POST, Route::Leave),
         "/swarm/unlock" => only(&Method::POST, Route::Unlock),
         "/networks" if *method == Method::GET => Route::Networks,

@@ -76,6 +76,7 @@ impl RenewalState {
     }
 }
 
+/// The renewal loop.
 #[derive(Debug)]
 pub struct Renewal {
     pub certificates: CertStore,

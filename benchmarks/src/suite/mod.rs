@@ -1,6 +1,5 @@
 //! Lists the benchmarks. Each one produces a section of `RESULTS.md`.
 
-mod backup;
 mod create;
 mod failover;
 mod hollow;
@@ -38,5 +37,4 @@ pub const BENCHMARKS: &[Benchmark] = &[
     idle::BENCHMARK,
     ls::BENCHMARK,
     logs::BENCHMARK,
-    backup::BENCHMARK,
 ];

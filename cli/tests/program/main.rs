@@ -1,6 +1,5 @@
 //! Runs the `swarm` binary against a fake daemon.
 
-mod backup;
 mod command_line;
 mod commands;
 mod stacks;

@@ -18,7 +18,6 @@ mod metadata;
 pub mod text_enum;
 pub mod time;
 
-pub mod backup;
 pub mod capabilities;
 pub mod container;
 pub mod diagnosis;

@@ -27,7 +27,6 @@ mod swarm;
 mod tasks;
 
 mod admission;
-mod backup;
 mod commit;
 mod filters;
 mod go_json;
