@@ -178,7 +178,7 @@ async fn a_task_runs_stops_and_is_forgotten() {
     assert_eq!(status.message, "shutdown");
     assert_eq!(status.container_status.map(|c| c.exit_code), Some(143));
     fixture.assign(&[]).await;
-    fixture.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    fixture.until("the container is removed", |engine| engine.state().containers.is_empty()).await;
     assert_eq!(verbs(&fixture.engine.take_operations()), ["stop", "remove"]);
     assert_eq!(fixture.worker.unreported().await, []);
 }
@@ -383,7 +383,7 @@ async fn orphan_containers_are_removed_only_after_a_full_assignment() {
     fixture.settle().await;
     assert_eq!(fixture.engine.state().containers.len(), 1);
     fixture.assign(&[]).await;
-    fixture.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    fixture.until("the container is removed", |engine| engine.state().containers.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -396,7 +396,7 @@ async fn a_removal_resumes_after_a_restart() {
     fixture.settle().await;
     fixture.restart(true).await;
     fixture.engine.set_down(false);
-    fixture.until("the container is removed", |engine| engine.state().containers.len() == 0).await;
+    fixture.until("the container is removed", |engine| engine.state().containers.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
