@@ -16,7 +16,7 @@ use crate::{
 };
 use http::Method;
 use log_file::LogFile;
-use process::{ManagerProcess, StartError};
+use process::ManagerProcess;
 use std::{path::PathBuf, time::Duration};
 use swarm_protocol::{EXIT_NOT_MEMBER, ManagerPhase, ManagerStatus, UnlockRequest, paths};
 use swarm_types::{Backoff, Node, NodeId, Reachability};
@@ -161,7 +161,7 @@ impl Supervisor {
         let mut log = LogFile::new(&self.command.log_file);
         let mut process = match ManagerProcess::find_or_start(&self.command, &mut log).await {
             Ok(process) => process,
-            Err(error) => return RunOutcome::Failed(start_text(&error)),
+            Err(error) => return RunOutcome::Failed(crate::chain(&error)),
         };
         let mut poll_at = Instant::now();
         loop {
@@ -220,11 +220,6 @@ enum RunOutcome {
     Stopped,
     NotMember,
     Failed(String),
-}
-
-fn start_text(error: &StartError) -> String {
-    let source = std::error::Error::source(error).map(|source| format!(": {source}")).unwrap_or_default();
-    format!("{error}{source}")
 }
 
 fn with_log(what: String, log: &LogFile) -> String {
