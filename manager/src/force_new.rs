@@ -29,16 +29,14 @@ use std::{
     sync::Arc,
     time::SystemTime,
 };
+use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 use swarm_raftlog::{Keys, RaftLog, SnapshotStore};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{Actor, NodeId, Role};
 
-/// The name of the marker file in the state directory.
-pub const MARKER: &str = "force-new-cluster";
-
 /// Consumes the marker file, if it exists, and records a new Raft id. Fails if this manager never joined a cluster.
 pub(crate) fn begin(dir: &Path, member: &mut MemberFile) -> Result<()> {
-    let marker = dir.join(MARKER);
+    let marker = dir.join(FORCE_NEW_CLUSTER_MARKER);
     if !marker.try_exists().with_context(|| format!("could not check for {}", marker.display()))? {
         return Ok(());
     }
@@ -239,13 +237,13 @@ mod tests {
         let former = member.raft_id;
         begin(dir.path(), &mut member).expect("nothing to do");
         assert!(member.raft_id == former && !member.forcing);
-        fs::write(dir.path().join(MARKER), "").expect("writes");
+        fs::write(dir.path().join(FORCE_NEW_CLUSTER_MARKER), "").expect("writes");
         begin(dir.path(), &mut member).expect("begins");
         assert!(member.raft_id != former && member.forcing && member.finished);
         assert_eq!(MemberFile::load(dir.path()).expect("reads").as_ref(), Some(&member));
-        assert!(!dir.path().join(MARKER).exists());
-        fs::write(dir.path().join(MARKER), "").expect("writes");
+        assert!(!dir.path().join(FORCE_NEW_CLUSTER_MARKER).exists());
+        fs::write(dir.path().join(FORCE_NEW_CLUSTER_MARKER), "").expect("writes");
         begin(dir.path(), &mut MemberFile::new(None)).expect_err("was no member");
-        assert!(!dir.path().join(MARKER).exists());
+        assert!(!dir.path().join(FORCE_NEW_CLUSTER_MARKER).exists());
     }
 }

@@ -6,9 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use swarm_pki::CertStore;
-
-/// The manager checks its directory for this file when it starts.
-const FORCE_NEW_CLUSTER_MARKER: &str = "force-new-cluster";
+use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Paths {

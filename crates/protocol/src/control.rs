@@ -6,6 +6,9 @@ use swarm_types::{ClusterId, InitRequest, NodeId, RemoteManager, Swarm};
 /// The exit code of a manager that was removed from the Raft membership, or may not join it.
 pub const EXIT_NOT_MEMBER: u8 = 3;
 
+/// The agent creates this file in the manager's state directory. The manager then forces a new cluster at its next start.
+pub const FORCE_NEW_CLUSTER_MARKER: &str = "force-new-cluster";
+
 /// The JSON file that the agent passes to the first manager with `--init`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct InitFile {
