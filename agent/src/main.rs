@@ -6,7 +6,7 @@ use swarm_agent::{chain, config::Flags, daemon, network::TUNNEL_SUBCOMMAND};
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == TUNNEL_SUBCOMMAND) {
-        return outcome(daemon::seal());
+        return outcome(daemon::run_tunnel());
     }
     let config = match Flags::parse().config() {
         Ok(config) => config,

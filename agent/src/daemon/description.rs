@@ -23,9 +23,9 @@ pub(super) struct DescriptionLoop {
     /// Triggers a refresh, because a different engine may return.
     pub(super) engine_disconnects_rx: watch::Receiver<u64>,
     pub(super) hostname: String,
-    /// These labels and resources extend those of the engine.
+    /// Added to the engine's labels.
     pub(super) labels: Labels,
-    /// These labels and resources extend those of the engine.
+    /// Added to the engine's generic resources.
     pub(super) generic_resources: Vec<GenericResource>,
     /// `None` until the first response, and while the engine is down.
     pub(super) description: watch::Sender<Option<NodeDescription>>,

@@ -86,7 +86,7 @@ pub fn run(config: Config) -> Result<(), DaemonError> {
 }
 
 /// Runs the userspace WireGuard process for kernels without WireGuard. The process outlives the agent. Fails unless an agent started it.
-pub fn seal() -> io::Result<()> {
+pub fn run_tunnel() -> io::Result<()> {
     logging::init(LogLevel::Info, LogFormat::Text);
     swarm_dataplane::run_userspace_tunnel()
 }
