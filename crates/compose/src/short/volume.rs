@@ -41,7 +41,7 @@ pub(crate) fn is_path(source: &str) -> bool {
 
 fn apply(node: &Node<'_>, map: &mut Mapping, bind: bool, option: &str) -> Result<(), ComposeError> {
     let mut within = |section: &str, key: &str, value: Value| {
-        let mut inner = Mapping::new();
+        let mut inner = map.get(section).and_then(Value::as_mapping).cloned().unwrap_or_default();
         inner.insert(key.into(), value);
         map.insert(section.into(), inner.into());
     };
@@ -76,6 +76,7 @@ mod tests {
         assert_eq!(read("/data"), "type: volume target: /data");
         assert_eq!(read("db:/data:ro"), "type: volume source: db target: /data read_only: true");
         assert_eq!(read("./conf:/etc/conf:rshared"), "type: bind source: ./conf target: /etc/conf bind:   propagation: rshared");
+        assert_eq!(read("./a:/b:rshared,z"), "type: bind source: ./a target: /b bind:   propagation: rshared   selinux: z");
         assert_eq!(read("db:/data:nocopy"), "type: volume source: db target: /data volume:   nocopy: true");
         assert_eq!(read("db:/data:z"), "type: volume source: db target: /data volume:   selinux: z");
         assert_eq!(read("./src:/src:cached,ro"), "type: bind source: ./src target: /src read_only: true");
