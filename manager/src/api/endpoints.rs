@@ -89,7 +89,8 @@ fn match_path<'a>(pattern: &str, segments: &'a [String]) -> Option<&'a str> {
     let (mut pattern, mut target) = (pattern.split('/').skip(1), "");
     for segment in segments {
         match pattern.next()? {
-            "{id}" => target = segment,
+            // An empty id would be a prefix of every id.
+            "{id}" if !segment.is_empty() => target = segment,
             literal if literal == segment => {}
             _ => return None,
         }
@@ -174,6 +175,7 @@ mod tests {
         for path in missing {
             assert_eq!(route(Method::GET, path), Err("page not found".into()), "{path}");
         }
+        assert_eq!(route(Method::POST, "/services//update"), Err("page not found".into()));
         assert_eq!(route(Method::PUT, "/swarm"), Err("page not found".into()));
         assert_eq!(route(Method::GET, "/services/create/update"), Err("page not found".into()));
     }
