@@ -5,11 +5,11 @@ set -eu
 
 cd "$(dirname "$0")/.."
 
-if ! command -v etcd >/dev/null 2>&1; then
+if ! command -v etcd >/dev/null 2>&1 || ! command -v etcdctl >/dev/null 2>&1; then
 	as_root=
 	[ "$(id -u)" -eq 0 ] || as_root=sudo
 	$as_root apt-get -q update
-	$as_root apt-get -q install --yes --no-install-recommends etcd-server
+	$as_root apt-get -q install --yes --no-install-recommends etcd-server etcd-client
 fi
 
 cargo build --release --locked --workspace

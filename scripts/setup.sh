@@ -22,6 +22,9 @@ nsenter util-linux
 flock util-linux
 hostname hostname
 git git
+age age
+jq jq
+zstd zstd
 "
 
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin

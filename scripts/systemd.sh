@@ -21,7 +21,7 @@ trap 'exit 1' HUP INT TERM
 chmod 755 "$root"
 debootstrap --variant=minbase --include=systemd-sysv,dbus,iproute2,procps,docker.io,nftables bookworm "$root" >/dev/null
 cp target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager "$root/usr/bin/"
-cp packaging/systemd/*.service packaging/systemd/*.socket "$root/usr/lib/systemd/system/"
+cp packaging/systemd/*.service packaging/systemd/*.socket packaging/systemd/*.timer "$root/usr/lib/systemd/system/"
 install -D packaging/agent.toml "$root/etc/swarm/agent.toml"
 systemctl --quiet --root "$root" enable swarm-agent
 
@@ -66,5 +66,9 @@ for action in restart 'kill --signal KILL'; do
 	inside systemctl $action swarm-manager
 	expect "the node is ready after: systemctl $action swarm-manager" is_ready
 done
+age-keygen 2>/dev/null | age-keygen -y >"$root/etc/swarm/backup-recipients"
+expect "the backup timer starts" inside systemctl enable --now swarm-backup.timer
+inside systemctl start --no-block swarm-backup.service
+expect "the backup unit saves a file" inside sh -c 'ls /var/backups/swarm/swarm-*.backup'
 inside swarm leave --force >/dev/null
 expect "leaving stops the manager" manager_is 0

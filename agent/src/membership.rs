@@ -1,6 +1,6 @@
 //! The interface between the gateway and the node loop. The node loop implements it, and the gateway maps its errors to HTTP statuses.
 
-use std::{future::Future, pin::Pin};
+use std::{future::Future, net::IpAddr, pin::Pin};
 use swarm_pki::ClockFault;
 use swarm_protocol::ManagerStatus;
 use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId, RemoteManager};
@@ -12,10 +12,13 @@ pub trait Membership: Send + Sync + 'static {
     fn view(&self) -> NodeView;
     /// Returns `None` if the local manager does not respond.
     fn manager_status(&self) -> MembershipFuture<'_, Option<ManagerStatus>>;
-    /// Creates a swarm with this host as its first manager. Returns when the manager is ready.
-    fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>>;
+    /// Creates a swarm with this host as its first manager, empty or from a `backup` stream. Returns when the manager is ready.
+    fn init(&self, request: InitRequest, backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>>;
     /// Returns when the node is active. After [`JoinError::Timeout`] the join continues in the background.
     fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>>;
+    /// Changes the addresses that `request` sets, and dials its remote address until a session is open. Ignores its other fields.
+    fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>>;
+
     /// Sends the unlock key to the local manager. Returns when the manager is ready, or after a timeout.
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>>;
     /// Removes this node's task containers, identity and state.
@@ -83,6 +86,8 @@ pub enum AddressError {
          system's IP address to use could not be uniquely identified"
     )]
     MustListen,
+    #[error("listen address {0} does not belong to this host; set another with --listen-addr")]
+    ListenNotLocal(IpAddr),
     #[error("could not list the network interfaces: {0}")]
     System(String),
 }
@@ -91,7 +96,9 @@ pub enum AddressError {
 pub enum InitError {
     #[error("{ALREADY_IN_SWARM}")]
     AlreadyInSwarm,
-    /// This and the next two variants occur only with `--force-new-cluster`.
+    #[error("no manager of this swarm responds: {0}")]
+    NoManager(swarm_rpc::RpcError),
+    /// This and the next two variants occur only with `--force-new-cluster` and `swarm reconnect`.
     #[error("This node is not part of a swarm")]
     NoSwarm,
     #[error("This node is not a swarm manager. A new cluster can only be made of the state of a manager.")]

@@ -158,6 +158,16 @@ impl Api {
         Ok(with_body(self.client.post(path), body).finish().await?)
     }
 
+    /// Posts no body and streams the response body.
+    pub(crate) async fn post_stream(&self, path: &str) -> CliResult<swarm_client::BodyStream> {
+        Ok(self.client.post(path).send().await?.stream())
+    }
+
+    /// Posts binary data and decodes the response.
+    pub(crate) async fn post_bytes<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)], body: Vec<u8>) -> CliResult<T> {
+        Ok(self.client.post(path).queries(query.iter().copied()).body("application/octet-stream", body).fetch().await?)
+    }
+
     pub(crate) async fn delete(&self, path: &str) -> CliResult {
         Ok(self.client.delete(path).finish().await?)
     }

@@ -1,5 +1,6 @@
 //! Defines the command tree and dispatches a command line to its command.
 
+use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
 use crate::command_line::{self, Invocation};
 use crate::error::{CliError, CliResult};
@@ -9,7 +10,7 @@ use crate::output::{help_width, print, print_line, warn};
 use crate::payload::{self, ConfigCommand, SecretCommand};
 use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
-use crate::swarm_cmd::{self, SwarmCommand};
+use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
 use crate::system::{self, CompletionArgs, EventsArgs, FormatArgs, ManArgs, SystemCommand};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
@@ -54,6 +55,15 @@ enum RootCommand {
     System(SystemCommand),
     #[command(flatten)]
     Shortcut(SwarmCommand),
+    /// Save the state of the swarm to an encrypted file
+    #[command(override_usage = "[OPTIONS] FILE|DIRECTORY")]
+    Backup(BackupArgs),
+    /// Start a swarm from a backup
+    #[command(override_usage = "[OPTIONS] FILE")]
+    Restore(RestoreArgs),
+    /// Change the addresses of this node, or point it to a manager that moved
+    #[command(override_usage = "[OPTIONS] [MANAGER]")]
+    Reconnect(ReconnectArgs),
     /// Show the Swarm version information
     #[command(override_usage = "[OPTIONS]")]
     Version(FormatArgs),
@@ -111,7 +121,7 @@ pub(crate) fn run(mut words: Vec<String>) -> CliResult {
     if matches.get_one::<bool>("version") == Some(&true) {
         return print_line(&format!("Swarm version {}", system::VERSION));
     }
-    if found.command.has_subcommands() {
+    if command_line::is_group(found.command) {
         // A group without a subcommand prints its help to standard error, so that scripts do not read it as output.
         warn(help.trim_end());
         return Ok(());
@@ -143,6 +153,9 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
         let cli = Cli::open(&line.globals)?;
         match command {
             RootCommand::Swarm(command) | RootCommand::Shortcut(command) => swarm_cmd::run(command, invocation, &cli).await,
+            RootCommand::Backup(args) => backup::run(&args, invocation, &cli).await,
+            RootCommand::Restore(args) => swarm_cmd::restore(&args, invocation, &cli).await,
+            RootCommand::Reconnect(args) => swarm_cmd::reconnect(args, invocation, &cli).await,
             RootCommand::Node(command) => node::run(command, invocation, &cli).await,
             RootCommand::Service(command) => service::run(command, invocation, &cli).await,
             RootCommand::Stack(command) => stack::run(command, invocation, &cli).await,

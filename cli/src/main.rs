@@ -3,6 +3,7 @@
 //! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic and keeps no state between
 //! runs, so its version may differ from the daemon's.
 
+mod backup;
 mod cli;
 mod command;
 mod command_line;
@@ -16,6 +17,7 @@ mod network;
 mod node;
 mod output;
 mod payload;
+mod prompt;
 mod query;
 mod service;
 mod stack;

@@ -25,9 +25,9 @@ pub struct Config {
     /// Where to listen for managers and agents.
     #[arg(long)]
     pub listen_addr: SocketAddr,
-    /// Where managers and agents reach this manager.
+    /// Where managers and agents reach this manager: IP:PORT or NAME:PORT.
     #[arg(long)]
-    pub advertise_addr: SocketAddr,
+    pub advertise_addr: String,
     /// Create a cluster as described in this file. Ignored once the cluster exists.
     #[arg(long, conflicts_with = "join")]
     pub init: Option<PathBuf>,

@@ -3,6 +3,7 @@
 use crate::{
     api,
     ca::Authority,
+    dispatcher::Dispatcher,
     raft::{RaftNode, membership::MembershipError},
     server::CallError,
     store::{Leadership, Store},
@@ -11,7 +12,7 @@ use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::CertStore;
-use swarm_protocol::{ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths};
+use swarm_protocol::{ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths};
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 use tokio::{
     net::UnixListener,
@@ -39,12 +40,15 @@ pub struct Control {
     pub certs_changed: Arc<Notify>,
     pub certs: CertStore,
     pub authority: Authority,
+    pub addresses: watch::Sender<ManagerAddresses>,
+    pub dispatcher: Dispatcher,
     pub leader_client: Arc<crate::leader_client::LeaderClient>,
 }
 
 pub fn router(control: Control) -> Router {
     Router::new()
         .route(paths::INTERNAL_STATUS, get(status))
+        .route(paths::INTERNAL_ADDRESSES, post(set_addresses))
         .route(paths::INTERNAL_STOP, post(stop))
         .route(paths::INTERNAL_CERTS_CHANGED, post(certs_changed))
         .route(paths::INTERNAL_RENEW, post(renew))
@@ -73,6 +77,7 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerS
         error,
         node_id: Some(control.node_id),
         cluster_id: Some(control.cluster_id),
+        addresses: Some(control.addresses.borrow().clone()),
         certificate_seal: control.certs.active_wrapping_key().unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "could not read which key must wrap this node's private key");
             None
@@ -92,6 +97,17 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerS
     status.cluster = cluster;
     status.remote_managers = peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect();
     status
+}
+
+async fn set_addresses(State(control): State<Control>, Json(new): Json<ManagerAddresses>) {
+    let old = control.addresses.borrow().clone();
+    if old.advertise != new.advertise || old.ip.is_some_and(|ip| Some(ip) != new.ip) {
+        tracing::info!(from = old.advertise, to = new.advertise, ip = ?new.ip, "the address of this manager changed");
+        // Connections on the old address would fall silent, and the leader would blame the agents.
+        control.authority.peers.drop_connections();
+        control.dispatcher.redirect_agents("the address of this manager changed");
+    }
+    control.addresses.send_replace(ManagerAddresses { listen: old.listen, ..new });
 }
 
 async fn stop(State(control): State<Control>) {

@@ -9,7 +9,7 @@ use crate::{
     disk_space::DiskSpace,
     dispatcher::{Dispatcher, Timing},
     events::EventLog,
-    force_new, known_managers,
+    force_new, hints, known_managers,
     leader_client::LeaderClient,
     logs::Logs,
     loops::Loops,
@@ -17,8 +17,8 @@ use crate::{
     peer::Peers,
     planner_loop,
     process_lock::ProcessLock,
-    raft::{Member, OpenError, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
-    rebuild,
+    raft::{Member, OpenError, RaftNode, Tuning, TypeConfig, announce, membership::Membership, routes::RaftRoutes},
+    rebuild, restore,
     server::{self, Handlers, LiveTls},
     store::Leadership,
 };
@@ -26,15 +26,16 @@ use anyhow::{Context, Result, bail};
 use futures_util::future::LocalBoxFuture;
 use std::{
     fs,
+    net::SocketAddr,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     sync::{Arc, RwLock},
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ClockFault, LiveIdentity, NodeKey, NodeSubject, RootBundle, RootCa, StateIndex, StoredIdentity, UnlockKey};
-use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, RaftJoinRequest, paths};
+use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, paths};
 use swarm_raftlog::{Kek, Keys, KeysError, RaftLog};
 use swarm_rpc::RpcError;
-use swarm_state::{Autolock, Batch, Change, Object};
+use swarm_state::{Autolock, Batch, Change, Node, Object, State};
 use swarm_types::{
     Actor, ClusterId, InitRequest, JoinTokens, NetworkCreate, NodeId, Role, Swarm, Timestamp, TlsInfo, Version, validate::check_network,
 };
@@ -80,7 +81,18 @@ async fn prepare_and_start(config: Config) -> Result<u8> {
     let mut member = rebuild::ensure_member(&config, init.as_ref().map(|init| init.node_id), &certs)?;
     force_new::begin(&config.state_dir, &mut member)?;
     let identity = match &init {
-        Some(init) if !member.finished && member.rebuild.is_none() => Identity::create(init, &certs).await?,
+        Some(init) if !member.finished && member.rebuild.is_none() => {
+            if let Some(fault) = ClockFault::before_first_swarm(SystemTime::now()) {
+                return Err(fault.into());
+            }
+            match &init.restore_from {
+                Some(socket) => {
+                    let state = restore::prepare(socket, first_node(&config, init, member.raft_id), &certs).await?;
+                    Identity { restored: Some(state), ..Identity::load(&certs)? }
+                }
+                None => Identity::create(init, &certs).await?,
+            }
+        }
         _ => Identity::load(&certs)?,
     };
     start(config, certs, identity, init, member, kek).await
@@ -98,6 +110,8 @@ struct Identity {
     node_id: NodeId,
     cluster_id: ClusterId,
     new_root: Option<NewRootCa>,
+    /// The state of a backup, until Raft has it.
+    restored: Option<State>,
 }
 
 impl Identity {
@@ -109,15 +123,12 @@ impl Identity {
         }
         let node_id = NodeId::parse(&identity.node_id)?;
         let cluster_id = ClusterId::parse(&identity.cluster_id)?;
-        Ok(Self { stored, node_id, cluster_id, new_root: None })
+        Ok(Self { stored, node_id, cluster_id, new_root: None, restored: None })
     }
 
     /// Creates the root CA and this node's certificate, or obtains both from an external CA.
     async fn create(init: &InitFile, certs: &CertStore) -> Result<Self> {
         let now = SystemTime::now();
-        if let Some(fault) = ClockFault::before_first_swarm(now) {
-            return Err(fault.into());
-        }
         let cluster_id = ClusterId::from_random(rand::random());
         let key = NodeKey::generate().context("could not create this node's key")?;
         let csr = key.csr_pem()?;
@@ -147,7 +158,7 @@ impl Identity {
         certs.save_roots(&new_root.roots).context("could not write the root certificate")?;
         certs.save(&credentials).context("could not write this node's certificate")?;
         let stored = StoredIdentity { roots: new_root.roots.clone(), credentials };
-        Ok(Self { stored, node_id: init.node_id, cluster_id, new_root: Some(new_root) })
+        Ok(Self { stored, node_id: init.node_id, cluster_id, new_root: Some(new_root), restored: None })
     }
 }
 
@@ -161,7 +172,7 @@ struct NewRootCa {
 async fn start(
     config: Config,
     certs: CertStore,
-    identity: Identity,
+    mut identity: Identity,
     init: Option<InitFile>,
     mut member: MemberFile,
     kek: Option<Kek>,
@@ -199,7 +210,11 @@ async fn start(
         cluster_id: identity.cluster_id.to_string(),
         node_id: identity.node_id,
     };
+    let (listen, advertise) = (config.listen_addr.to_string(), config.advertise_addr.clone());
+    let addresses = watch::Sender::new(ManagerAddresses { listen, advertise, ..ManagerAddresses::default() });
     let control = Control {
+        addresses: addresses.clone(),
+        dispatcher: dispatcher.clone(),
         phase: phase.subscribe(),
         node_id: identity.node_id,
         cluster_id: identity.cluster_id,
@@ -225,7 +240,7 @@ async fn start(
     loops.spawn("dispatcher", async move {
         supervised.ended().await;
     });
-    loops.spawn("Raft membership", membership.run_reconciler());
+    loops.spawn("Raft membership", membership.clone().run_reconciler());
     let is_ready = phase.subscribe();
     loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
     loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone()));
@@ -233,10 +248,12 @@ async fn start(
     loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
 
     let participate = async {
-        match become_member(&config, &identity, init.as_ref(), &mut member, &raft, &phase).await {
+        match become_member(&config, &mut identity, init.as_ref(), &mut member, &raft, &phase).await {
             Ok(true) => {
                 phase.send_replace(Phase::Ready);
                 loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));
+                loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
+                loops.spawn("manager hints", hints::run(store.clone(), addresses.subscribe()));
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
                 until_removed(&raft).await
@@ -297,7 +314,7 @@ async fn open_state(
     let opened = async {
         let mut log = RaftLog::<TypeConfig>::open(&config.state_dir, &keys).await.map_err(OpenError::Log)?;
         if member.forcing {
-            let own = Member { node_id, addr: config.advertise_addr.to_string() };
+            let own = Member { node_id, addr: config.advertise_addr.clone() };
             let snapshot = force_new::newest_snapshot(&log, &config.state_dir, &keys).await?;
             let appended = force_new::append_membership(&mut log, snapshot, member.raft_id, own).await;
             appended.map_err(|error| OpenError::Raft(error.to_string()))?;
@@ -348,14 +365,14 @@ fn tuning(config: &Config) -> Result<Tuning> {
 /// Creates, joins or resumes the Raft group. Returns whether this manager is a member.
 async fn become_member(
     config: &Config,
-    identity: &Identity,
+    identity: &mut Identity,
     init: Option<&InitFile>,
     member: &mut MemberFile,
     raft: &RaftNode,
     phase: &watch::Sender<Phase>,
 ) -> Result<bool> {
     if member.forcing {
-        force_new::finish(&config.state_dir, member, raft, identity.node_id, &config.advertise_addr.to_string()).await?;
+        force_new::finish(&config.state_dir, member, raft, identity.node_id, &config.advertise_addr).await?;
     } else if member.finished && !raft.resume_if_member().await {
         return Ok(false);
     }
@@ -363,8 +380,11 @@ async fn become_member(
         let reason =
             member.rebuild.as_ref().map_or_else(String::new, |rebuild| format!("rebuilding from the other managers: {}", rebuild.reason));
         phase.send_replace(Phase::Joining(reason));
-        match (init, &identity.new_root) {
-            (Some(init), Some(new_root)) => create_cluster(config, identity, init, new_root, raft).await?,
+        match (identity.restored.take(), init, &identity.new_root) {
+            (Some(state), ..) => {
+                restore::install(raft, state, Member { node_id: identity.node_id, addr: config.advertise_addr.clone() }).await?
+            }
+            (None, Some(init), Some(new_root)) => create_cluster(config, identity, init, new_root, raft).await?,
             _ => {
                 if !join_cluster(config, identity, raft, member).await? {
                     return Ok(false);
@@ -381,8 +401,7 @@ async fn become_member(
 }
 
 async fn create_cluster(config: &Config, identity: &Identity, init: &InitFile, new_root: &NewRootCa, raft: &RaftNode) -> Result<()> {
-    let addr = config.advertise_addr.to_string();
-    raft.initialize(Member { node_id: identity.node_id, addr: addr.clone() }).await?;
+    raft.initialize(Member { node_id: identity.node_id, addr: config.advertise_addr.clone() }).await?;
     let store = raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
     if store.state().cluster().is_some() {
@@ -393,14 +412,24 @@ async fn create_cluster(config: &Config, identity: &Identity, init: &InitFile, n
         autolock: first_autolock(init),
         ..swarm_state::Cluster::new(new_swarm(identity.cluster_id, &init.request, &new_root.roots, now), new_root.ca_key.clone())
     };
-    let mut node = ca::first_node(identity.node_id, raft.raft_id, &addr, init.request.availability, now);
-    node.api.description.hostname.clone_from(&init.hostname);
-    node.api.status.addr = config.advertise_addr.ip().to_string();
+    let mut node = first_node(config, init, raft.raft_id);
     node.certificate_until = Timestamp::from_system(identity.stored.credentials.identity().not_after);
     let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster))), Change::create(Object::Node(Arc::new(node)))];
-    changes.extend(ingress_network(&changes, config.advertise_addr.is_ipv6(), now)?);
+    changes.extend(ingress_network(&changes, advertised_socket(config, init).is_some_and(|addr| addr.is_ipv6()), now)?);
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.context("could not record the cluster")?;
     Ok(())
+}
+
+fn first_node(config: &Config, init: &InitFile, raft_id: u64) -> Node {
+    let mut node = ca::first_node(init.node_id, raft_id, &config.advertise_addr, init.request.availability, crate::now());
+    node.api.description.hostname.clone_from(&init.hostname);
+    node.api.status.addr = advertised_socket(config, init).map(|addr| addr.ip().to_string()).unwrap_or_default();
+    node
+}
+
+/// If the manager advertises a host name, the agent has resolved it in the request.
+fn advertised_socket(config: &Config, init: &InitFile) -> Option<SocketAddr> {
+    config.advertise_addr.parse().or_else(|_| init.request.advertise_addr.parse()).ok()
 }
 
 fn first_autolock(init: &InitFile) -> Autolock {
@@ -412,7 +441,7 @@ fn first_autolock(init: &InitFile) -> Autolock {
 
 /// Plans the ingress network of the cluster that `initial` creates. With `ipv6` published ports also listen on IPv6 addresses.
 fn ingress_network(initial: &[Change], ipv6: bool, now: Timestamp) -> Result<Vec<Change>> {
-    let mut state = swarm_state::State::default();
+    let mut state = State::default();
     state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes: initial.to_vec() }]);
     let ingress = NetworkCreate { name: INGRESS_NAME.into(), ingress: true, enable_ipv6: ipv6.then_some(true), ..NetworkCreate::default() };
     let checked = check_network(ingress).context("the ingress network")?;
@@ -450,7 +479,7 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
     let raft_id = member.raft_id;
     let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
     let managers: Vec<&String> = config.join.iter().chain(rebuilt_from).collect();
-    let request = RaftJoinRequest { node_id: identity.node_id, raft_id, addr: config.advertise_addr.to_string() };
+    let request = RaftJoinRequest { node_id: identity.node_id, raft_id, addr: config.advertise_addr.clone() };
     let mut hint: Option<String> = None;
     for attempt in 0usize.. {
         // An interrupted join can leave a voter that its node object does not record. Agents learn of it only after another request.

@@ -9,7 +9,7 @@
 //! Every step is repeated after an interruption.
 //!
 //! Agents may know entries that are now lost, and they reject older generations. The epoch solves that, because it is compared before the
-//! log index. A state that is restored from a backup needs this command for the same reason.
+//! log index. A state directory that is copied back from an older copy needs this command for the same reason.
 
 use crate::{
     member::MemberFile,
@@ -103,14 +103,13 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
     let store = raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
     loop {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let changes = plan_new_cluster(&newest(&store).await?, own, raft.raft_id, addr, now);
+        let changes = plan_new_cluster(&newest(&store).await?, own, raft.raft_id, addr, unix_time());
         if changes.is_empty() {
             break;
         }
         match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
             Ok(_) => break,
-            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "the nodes changed meanwhile"),
+            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "a node changed concurrently; retrying"),
             Err(error) => return Err(error).context("could not record the new cluster"),
         }
     }
@@ -120,12 +119,17 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
     Ok(())
 }
 
+/// Returns the seconds from which a new epoch derives.
+pub(crate) fn unix_time() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
 async fn newest(store: &Store) -> Result<State> {
     store.linearizable().await.context("could not read the state")
 }
 
 /// Plans the node roles and the epoch of the new cluster.
-fn plan_new_cluster(state: &State, own: NodeId, raft_id: u64, addr: &str, now: u64) -> Vec<Change> {
+pub(crate) fn plan_new_cluster(state: &State, own: NodeId, raft_id: u64, addr: &str, now: u64) -> Vec<Change> {
     let changed = |node: &Arc<Node>| {
         let mut new = (**node).clone();
         if node.id() == own {

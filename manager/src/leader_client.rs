@@ -71,10 +71,10 @@ impl LeaderClient {
         }
     }
 
-    /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership. Raft replaces a hung leader long before its connection fails.
+    /// Completes [`DEPOSED_GRACE`] after `leader` has lost the leadership or moved. Raft replaces a hung leader long before its connection fails.
     async fn wait_until_deposed(&self, leader: &RemoteManager) {
         let mut leadership = self.store.leadership();
-        let is_still_leader = |l: &Leadership| matches!(l, Leadership::Other(other) if other.node_id == leader.node_id);
+        let is_still_leader = |l: &Leadership| matches!(l, Leadership::Other(other) if other == leader);
         // An error means that Raft has stopped, so there is no leader either.
         let _ = leadership.wait_for(|l| !is_still_leader(l)).await;
         tokio::time::sleep(DEPOSED_GRACE).await;

@@ -6,6 +6,7 @@
 pub mod api;
 mod autolock;
 pub mod blocking;
+mod body_writer;
 pub mod ca;
 pub mod config;
 pub mod control;
@@ -14,6 +15,7 @@ pub mod disk_space;
 pub mod dispatcher;
 pub mod events;
 pub mod force_new;
+mod hints;
 pub mod known_managers;
 pub mod leader_client;
 pub mod logs;
@@ -25,6 +27,7 @@ pub mod process_lock;
 mod quota;
 pub mod raft;
 pub mod rebuild;
+mod restore;
 pub mod server;
 pub mod store;
 

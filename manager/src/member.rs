@@ -13,8 +13,19 @@ use std::{
 /// The file name in the state directory.
 pub const FILE: &str = "member.json";
 
+/// The newest format of the state directory that this release reads.
+///
+/// A release writes a higher `format` to the member file before it stores anything that the previous release cannot read. The previous
+/// release could not otherwise distinguish a new cipher or snapshot header from damage.
+const DIRECTORY_FORMAT: u32 = 1;
+
+#[derive(Deserialize)]
+struct DirectoryFormat {
+    /// Absent in format 1.
+    format: Option<u32>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct MemberFile {
     pub raft_id: u64,
     /// Whether the manager has become a voter.
@@ -29,7 +40,6 @@ pub struct MemberFile {
 
 /// A rebuild in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Rebuild {
     /// A description of the damage.
     pub reason: String,
@@ -42,7 +52,6 @@ pub struct Rebuild {
 
 /// The destination of a damaged log and its snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SetAsideTarget {
     /// A subdirectory of the state directory.
     pub directory: String,
@@ -57,9 +66,17 @@ impl MemberFile {
         Self { raft_id: rand::random::<u64>() >> 1 | 1, finished: false, rebuild, forcing: false }
     }
 
-    /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed file.
+    /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed file. Returns
+    /// [`io::ErrorKind::Unsupported`] for a directory of a newer format.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
-        load(&dir.join(FILE))
+        let path = dir.join(FILE);
+        if let Some(DirectoryFormat { format: Some(format) }) = load(&path)?
+            && format > DIRECTORY_FORMAT
+        {
+            let message = format!("a newer release wrote this state in format {format}: install that release again");
+            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+        }
+        load(&path)
     }
 
     /// Replaces the file durably.

@@ -7,7 +7,7 @@ use http::{Request, Response, Uri, header::CONTENT_TYPE};
 use rustls::ClientConfig;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io,
     sync::{Arc, Mutex, RwLock},
     time::Duration,
@@ -16,12 +16,14 @@ use swarm_protocol::headers;
 use swarm_rpc::{ConnectOptions, Connection, RpcError, read_response};
 use tokio::{
     net::TcpStream,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 /// Covers the TCP, TLS and HTTP/2 handshakes together. A slower peer counts as unreachable.
 pub const DIAL_TIMEOUT: Duration = Duration::from_millis(1000);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member repeats its announcement more often than this, until the membership has its address.
+const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// hyper delivers a response that arrived before its connection closed within this time.
 const CLOSED_GRACE: Duration = Duration::from_millis(500);
@@ -41,6 +43,8 @@ pub struct Peers {
     /// The same object as `transport`, except in tests and the simulation.
     pool: Option<Arc<ConnectionPool>>,
     reachability: Reachability,
+    /// The last announced address of each Raft id, with the time of the announcement.
+    announced: Mutex<BTreeMap<u64, (String, Instant)>>,
 }
 
 impl Peers {
@@ -49,19 +53,26 @@ impl Peers {
     pub fn new(tls: Arc<ClientConfig>) -> Self {
         let reachability = Reachability::default();
         let pool = Arc::new(ConnectionPool { tls: RwLock::new(tls), connections: Mutex::default(), reachability: reachability.clone() });
-        Self { transport: Arc::clone(&pool) as Arc<_>, pool: Some(pool), reachability }
+        Self { transport: Arc::clone(&pool) as Arc<_>, pool: Some(pool), reachability, announced: Mutex::default() }
     }
 
     /// The transport supplies the identity of the caller.
     #[must_use]
     pub fn with_transport(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, pool: None, reachability: Reachability::default() }
+        Self { transport, pool: None, reachability: Reachability::default(), announced: Mutex::default() }
     }
 
     /// Replaces the TLS settings. Later requests open new connections.
     pub fn set_tls(&self, tls: Arc<ClientConfig>) {
         if let Some(pool) = &self.pool {
             *pool.tls.write().expect("the lock is not poisoned") = tls;
+        }
+        self.drop_connections();
+    }
+
+    /// Makes later requests open new connections.
+    pub(crate) fn drop_connections(&self) {
+        if let Some(pool) = &self.pool {
             pool.connections.lock().expect("the lock is not poisoned").clear();
         }
     }
@@ -76,6 +87,16 @@ impl Peers {
     #[must_use]
     pub fn is_reachable(&self, addr: &str) -> Option<bool> {
         self.reachability.0.lock().expect("the lock is not poisoned").get(addr).copied()
+    }
+
+    pub(crate) fn record_announcement(&self, raft_id: u64, addr: &str) {
+        self.announced.lock().expect("the lock is not poisoned").insert(raft_id, (addr.to_owned(), Instant::now()));
+    }
+
+    /// Returns the address that a member announced recently, or else the `recorded` one from the membership.
+    pub(crate) fn current_addr(&self, raft_id: u64, recorded: &str) -> String {
+        let announced = self.announced.lock().expect("the lock is not poisoned");
+        announced.get(&raft_id).filter(|(_, at)| at.elapsed() < ANNOUNCEMENT_TTL).map_or(recorded, |(addr, _)| addr).to_owned()
     }
 
     /// See [`Transport::send`].

@@ -22,8 +22,8 @@ const ASIDE_PREFIX: &str = "set-aside-";
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the state of this manager in {dir} is damaged and no other manager is known to rebuild it from: {reason}. \
-     Restore a backup of the whole directory that was taken while the manager was stopped and then run `swarm init --force-new-cluster`, \
-     or abandon this swarm with `swarm leave --force` and create a new one"
+     Run `swarm leave --force` and then `swarm restore` with a backup, or copy back the whole directory as it was while the manager was \
+     stopped and run `swarm init --force-new-cluster`"
 )]
 pub struct NoOtherManager {
     pub dir: String,
@@ -137,7 +137,7 @@ fn join_addresses(config: &Config, former: Option<&MemberFile>) -> Result<Vec<St
     let known = KnownManagers::load(&config.state_dir).context("could not read the list of managers")?;
     let known = known.into_iter().flat_map(|known| known.others).map(|manager| manager.addr);
     let previous = former.and_then(|f| f.rebuild.as_ref()).into_iter().flat_map(|rebuild| rebuild.managers.iter().cloned());
-    let own = config.advertise_addr.to_string();
+    let own = config.advertise_addr.clone();
     let mut managers: Vec<String> = Vec::new();
     for addr in config.join.iter().cloned().chain(known).chain(previous) {
         if addr != own && !managers.contains(&addr) {

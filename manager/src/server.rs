@@ -97,6 +97,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::RAFT_STATUS, Permission::ManagerOnly, post(raft_routes::status).with_state(raft.clone())),
         route(paths::RAFT_IS_MEMBER, Permission::ManagerCertificate, post(raft_routes::is_member).with_state(raft.clone())),
         route(paths::RAFT_MEMBER_REMOVED, Permission::ManagerOnly, post(raft_routes::member_removed).with_state(raft.clone())),
+        route(paths::RAFT_ANNOUNCE, Permission::ManagerOnly, post(raft_routes::announce).with_state(raft.clone())),
         route(paths::RAFT_JOIN, Permission::ManagerCertificate, post(raft_routes::join).with_state(raft.clone())),
         route(paths::RAFT_LEAVE, Permission::ManagerCertificate, post(raft_routes::leave).with_state(raft)),
     ]

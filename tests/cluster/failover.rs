@@ -5,7 +5,7 @@
 mod kills;
 mod partition;
 mod quorum;
-mod writer;
+pub(crate) mod writer;
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ fn set_up() -> Result<Cluster> {
 }
 
 /// Returns the host numbers of the leader and of the other two managers.
-fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
+pub(crate) fn leader(cluster: &Cluster) -> Result<(u8, [u8; 2])> {
     let leader_host = cluster.until("a leader", TIMEOUT, || {
         let nodes = cluster.nodes()?;
         let is_leader = |node: &&Value| node.pointer("/ManagerStatus/Leader") == Some(&Value::Bool(true));
@@ -65,8 +65,9 @@ fn kill_agent_and_manager(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 /// Checks that all containers of `before` still run and were not restarted.
-fn expect_no_restarts(cluster: &Cluster, before: &BTreeMap<String, ContainerRun>) -> Result<()> {
-    let after = task_containers_on(cluster, 1..=HOSTS)?;
+pub(crate) fn expect_no_restarts(cluster: &Cluster, before: &BTreeMap<String, ContainerRun>) -> Result<()> {
+    let hosts = cluster.testbed().hosts().iter().filter(|host| host.is_on());
+    let after = task_containers_on(cluster, hosts.map(|host| host.number()))?;
     let touched: Vec<_> = before.iter().filter(|(id, run)| after.get(*id) != Some(*run)).collect();
     ensure!(touched.is_empty(), "containers were stopped or restarted: {touched:?}");
     Ok(())

@@ -1,7 +1,9 @@
 //! Runs every cluster test: `cluster-tests --help`.
 
+mod addresses;
 mod agents;
 mod autolock_and_ca;
+mod backup;
 mod bad_input;
 mod clocks;
 mod conformance;
@@ -11,6 +13,7 @@ mod encrypted;
 mod examples;
 mod external_ca;
 mod failover;
+mod golden;
 mod host_failures;
 mod ipv6;
 mod jobs;
@@ -29,6 +32,7 @@ mod services_lifecycle;
 mod stacks;
 mod task_failures;
 mod updates;
+mod upgrade;
 
 use std::process::ExitCode;
 
@@ -44,6 +48,9 @@ fn main() -> ExitCode {
         host_failures::scenarios,
         updates::scenarios,
         failover::scenarios,
+        addresses::scenarios,
+        backup::scenarios,
+        upgrade::scenarios,
         joining::scenarios,
         services_lifecycle::scenarios,
         services_container::scenarios,
@@ -64,6 +71,7 @@ fn main() -> ExitCode {
         docker_py::scenarios,
         secrets_and_configs::scenarios,
         stacks::scenarios,
+        golden::scenarios,
     ];
     let scenarios: Vec<_> = scenarios.into_iter().flat_map(|of_module| of_module()).collect();
     swarm_tests::runner::main(&scenarios)

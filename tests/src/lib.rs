@@ -208,7 +208,7 @@ pub fn task_containers_on(cluster: &Cluster, hosts: impl IntoIterator<Item = u8>
 /// Returns the host number and the `docker inspect` result of a task's container.
 pub fn inspect_container(cluster: &Cluster, task: &Value) -> Result<(u8, Value)> {
     let id = text_at(task, "/Status/ContainerStatus/ContainerID").with_context(|| format!("no container: {task}"))?;
-    for host in cluster.testbed().hosts() {
+    for host in cluster.testbed().hosts().iter().filter(|host| host.is_on()) {
         let response = host.docker_api(&Request::get(&format!("/containers/{id}/json")))?;
         if response.status == 200 {
             return Ok((host.number(), response.json()?));

@@ -39,6 +39,16 @@ pub fn task_endpoints(cluster: &Cluster, service: &str) -> Result<Vec<Endpoint>>
     Ok(endpoints)
 }
 
+/// Waits until one task of a web service has reached each of its tasks on each IPv4 network.
+pub fn wait_until_tasks_connect(cluster: &Cluster, service: &str) -> Result<()> {
+    let endpoints = cluster.until("the tasks of the service", crate::TIMEOUT, || task_endpoints(cluster, service))?;
+    let (client, servers) = endpoints.split_first().context("no task runs")?;
+    for address in servers.iter().flat_map(|server| &server.addresses) {
+        cluster.until(&format!("a response from {address}"), crate::TIMEOUT, || get_from(cluster, client, (*address).into(), 8080, "/"))?;
+    }
+    Ok(())
+}
+
 /// Sends a GET request from a container and returns the body. Fails unless the status is 200.
 pub fn get_from(cluster: &Cluster, from: &Endpoint, address: IpAddr, port: u16, path: &str) -> Result<String> {
     // wget looks ports up by name, which the machine's static busybox cannot do.

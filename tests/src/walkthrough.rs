@@ -1,4 +1,4 @@
-//! Runs the commands in an example's README and compares their output with the README.
+//! Runs the commands in a guide or an example's README, and compares their output with the text.
 //!
 //! Commands are in fenced `console` blocks. The prompt names a host (`h1$ `) or an external client (`outside$ `). A trailing backslash
 //! continues a command. The lines up to the next prompt are the expected output, ignoring trailing spaces. `…` within a line matches any
@@ -52,11 +52,11 @@ pub fn build_images(names: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Runs all commands of `examples/NAME/README.md` on a cluster. The error lists every failed command.
+/// Runs all commands of a document of the repository on a cluster. The error lists every failed command.
 ///
 /// A failed `console wait` command does not stop the run, because it only observes. Any other failure does.
-pub fn run_walkthrough(cluster: &Cluster, example: &str) -> Result<()> {
-    let path = repository_root().join("examples").join(example).join("README.md");
+pub fn run_walkthrough(cluster: &Cluster, document: &str) -> Result<()> {
+    let path = repository_root().join(document);
     let text = fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
     let steps = parse_steps(&text).with_context(|| format!("in {}", path.display()))?;
     ensure!(!steps.is_empty(), "{} has no commands", path.display());
@@ -64,9 +64,9 @@ pub fn run_walkthrough(cluster: &Cluster, example: &str) -> Result<()> {
     for step in &steps {
         let start = Instant::now();
         let done = check_step(cluster, step, if failures.is_empty() { RETRY_TIMEOUT } else { RETRY_TIMEOUT_AFTER_FAILURE });
-        println!("{example}/README.md:{}: {:?}: {}", step.line, start.elapsed(), step.command.lines().next().unwrap_or_default());
+        println!("{document}:{}: {:?}: {}", step.line, start.elapsed(), step.command.lines().next().unwrap_or_default());
         if let Err(error) = done {
-            failures.push(format!("{example}/README.md:{}: {error:#}", step.line));
+            failures.push(format!("{document}:{}: {error:#}", step.line));
             if !step.wait {
                 break;
             }

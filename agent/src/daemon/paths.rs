@@ -26,6 +26,8 @@ pub(crate) struct Paths {
     pub(crate) manager_log: PathBuf,
     /// The init request for the first manager.
     pub(crate) init: PathBuf,
+    /// The first manager reads a backup from this socket.
+    pub(crate) restore_socket: PathBuf,
 }
 
 impl Paths {
@@ -41,6 +43,7 @@ impl Paths {
             manager_lock: state_dir.join("manager.lock"),
             manager_log: state_dir.join("manager.log"),
             init: state_dir.join("init.json"),
+            restore_socket: state_dir.join("restore.sock"),
             state_dir,
         }
     }
@@ -65,6 +68,7 @@ impl Paths {
         remove_dir(&self.resolvers)?;
         // The WireGuard key belongs to one membership.
         remove_file(&self.state_dir.join(crate::network::TUNNEL_KEY))?;
+        remove_file(&self.restore_socket)?;
         remove_file(&self.init)
     }
 }

@@ -1,6 +1,6 @@
 //! Reads and decodes size-limited request bodies.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
@@ -15,8 +15,8 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
-    #[error("request body too large: at most {REQUEST_BYTES_MAX} bytes are accepted")]
-    TooLarge,
+    #[error("request body too large: at most {0} bytes are accepted")]
+    TooLarge(usize),
     #[error("could not read the request body: {0}")]
     Broken(String),
     #[error("got EOF while reading request body")]
@@ -36,7 +36,7 @@ pub(crate) async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, 
     decode(&bytes)
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> {
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> {
     // Only the first value counts, as with Go's decoder.
     let mut values = serde_json::Deserializer::from_slice(bytes).into_iter::<Value>();
     let mut value = match values.next() {
@@ -69,20 +69,24 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, BodyError> {
-    let mut bytes = BytesMut::new();
+pub(crate) async fn read(body: Incoming) -> Result<Bytes, BodyError> {
+    read_up_to(body, REQUEST_BYTES_MAX).await.map(Bytes::from)
+}
+
+pub(super) async fn read_up_to(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| BodyError::Broken(error.to_string()))?;
         let Some(data) = frame.data_ref() else {
             continue;
         };
-        if bytes.len() + data.len() > REQUEST_BYTES_MAX {
+        if bytes.len() + data.len() > bytes_max {
             drop(timeout(DISCARD_TIMEOUT, discard(body)).await);
-            return Err(BodyError::TooLarge);
+            return Err(BodyError::TooLarge(bytes_max));
         }
         bytes.extend_from_slice(data);
     }
-    Ok(bytes.freeze())
+    Ok(bytes)
 }
 
 async fn discard(mut body: Incoming) {

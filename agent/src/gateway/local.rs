@@ -1,4 +1,4 @@
-//! Serves `/swarm/init`, `/swarm/join`, `/swarm/leave` and `/swarm/unlock`.
+//! Serves the requests that change this host's membership: init, restore, join, reconnect, leave and unlock.
 
 use super::{
     Gateway, body,
@@ -9,13 +9,34 @@ use super::{
 use crate::membership::ManagerView;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use swarm_protocol::UnlockRequest;
+use swarm_protocol::{CLUSTER_PORT, UnlockRequest};
+use swarm_types::{InitRequest, backup::BackupHeader};
+
+/// Managers hold the whole state in memory, so a real backup is far smaller. The agent rejects a larger one.
+const BACKUP_BYTES_MAX: usize = (16_usize << 20).saturating_mul(1024);
 
 impl Gateway {
     pub(super) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let params = body::read_json(request.into_body()).await?;
-        let node_id = self.membership.init(params).await?;
+        let node_id = self.membership.init(params, None).await?;
         Ok(reply::json(StatusCode::OK, &node_id))
+    }
+
+    /// Buffers the backup stream, so that a broken upload changes nothing on the host. The query holds the node's fields of an init request.
+    pub(super) async fn restore(&self, request: Request<Incoming>, query: &str) -> Result<Response<Body>, ApiError> {
+        let backup = body::read_up_to(request.into_body(), BACKUP_BYTES_MAX).await?;
+        BackupHeader::read(&mut &backup[..]).map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        let mut fields = serde_json::json!({"ListenAddr": format!("0.0.0.0:{CLUSTER_PORT}")});
+        for (name, value) in query_pairs(query).into_iter().filter(|(_, value)| !value.is_empty()) {
+            fields[&*name] = value.into();
+        }
+        let params: InitRequest = body::decode(fields.to_string().as_bytes())?;
+        Ok(reply::json(StatusCode::OK, &self.membership.init(params, Some(backup)).await?))
+    }
+
+    pub(super) async fn reconnect(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        self.membership.reconnect(body::read_json(request.into_body()).await?).await?;
+        Ok(reply::ok())
     }
 
     pub(super) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {

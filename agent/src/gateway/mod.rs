@@ -106,6 +106,8 @@ impl Gateway {
             Route::ContainerCreate => self.create_container(request, &target).await,
             Route::Init => self.init(request).await,
             Route::Join => self.join(request).await,
+            Route::Restore => self.restore(request, &target.query).await,
+            Route::Reconnect => self.reconnect(request).await,
             Route::Leave => self.leave(&target.query).await,
             Route::Unlock => self.unlock(request).await,
             Route::Manager => self.forward_to_manager(request, &target).await,

@@ -17,6 +17,8 @@ pub enum Route {
     ContainerCreate,
     Init,
     Join,
+    Restore,
+    Reconnect,
     Leave,
     Unlock,
     /// Forwarded to the local manager.
@@ -42,6 +44,8 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/events" => only(&Method::GET, Route::Events),
         "/swarm/init" => only(&Method::POST, Route::Init),
         "/swarm/join" => only(&Method::POST, Route::Join),
+        "/swarm/restore" => only(&Method::POST, Route::Restore),
+        "/swarm/reconnect" => only(&Method::POST, Route::Reconnect),
         "/swarm/leave" => only(&Method::POST, Route::Leave),
         "/swarm/unlock" => only(&Method::POST, Route::Unlock),
         "/networks" if *method == Method::GET => Route::Networks,

@@ -57,7 +57,7 @@ impl From<UnsupportedFeature> for ApiError {
 impl From<BodyError> for ApiError {
     fn from(error: BodyError) -> Self {
         let status = match error {
-            BodyError::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            BodyError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             BodyError::Broken(_) | BodyError::Empty | BodyError::Json(_) | BodyError::InvalidValue(_) => StatusCode::BAD_REQUEST,
         };
         Self::new(status, error.to_string())
@@ -68,9 +68,12 @@ impl From<InitError> for ApiError {
     fn from(error: InitError) -> Self {
         let status = match &error {
             InitError::Unsupported(unsupported) => return (*unsupported).into(),
-            InitError::AlreadyInSwarm | InitError::NoSwarm | InitError::NotManager | InitError::Locked | InitError::Interrupted(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            InitError::AlreadyInSwarm
+            | InitError::NoManager(_)
+            | InitError::NoSwarm
+            | InitError::NotManager
+            | InitError::Locked
+            | InitError::Interrupted(_) => StatusCode::SERVICE_UNAVAILABLE,
             InitError::Address(_) | InitError::Spec(_) => StatusCode::BAD_REQUEST,
             InitError::Pool(_) | InitError::Settings(_) | InitError::Manager(_) | InitError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };

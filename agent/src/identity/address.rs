@@ -2,8 +2,7 @@
 
 use crate::membership::AddressError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-pub const CLUSTER_PORT: u16 = 2377;
+use swarm_protocol::CLUSTER_PORT;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
@@ -102,7 +101,7 @@ pub fn is_local(ip: IpAddr, interfaces: &[Interface]) -> bool {
 }
 
 /// Splits `HOST[:PORT]` or `[IPV6][:PORT]`. A missing port is empty. Returns `None` for several colons without brackets.
-fn split(addr: &str) -> Option<(&str, &str)> {
+pub(super) fn split(addr: &str) -> Option<(&str, &str)> {
     if let Some(rest) = addr.strip_prefix('[') {
         let (host, port) = rest.split_once(']')?;
         return match port.strip_prefix(':') {
@@ -150,7 +149,7 @@ fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAd
 
 /// Returns the only global unicast address of the physical interfaces. A host without one (a container, a network namespace) uses its
 /// virtual interfaces, except Docker's bridges.
-fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
+pub(super) fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     let up = || interfaces.iter().filter(|i| i.is_up);
     let has_physical = up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
     if has_physical {
@@ -194,7 +193,7 @@ fn global_address(interface: &Interface) -> Result<Option<IpAddr>, AddressError>
 }
 
 /// Go's `IsGlobalUnicast`: not unspecified, loopback, link-local, multicast or broadcast; private addresses count.
-fn is_global_unicast(ip: IpAddr) -> bool {
+pub(super) fn is_global_unicast(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => !(ip.is_unspecified() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast()),
         IpAddr::V6(ip) => !(ip.is_unspecified() || ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast()),

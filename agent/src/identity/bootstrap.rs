@@ -13,7 +13,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
-use swarm_protocol::{Generation, IssueRequest, IssueResponse};
+use swarm_protocol::{IssueRequest, IssueResponse};
 use swarm_rpc::RpcError;
 use swarm_types::Backoff;
 
@@ -154,14 +154,10 @@ pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined
 #[must_use]
 pub fn initial_record(plan: &JoinPlan) -> NodeRecord {
     NodeRecord {
-        phase: Phase::Joining,
-        node_id: None,
-        cluster_id: None,
         listen_addr: plan.listen.to_string(),
         advertise_addr: plan.advertise.as_ref().map(ToString::to_string).unwrap_or_default(),
+        advertise_name: plan.advertise_name.clone(),
         data_path_addr: plan.data_path.map(|ip| ip.to_string()).unwrap_or_default(),
-        managers: vec![],
-        fallback_addrs: vec![],
-        config_generation: Generation::default(),
+        ..NodeRecord::new(Phase::Joining)
     }
 }

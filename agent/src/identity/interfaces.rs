@@ -8,7 +8,7 @@ use nix::{
     ifaddrs::getifaddrs,
     net::if_::InterfaceFlags,
     sys::{
-        socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket},
+        socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, sendto, socket},
         time::TimeVal,
     },
 };
@@ -16,8 +16,9 @@ use std::{
     collections::{BTreeMap, HashMap},
     io,
     net::IpAddr,
-    os::fd::AsRawFd as _,
+    os::fd::{AsRawFd as _, OwnedFd},
 };
+use tokio::io::unix::AsyncFd;
 
 /// The kernel sends at most 32 KiB per datagram.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
@@ -49,6 +50,28 @@ pub fn interfaces() -> Result<Vec<Interface>, AddressError> {
         }
     }
     Ok(order.into_iter().filter_map(|name| by_name.remove(&name)).collect())
+}
+
+/// Receives the kernel's notifications of added and removed IP addresses.
+pub(crate) struct AddressEvents(AsyncFd<OwnedFd>);
+
+impl AddressEvents {
+    pub(crate) fn subscribe() -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+        bind(socket.as_raw_fd(), &NetlinkAddr::new(0, (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR).cast_unsigned()))?;
+        // SAFETY: an `OwnedFd` keeps its descriptor open and unchanged until it is dropped.
+        Ok(Self(unsafe { AsyncFd::register(socket) }?))
+    }
+
+    /// Waits for a notification, and discards all that are queued. Cancel-safe.
+    pub(crate) async fn next(&self) -> io::Result<()> {
+        let mut ready = self.0.readable().await?;
+        // `ENOBUFS` reports lost notifications, whose content does not matter either.
+        while matches!(recv(self.0.as_raw_fd(), &mut [0], MsgFlags::empty()), Ok(_) | Err(nix::errno::Errno::ENOBUFS)) {}
+        ready.clear_ready();
+        Ok(())
+    }
 }
 
 /// Returns the kind of each virtual interface, by name.

@@ -15,6 +15,12 @@ pub async fn fetch_roots(addr: &str) -> Result<Bytes, RpcError> {
     connection.call_empty(Method::GET, paths::CA_ROOT).await
 }
 
+/// Verifies that a manager of this cluster responds at `addr`.
+pub async fn probe(addr: &str, roots: &RootBundle) -> Result<(), RpcError> {
+    let tls = swarm_pki::client_config_ca(roots).into();
+    <Connection>::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT).await.map(drop)
+}
+
 /// Requests the first certificate. Also returns the local address of the connection.
 pub async fn issue(addr: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, SocketAddr), RpcError> {
     let mut connection =

@@ -6,9 +6,11 @@
 
 pub mod address;
 pub mod bootstrap;
+pub(crate) mod host_name;
 pub mod interfaces;
 pub mod manager_requests;
 pub mod record;
+pub(crate) mod relocation;
 pub mod renewal;
 pub mod request;
 

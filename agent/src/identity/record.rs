@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind, Write as _},
+    net::{IpAddr, SocketAddr},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
@@ -39,6 +41,12 @@ pub struct NodeRecord {
     /// `IP:PORT`. May be empty until a joining host has connected to a manager.
     #[serde(default)]
     pub advertise_addr: String,
+    /// The host name that the manager advertises in place of the IP address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertise_name: Option<String>,
+    /// An entry for each IP address of this record that has been local.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub address_origins: BTreeMap<IpAddr, AddressOrigin>,
     /// The source address of VXLAN traffic. Empty stands for the advertise address.
     #[serde(default)]
     pub data_path_addr: String,
@@ -50,6 +58,38 @@ pub struct NodeRecord {
     /// The generation of the newest node configuration.
     #[serde(default)]
     pub config_generation: Generation,
+}
+
+impl NodeRecord {
+    /// Returns a record without an identity and without addresses.
+    #[must_use]
+    pub fn new(phase: Phase) -> Self {
+        Self {
+            phase,
+            node_id: None,
+            cluster_id: None,
+            listen_addr: String::new(),
+            advertise_addr: String::new(),
+            advertise_name: None,
+            address_origins: BTreeMap::new(),
+            data_path_addr: String::new(),
+            managers: vec![],
+            fallback_addrs: vec![],
+            config_generation: Generation::default(),
+        }
+    }
+
+    pub(crate) fn advertised_socket(&self) -> Option<SocketAddr> {
+        self.advertise_addr.parse().ok()
+    }
+}
+
+/// Tells where to find the replacement of an address that disappears.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressOrigin {
+    pub interface: String,
+    /// The address before any automatic replacement. The node returns to it when it reappears.
+    pub configured: IpAddr,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -161,17 +201,7 @@ mod tests {
     use super::*;
 
     fn record(phase: Phase, node: Option<u8>) -> NodeRecord {
-        NodeRecord {
-            phase,
-            node_id: node.map(|n| NodeId::from_random([n; 16])),
-            cluster_id: None,
-            listen_addr: "0.0.0.0:2377".into(),
-            advertise_addr: String::new(),
-            data_path_addr: String::new(),
-            managers: vec![],
-            fallback_addrs: vec![],
-            config_generation: Generation::default(),
-        }
+        NodeRecord { node_id: node.map(|n| NodeId::from_random([n; 16])), listen_addr: "0.0.0.0:2377".into(), ..NodeRecord::new(phase) }
     }
 
     #[test]
@@ -216,5 +246,21 @@ mod tests {
         file.remove().expect("removes");
         file.remove().expect("removes nothing");
         assert!(file.load().expect("loads").is_none());
+    }
+
+    #[test]
+    fn golden_records_and_certificates_give_a_member() {
+        for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
+            let dir = tempfile::tempdir().expect("a directory");
+            golden.unpack("agent", dir.path()).expect("unpacks");
+            // Loading does not check the expiry of the certificate.
+            let stored = swarm_pki::CertStore::new(dir.path()).load().expect("loads").expect("a certificate");
+            let node_id = NodeId::parse(&stored.credentials.identity().node_id).ok();
+            let record = RecordFile::new(dir.path()).load().expect("loads");
+            let StoredMembership::Member(record) = recover_membership(record, node_id) else { panic!("{golden:?} is not a member") };
+            assert_eq!(golden.objects("swarm").expect("reads")[0]["ID"], record.cluster_id.expect("a cluster").as_str());
+            assert_eq!(record.managers.len(), 1);
+            assert!(!record.advertise_addr.is_empty() && record.config_generation.index > 0);
+        }
     }
 }

@@ -76,7 +76,6 @@ impl RenewalState {
     }
 }
 
-/// The renewal loop.
 #[derive(Debug)]
 pub struct Renewal {
     pub certificates: CertStore,

@@ -104,6 +104,8 @@ pub struct JoinPlan {
     pub listen: HostPort,
     /// `None` stands for the local address of the connection to the manager.
     pub advertise: Option<HostPort>,
+    /// The host name that was resolved to `advertise`.
+    pub advertise_name: Option<String>,
     pub data_path: Option<IpAddr>,
     /// `HOST:PORT` of the manager.
     pub remote: String,
@@ -132,7 +134,7 @@ pub fn plan_join(request: &JoinRequest, default_advertise: &str, interfaces: &[I
         return Err(JoinError::Token(TOKEN_NEEDED.to_owned()));
     }
     let token = request.join_token.trim().parse().map_err(|e: swarm_pki::InvalidJoinToken| JoinError::Token(e.to_string()))?;
-    Ok(JoinPlan { listen, advertise, data_path, remote, token, availability: request.availability })
+    Ok(JoinPlan { listen, advertise, advertise_name: None, data_path, remote, token, availability: request.availability })
 }
 
 #[cfg(test)]

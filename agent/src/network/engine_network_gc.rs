@@ -223,9 +223,9 @@ mod tests {
 
     type Hook = Box<dyn FnOnce() + Send>;
 
-    struct FakeEngine(Mutex<ObservedNetworks>, Mutex<Option<Hook>>);
+    struct ScriptedNetworks(Mutex<ObservedNetworks>, Mutex<Option<Hook>>);
 
-    impl EngineNetworks for FakeEngine {
+    impl EngineNetworks for ScriptedNetworks {
         fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
             let observed = self.0.lock().expect("the lock is not poisoned").clone();
             async { Ok(observed) }.boxed()
@@ -265,7 +265,7 @@ mod tests {
         let driver = Driver::new(state, requests, attachments);
         let network = NetworkId::from_random([1; 16]);
         let engine_network = ObservedNetwork { id: "n".into(), network: Some(network) };
-        let engine = Arc::new(FakeEngine(
+        let engine = Arc::new(ScriptedNetworks(
             Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into() }),
             Mutex::default(),
         ));

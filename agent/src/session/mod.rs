@@ -8,11 +8,13 @@
 //! - Losing all managers changes nothing on this host.
 
 mod dial;
+mod hints;
 pub mod machine;
 pub mod manager_selection;
 mod run;
 mod tasks;
 
 pub use dial::{Dialer, SessionStream, TlsDialer};
+pub(crate) use hints::HintListener;
 pub use run::{NetworkInspector, Session, SessionState};
 pub use tasks::TaskWorker;

@@ -79,6 +79,8 @@ pub struct Session<T> {
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
     pub stored_fallback_addrs: Vec<String>,
+    /// The verified address of a manager. Each one interrupts a session or an attempt with another manager.
+    pub hint_rx: Option<watch::Receiver<String>>,
     /// In order of preference.
     pub local_manager_addrs: watch::Receiver<Vec<String>>,
     /// `None` while the engine is unavailable. The agent has no session then.
@@ -125,12 +127,14 @@ impl<T: TaskWorker> Session<T> {
         let mut previous: Option<String> = None;
         let mut rotation = FallbackRotation::default();
         let mut fallback = None;
+        let (mut hint_rx, mut hint) = (self.hint_rx.take(), None);
         let first = rand::random_range(0..usize::MAX);
         loop {
             if candidates.is_empty() {
                 candidates = self.dial_order(previous.take());
                 fallback = rotation.next(&self.fallback_addrs(), first).map(str::to_owned);
                 candidates.extend(fallback.clone());
+                candidates.extend(hint.clone());
             }
             let (mut is_fallback, mut is_local) = (false, false);
             let ended = if candidates.is_empty() {
@@ -139,12 +143,21 @@ impl<T: TaskWorker> Session<T> {
                 let addr = candidates.remove(0);
                 is_fallback = fallback.as_ref() == Some(&addr);
                 is_local = self.local_manager_addrs.borrow().contains(&addr);
-                let (ended, was_open) = self.run_once(&addr).await;
+                let (ended, was_open) = tokio::select! {
+                    biased;
+                    Some(hinted) = next_hint(&mut hint_rx, &addr) => {
+                        candidates = vec![hinted.clone()];
+                        hint = Some(hinted);
+                        backoff.reset();
+                        (SessionEnd::Reconnect("a manager has a new address".to_owned()), false)
+                    }
+                    result = self.run_once(&addr) => result,
+                };
                 if was_open {
                     backoff.reset();
                     rotation.reset();
                     candidates.clear();
-                    previous = Some(addr);
+                    (previous, hint) = (Some(addr), None);
                 }
                 ended
             };
@@ -393,6 +406,13 @@ impl<T: TaskWorker> Session<T> {
             Effect::Accepted(_) | Effect::ManagerClock(_) | Effect::HeartbeatPeriod(_) | Effect::End(_) => Ok(None),
         }
     }
+}
+
+/// Waits for a hint other than `current`. Cancel-safe.
+async fn next_hint(hint_rx: &mut Option<watch::Receiver<String>>, current: &str) -> Option<String> {
+    let hint_rx = hint_rx.as_mut()?;
+    hint_rx.changed().await.ok()?;
+    hint_rx.wait_for(|hint| hint != current).await.ok().map(|hint| hint.clone())
 }
 
 /// Cancel-safe.

@@ -18,7 +18,7 @@ use http::Method;
 use log_file::LogFile;
 use process::ManagerProcess;
 use std::{path::PathBuf, time::Duration};
-use swarm_protocol::{EXIT_NOT_MEMBER, ManagerPhase, ManagerStatus, UnlockRequest, paths};
+use swarm_protocol::{EXIT_NOT_MEMBER, ManagerAddresses, ManagerPhase, ManagerStatus, UnlockRequest, paths};
 use swarm_types::{Backoff, Node, NodeId, Reachability};
 use tokio::{
     sync::watch,
@@ -57,8 +57,7 @@ pub struct ManagerCommand {
     /// The file that the manager process holds locked: the socket's path with the extension `lock`.
     pub lock: PathBuf,
     pub log_file: PathBuf,
-    pub listen_addr: String,
-    pub advertise_addr: String,
+    pub addresses: ManagerAddresses,
     pub log_level: LogLevel,
     pub log_format: LogFormat,
     pub start: StartMode,
@@ -83,9 +82,9 @@ impl ManagerCommand {
             "--socket".into(),
             self.socket.clone().into(),
             "--listen-addr".into(),
-            self.listen_addr.clone().into(),
+            self.addresses.listen.clone().into(),
             "--advertise-addr".into(),
-            self.advertise_addr.clone().into(),
+            self.addresses.advertise.clone().into(),
             "--log-level".into(),
             self.log_level.as_str().into(),
             "--log-format".into(),
@@ -122,6 +121,8 @@ pub enum StopMode {
 #[derive(Debug)]
 pub struct Supervisor {
     pub command: ManagerCommand,
+    /// Replaces the addresses in `command`.
+    pub addresses_rx: watch::Receiver<ManagerAddresses>,
     pub state: watch::Sender<ManagerState>,
     /// `Some` stops the supervisor. Dropping the sender acts like [`StopMode::KeepManager`].
     pub stop: watch::Receiver<Option<StopMode>>,
@@ -135,6 +136,7 @@ impl Supervisor {
             let started_at = Instant::now();
             match self.run_once().await {
                 RunOutcome::Stopped => return,
+                RunOutcome::Relocated => drop(self.state.send_replace(ManagerState::Starting)),
                 RunOutcome::NotMember => {
                     tracing::info!("the manager of this host was removed from the Raft membership");
                     self.state.send_replace(ManagerState::NotMember);
@@ -157,6 +159,7 @@ impl Supervisor {
     }
 
     async fn run_once(&mut self) -> RunOutcome {
+        self.command.addresses = self.addresses_rx.borrow_and_update().clone();
         let mut stop = self.stop.clone();
         let mut log = LogFile::new(&self.command.log_file);
         let mut process = match ManagerProcess::find_or_start(&self.command, &mut log).await {
@@ -181,8 +184,18 @@ impl Supervisor {
                         None => RunOutcome::Failed(with_log("the manager was ended by a signal".to_owned(), &log)),
                     };
                 }
+                Ok(()) = self.addresses_rx.changed() => {
+                    self.command.addresses = self.addresses_rx.borrow_and_update().clone();
+                    poll_at = Instant::now();
+                }
                 () = sleep_until(poll_at) => {
-                    let is_settled = self.poll_status().await;
+                    let status = status(&self.command.socket).await;
+                    if !self.update_addresses(status.as_ref()).await {
+                        tracing::info!("restarting the manager with its new addresses");
+                        process.stop(STOP_TIMEOUT).await;
+                        return RunOutcome::Relocated;
+                    }
+                    let is_settled = self.publish_status(status);
                     log.rotate_if_large();
                     poll_at = Instant::now() + if is_settled { POLL_INTERVAL_READY } else { POLL_INTERVAL_STARTING };
                 }
@@ -190,9 +203,25 @@ impl Supervisor {
         }
     }
 
+    /// Sends the desired addresses to a manager that has other ones. Returns `false` if only a restart can apply them.
+    async fn update_addresses(&self, status: Option<&ManagerStatus>) -> bool {
+        let Some(ManagerStatus { addresses: Some(observed), state, .. }) = status else { return true };
+        let desired = &self.command.addresses;
+        if observed.listen != desired.listen || (*state == ManagerPhase::Joining && observed.advertise != desired.advertise) {
+            return false;
+        }
+        if observed != desired {
+            let (endpoint, body) = (Endpoint::Unix(self.command.socket.clone()), serde_json::json!(desired));
+            if let Err(error) = backend::post_json(&endpoint, paths::INTERNAL_ADDRESSES, &body, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
+                tracing::warn!(%error, "could not send the addresses of this host to the manager; retrying");
+            }
+        }
+        true
+    }
+
     /// Publishes the manager's state. Returns whether the manager is ready or locked.
-    async fn poll_status(&self) -> bool {
-        let state = match status(&self.command.socket).await {
+    fn publish_status(&self, status: Option<ManagerStatus>) -> bool {
+        let state = match status {
             Some(status) => match status.state {
                 ManagerPhase::Ready => ManagerState::Ready(Box::new(status)),
                 ManagerPhase::Locked => ManagerState::Locked,
@@ -217,6 +246,8 @@ async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMod
 }
 
 enum RunOutcome {
+    /// The supervisor stopped the manager to start it with new addresses.
+    Relocated,
     Stopped,
     NotMember,
     Failed(String),

@@ -16,6 +16,7 @@ use swarm_types::{Availability, NodeId, Role};
 
 fn plan(remote: &str, token: &JoinToken) -> JoinPlan {
     JoinPlan {
+        advertise_name: None,
         listen: HostPort { host: "0.0.0.0".parse().expect("an address"), port: 2377 },
         advertise: None,
         data_path: None,

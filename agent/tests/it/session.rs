@@ -105,6 +105,7 @@ impl Fixture {
                 roots: watch::channel(cluster.shared.ca.roots().clone()).1,
             }),
             managers: managers.subscribe(),
+            hint_rx: None,
             stored_fallback_addrs: vec![],
             local_manager_addrs: watch::channel(own).1,
             description: description.subscribe(),

@@ -138,6 +138,7 @@ impl Node {
             log_subscriptions_tx: None,
             dialer: Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen }),
             managers: managers_seen,
+            hint_rx: None,
             stored_fallback_addrs: vec![],
             local_manager_addrs: own_seen,
             description: description_seen,

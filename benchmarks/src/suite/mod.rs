@@ -1,5 +1,6 @@
 //! Lists the benchmarks. Each one produces a section of `RESULTS.md`.
 
+mod backup;
 mod create;
 mod failover;
 mod hollow;
@@ -37,4 +38,5 @@ pub const BENCHMARKS: &[Benchmark] = &[
     idle::BENCHMARK,
     ls::BENCHMARK,
     logs::BENCHMARK,
+    backup::BENCHMARK,
 ];

@@ -1,5 +1,6 @@
 //! Renders help in the layout of the docker CLI.
 
+use crate::command_line::is_group;
 use clap::{Arg, Command};
 use std::fmt::Write as _;
 
@@ -11,7 +12,7 @@ const SLOP: usize = 5;
 /// Renders the help of the command at `path`, wrapped to `width` columns.
 pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
     let mut text = format!("Usage:  {path}");
-    if command.has_subcommands() {
+    if is_group(command) {
         text.push_str(if path.contains(' ') { " COMMAND" } else { " [OPTIONS] COMMAND" });
     } else {
         let usage = command.clone().render_usage().to_string();
@@ -52,7 +53,7 @@ fn commands(path: &str, command: &Command) -> String {
     let widest = visible.iter().map(|sub| sub.get_name().len()).max().unwrap_or(0).max(11);
     let section = |title: &str, groups: bool| {
         let mut text = String::new();
-        for sub in visible.iter().filter(|sub| sub.has_subcommands() == groups) {
+        for sub in visible.iter().filter(|sub| is_group(sub) == groups) {
             let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
             let _ = write!(text, "\n  {:widest$} {about}", sub.get_name());
         }

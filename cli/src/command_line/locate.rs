@@ -41,6 +41,11 @@ pub(crate) fn locate<'a>(root: &'a Command, words: &[String]) -> CommandMatch<'a
     found
 }
 
+/// Whether `command` only groups subcommands. `backup` has a subcommand, but also runs by itself.
+pub(crate) fn is_group(command: &Command) -> bool {
+    command.has_subcommands() && command.get_positionals().next().is_none()
+}
+
 /// Inserts `--` before the first positional argument if the command accepts no flags after it.
 ///
 /// A trailing variadic argument marks such a command: `service create IMAGE [COMMAND] [ARG...]`.

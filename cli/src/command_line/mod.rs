@@ -6,7 +6,7 @@ mod usage;
 pub(crate) mod values;
 
 pub(crate) use help::render as render_help;
-pub(crate) use locate::{locate, stop_flags_at_first_argument};
+pub(crate) use locate::{is_group, locate, stop_flags_at_first_argument};
 pub(crate) use usage::{Invocation, translate_error, usage_line};
 
 use clap::{Arg, ArgAction, Command};

@@ -1,6 +1,6 @@
 //! Reports usage errors with Docker's messages.
 
-use crate::command_line::locate;
+use crate::command_line::{is_group, locate};
 use crate::error::{CliError, CliResult};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
@@ -73,7 +73,7 @@ impl Invocation {
 pub(crate) fn usage_line(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let rest = usage.strip_prefix("Usage:").unwrap_or(&usage).trim();
-    if command.has_subcommands() && path.contains(' ') || rest.is_empty() { path.to_owned() } else { format!("{path} {rest}") }
+    if is_group(command) && path.contains(' ') || rest.is_empty() { path.to_owned() } else { format!("{path} {rest}") }
 }
 
 /// Translates a clap error into Docker's message.

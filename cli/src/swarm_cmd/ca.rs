@@ -1,6 +1,6 @@
 //! `ca`: prints and rotates the cluster's root certificate.
 
-use super::{external_ca::external_ca, stored_spec};
+use super::{external_ca::external_ca, stored_spec::stored_spec};
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};

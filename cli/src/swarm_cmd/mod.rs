@@ -1,9 +1,15 @@
-//! The cluster commands: `init`, `join`, `join-token`, `leave`, `update`, `ca`, `unlock` and `unlock-key`.
+//! The cluster commands: `init`, `join`, `join-token`, `leave`, `update`, `ca`, `unlock`, `unlock-key`, `restore` and `reconnect`.
 
 mod ca;
 mod external_ca;
 mod flags;
+mod reconnect;
+mod restore;
+mod stored_spec;
 mod unlock;
+
+pub(crate) use reconnect::{ReconnectArgs, reconnect};
+pub(crate) use restore::{RestoreArgs, restore};
 
 use crate::cli::Cli;
 use crate::command_line::Invocation;
@@ -13,7 +19,8 @@ use crate::output::{print, print_line};
 use crate::query::escape;
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
-use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec, Version};
+use stored_spec::stored_spec;
+use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec};
 use unlock::{UnlockArgs, UnlockKeyArgs, print_unlock_instructions};
 
 #[derive(clap::Subcommand, Debug)]
@@ -162,22 +169,29 @@ fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
 async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let request = init_request(args)?;
-    let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(|failure| {
-        let text = failure.to_string();
-        let lost = ["could not choose an IP address to advertise", "could not find the system's IP address"];
-        if lost.iter().any(|lost| text.contains(lost)) {
-            CliError::new(format!("{text} - specify one with --advertise-addr"))
-        } else {
-            failure
-        }
-    })?;
+    let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
-    print_join_instructions(cli, node.as_str(), JoinRole::Worker).await?;
-    print_line("To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.")?;
+    print_first_manager_instructions(cli, &node).await?;
     if request.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
     Ok(())
+}
+
+fn suggest_advertise_addr(error: CliError) -> CliError {
+    let text = error.to_string();
+    let causes = ["could not choose an IP address to advertise", "could not find the system's IP address"];
+    if causes.iter().any(|cause| text.contains(cause)) {
+        CliError::new(format!("{text} - specify one with --advertise-addr"))
+    } else {
+        error
+    }
+}
+
+/// Prints how to add workers and managers to a swarm whose only manager is `node`.
+async fn print_first_manager_instructions(cli: &Cli, node: &NodeId) -> CliResult {
+    print_join_instructions(cli, node.as_str(), JoinRole::Worker).await?;
+    print_line("To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.")
 }
 
 async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -261,16 +275,4 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
         print_unlock_instructions(cli).await?;
     }
     Ok(())
-}
-
-/// Returns the cluster's version and its spec as raw JSON.
-async fn stored_spec(cli: &Cli) -> CliResult<(Version, serde_json::Value)> {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct StoredSwarm {
-        version: Version,
-        spec: serde_json::Value,
-    }
-    let stored: StoredSwarm = cli.api.get("/swarm").await?;
-    Ok((stored.version, stored.spec))
 }

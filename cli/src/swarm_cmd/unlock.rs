@@ -1,13 +1,13 @@
 //! `unlock` and `unlock-key`: unlock a manager, and print or rotate the unlock key.
 
-use super::stored_spec;
+use super::stored_spec::stored_spec;
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
-use rustix::termios::{LocalModes, OptionalActions, isatty, tcgetattr, tcsetattr};
+use crate::prompt::read_hidden_line;
 use serde::{Deserialize, Serialize};
-use std::io::{BufRead as _, Write as _};
+use std::io::IsTerminal as _;
 use swarm_types::{LocalNodeState, Swarm};
 
 #[derive(clap::Args, Debug)]
@@ -51,25 +51,12 @@ pub(super) async fn unlock(args: &UnlockArgs, invocation: &Invocation, cli: &Cli
 /// Reads the key from standard input, with terminal echo disabled.
 fn read_key() -> CliResult<String> {
     let stdin = std::io::stdin();
-    let read = || -> std::io::Result<String> {
-        let mut line = String::new();
-        stdin.lock().read_line(&mut line)?;
-        Ok(line.trim().to_owned())
+    let line = if stdin.is_terminal() {
+        read_hidden_line("Enter unlock key: ", std::io::stdout())
+    } else {
+        stdin.lines().next().transpose().map(Option::unwrap_or_default)
     };
-    let failed = |error: &dyn std::fmt::Display| CliError::new(format!("could not read the unlock key: {error}"));
-    if !isatty(&stdin) {
-        return read().map_err(|error| failed(&error));
-    }
-    print("Enter unlock key: ")?;
-    std::io::stdout().flush().map_err(|error| failed(&error))?;
-    let shown = tcgetattr(&stdin).map_err(|error| failed(&error))?;
-    let mut hidden = shown.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    tcsetattr(&stdin, OptionalActions::Flush, &hidden).map_err(|error| failed(&error))?;
-    let key = read();
-    tcsetattr(&stdin, OptionalActions::Now, &shown).map_err(|error| failed(&error))?;
-    print("\n")?;
-    key.map_err(|error| failed(&error))
+    Ok(line.map_err(|error| format!("could not read the unlock key: {error}"))?.trim().to_owned())
 }
 
 pub(super) async fn unlock_key(args: &UnlockKeyArgs, invocation: &Invocation, cli: &Cli) -> CliResult {

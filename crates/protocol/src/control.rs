@@ -1,6 +1,7 @@
 //! The interface between an agent and the manager process on its host: the init file, the private socket and the exit code.
 
 use serde::{Deserialize, Serialize};
+use std::{net::IpAddr, path::PathBuf};
 use swarm_types::{ClusterId, InitRequest, NodeId, RemoteManager, Swarm};
 
 /// The exit code of a manager that was removed from the Raft membership, or may not join it.
@@ -17,6 +18,23 @@ pub struct InitFile {
     pub request: InitRequest,
     #[serde(default)]
     pub hostname: String,
+    /// A Unix socket that delivers a backup stream. The manager restores it instead of creating an empty cluster.
+    #[serde(default)]
+    pub restore_from: Option<PathBuf>,
+}
+
+/// The addresses of a running manager. The agent decides them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ManagerAddresses {
+    /// `IP:PORT`. A change takes effect when the manager restarts.
+    pub listen: String,
+    /// `HOST:PORT`, where `HOST` is an IP address or a name.
+    pub advertise: String,
+    /// The IP address behind `advertise`; `None` until the agent has reported it.
+    pub ip: Option<IpAddr>,
+    /// Addresses of managers that the agent knows. They may be newer than those in the Raft membership.
+    pub contacts: Vec<String>,
 }
 
 /// Also the body of Docker's `POST /swarm/unlock`. Not `Debug`, because the key is secret.
@@ -72,4 +90,5 @@ pub struct ManagerStatus {
     pub clock_fault: Option<String>,
     /// Names the key that must wrap the node's private key on disk; `None` without autolock.
     pub certificate_seal: Option<String>,
+    pub addresses: Option<ManagerAddresses>,
 }

@@ -1,9 +1,14 @@
 //! Frames: a four-byte big-endian length, one format byte, then a MessagePack value with field names.
 //!
 //! Field names let versions N and N+1 read each other, provided that new fields are optional. The format byte allows another encoding.
+//! The decoder skips a message whose kind it does not know, so the next version may add kinds.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{
+    Serialize,
+    de::{self, DeserializeOwned, IgnoredAny, value::StrDeserializer},
+};
+use std::collections::BTreeMap;
 
 /// MessagePack with field names.
 pub const FORMAT: u8 = 1;
@@ -63,8 +68,18 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Returns `None` until the next frame is complete. The decoder is unusable after an error.
+    /// Returns `None` until the next frame is complete. Skips variants that the enum `T` lacks. The decoder is unusable after an error.
     pub fn next_value<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
+        while let Some(body) = self.next_body()? {
+            match rmp_serde::from_slice(&body) {
+                Err(_) if message_kind(&body).is_some_and(is_unknown_variant::<T>) => {}
+                decoded => return Ok(Some(decoded?)),
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_body(&mut self) -> Result<Option<BytesMut>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_be_bytes(*header) as usize;
         if length == 0 {
@@ -77,18 +92,52 @@ impl FrameDecoder {
             return Ok(None);
         }
         self.buffer.advance(4);
-        let frame = self.buffer.split_to(length);
+        let mut frame = self.buffer.split_to(length);
         if frame[0] != FORMAT {
             return Err(FrameError::Format(frame[0]));
         }
-        Ok(Some(rmp_serde::from_slice(&frame[1..])?))
+        frame.advance(1);
+        Ok(Some(frame))
+    }
+}
+
+/// Returns the variant name of a well-formed enum value, which is either a string or a map with one entry.
+fn message_kind(body: &[u8]) -> Option<&str> {
+    const MAP_OF_ONE_ENTRY: u8 = 0x81;
+    if body.first() == Some(&MAP_OF_ONE_ENTRY) {
+        rmp_serde::from_slice::<BTreeMap<&str, IgnoredAny>>(body).ok()?.into_keys().next()
+    } else {
+        rmp_serde::from_slice(body).ok()
+    }
+}
+
+/// Deserializes the name alone, so that an unknown variant inside a known message does not count.
+fn is_unknown_variant<T: DeserializeOwned>(name: &str) -> bool {
+    matches!(T::deserialize(StrDeserializer::new(name)), Err(VariantError::Unknown))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum VariantError {
+    #[error("unknown variant")]
+    Unknown,
+    #[error("the variant needs content")]
+    NeedsContent,
+}
+
+impl de::Error for VariantError {
+    fn custom<T: std::fmt::Display>(_message: T) -> Self {
+        Self::NeedsContent
+    }
+
+    fn unknown_variant(_variant: &str, _expected: &'static [&'static str]) -> Self {
+        Self::Unknown
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::FromAgent;
+    use crate::{FromAgent, FromManager, LogCommand, LogMessage};
 
     #[test]
     fn values_survive_any_split_of_the_bytes() {
@@ -124,5 +173,43 @@ mod tests {
         let mut decoder = FrameDecoder::default();
         decoder.extend(&[0, 0, 0, 2, 1, 0xc1]);
         assert!(matches!(decoder.next_value::<FromAgent>(), Err(FrameError::Decode(_))));
+    }
+
+    #[derive(Serialize)]
+    enum NextMessage {
+        Ping,
+        Metrics { values: Vec<u64> },
+        StatusesAcked { added: Vec<u64>, seq: u64 },
+        Close(&'static str),
+    }
+
+    fn decode<T: DeserializeOwned>(messages: &[NextMessage]) -> Result<Option<T>, FrameError> {
+        let mut decoder = FrameDecoder::default();
+        messages.iter().for_each(|message| decoder.extend(&encode(message).expect("encodes")));
+        decoder.next_value()
+    }
+
+    #[test]
+    fn unknown_kinds_and_fields_are_skipped() {
+        let messages = [NextMessage::Ping, NextMessage::Metrics { values: vec![1] }, NextMessage::StatusesAcked { added: vec![2], seq: 7 }];
+        assert_eq!(decode(&messages).expect("decodes"), Some(FromManager::StatusesAcked { seq: 7 }));
+        assert_eq!(decode::<FromAgent>(&messages).expect("skips"), None);
+        assert_eq!(decode::<LogCommand>(&messages).expect("skips"), None);
+        assert_eq!(decode::<LogMessage>(&messages).expect("skips"), None);
+    }
+
+    #[test]
+    fn a_malformed_message_is_not_skipped() {
+        assert!(decode::<FromManager>(&[NextMessage::Close("UnknownReason")]).is_err());
+        let mut decoder = FrameDecoder::default();
+        // The map has the unknown key `X` and no value.
+        decoder.extend(&[0, 0, 0, 4, FORMAT, 0x81, 0xa1, b'X']);
+        assert!(decoder.next_value::<FromManager>().is_err());
+    }
+
+    #[test]
+    fn only_adjacent_protocol_versions_are_compatible() {
+        let own = crate::PROTOCOL_VERSION;
+        assert_eq!([0, own, own + 1, own + 2].map(crate::is_compatible_protocol), [false, true, true, false]);
     }
 }

@@ -58,6 +58,8 @@ pub const RAFT_IS_MEMBER: &str = "/raft/is-member";
 pub const RAFT_MEMBER_REMOVED: &str = "/raft/member-removed";
 /// `RaftJoinRequest` → the address that the leader recorded.
 pub const RAFT_JOIN: &str = "/raft/join";
+/// `RaftJoinRequest` → `AnnounceResponse`: a member reports its current address.
+pub const RAFT_ANNOUNCE: &str = "/raft/announce";
 /// The caller's own `NodeId` → `()`.
 pub const RAFT_LEAVE: &str = "/raft/leave";
 /// Precedes the path of an Engine API request that a follower forwards to the leader.
@@ -67,6 +69,8 @@ pub const FORWARD_PREFIX: &str = "/forward";
 
 /// `GET`: returns `ManagerStatus`.
 pub const INTERNAL_STATUS: &str = "/internal/status";
+/// `ManagerAddresses`: the agent reports the current addresses of the host.
+pub const INTERNAL_ADDRESSES: &str = "/internal/addresses";
 /// Stops the manager process.
 pub const INTERNAL_STOP: &str = "/internal/stop";
 /// Reloads the certificates from disk.

@@ -36,10 +36,19 @@ pub struct MemberStatus {
     /// Whether the clocks of the other managers contradict this member's clock.
     #[serde(default)]
     pub has_clock_fault: bool,
+    /// The member's release, such as `0.1.0`. A later release must not store new fields until every member reports that release.
+    #[serde(default)]
+    pub version: String,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadIndexRequest {
     /// The caller. The leader responds to a removed member with 410, because its log would never reach the index.
     pub raft_id: Option<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AnnounceResponse {
+    /// The newest addresses of all members that the receiver knows. The caller announces itself there too.
+    pub contacts: Vec<String>,
 }

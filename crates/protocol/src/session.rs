@@ -8,8 +8,14 @@ use swarm_types::{
     SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
-/// A manager rejects a session with any other version.
+/// Increases by at most one per release. Optional fields and messages that the receiver may skip need no new version.
 pub const PROTOCOL_VERSION: u32 = 1;
+
+/// Whether a manager accepts a session of this version. Adjacent versions are compatible, because the newer side adapts to the older one.
+#[must_use]
+pub fn is_compatible_protocol(version: u32) -> bool {
+    version != 0 && version.abs_diff(PROTOCOL_VERSION) <= 1
+}
 
 /// Identifies the state that a message was derived from. Generations are ordered by epoch, then by Raft log index.
 ///
@@ -139,12 +145,25 @@ pub enum CloseReason {
     TryAnotherManager(String),
     /// The node was removed from the cluster. Final.
     Removed,
-    /// The protocol versions differ, or the Hello is invalid. Retrying fails until the operator intervenes.
+    /// The protocol versions are incompatible, or the Hello is invalid. Retrying fails until the operator intervenes.
     Refused(String),
     /// A newer session of the same node replaced this one.
     Replaced,
     /// The agent read too slowly. It may reconnect immediately.
     TooSlow,
+}
+
+/// The default port of sessions (TCP) and of [`ManagerHint`] (UDP).
+pub const CLUSTER_PORT: u16 = 2377;
+
+/// A UDP datagram in JSON that points a node to a manager at an address which the node may not know.
+///
+/// The hint is not authenticated. The agent verifies the manager with TLS, and follows it only when the known managers fail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerHint {
+    /// The receiver. Other nodes ignore the hint.
+    pub node_id: NodeId,
+    pub addr: String,
 }
 
 /// The cluster's settings for one node.

@@ -51,6 +51,8 @@ pub enum KeysError {
     Missing { path: PathBuf },
     #[error("{path} is not a data key file of version {FILE_VERSION}")]
     Malformed { path: PathBuf },
+    #[error("a newer release wrote {path} in format {version}: install that release again")]
+    NewerFormat { path: PathBuf, version: u32 },
     #[error("could not {action} {path}")]
     File {
         action: &'static str,
@@ -65,7 +67,7 @@ impl KeysError {
     pub fn needs_rebuild(&self) -> bool {
         match self {
             KeysError::Missing { .. } | KeysError::Malformed { .. } => true,
-            KeysError::Locked { .. } | KeysError::WrongKek { .. } | KeysError::File { .. } => false,
+            KeysError::Locked { .. } | KeysError::WrongKek { .. } | KeysError::NewerFormat { .. } | KeysError::File { .. } => false,
         }
     }
 }
@@ -99,7 +101,6 @@ impl fmt::Debug for Keys {
 
 /// The content of `dek.json`.
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct KeyFile {
     version: u32,
     /// Whether `dek` is sealed with a key-encryption key.
@@ -109,6 +110,12 @@ struct KeyFile {
     /// The version of the cluster's autolock setting that this file reflects; 0 before the first one.
     #[serde(default)]
     kek_version: u64,
+}
+
+/// The field that every format of `dek.json` has.
+#[derive(Deserialize)]
+struct KeyFileVersion {
+    version: u32,
 }
 
 impl Drop for KeyFile {
@@ -209,7 +216,7 @@ fn new_key() -> Zeroizing<[u8; KEY_BYTES]> {
     key
 }
 
-/// Whether the key file in `dir` is torn, altered, or of an unknown version.
+/// Whether the key file in `dir` is torn or altered.
 pub(crate) fn is_malformed(dir: &Path) -> Result<bool, KeysError> {
     match read_file(&dir.join(FILE_NAME)) {
         Ok(None) => Ok(false),
@@ -229,6 +236,10 @@ fn read_file(path: &Path) -> Result<Option<KeyFile>, KeysError> {
     };
     let malformed = || KeysError::Malformed { path: path.to_path_buf() };
     // The parser's message could quote the key, so it is not passed on.
+    let KeyFileVersion { version } = serde_json::from_slice(&bytes).map_err(|_| malformed())?;
+    if version > FILE_VERSION {
+        return Err(KeysError::NewerFormat { path: path.to_path_buf(), version });
+    }
     let file: KeyFile = serde_json::from_slice(&bytes).map_err(|_| malformed())?;
     if file.version == FILE_VERSION { Ok(Some(file)) } else { Err(malformed()) }
 }
@@ -318,9 +329,20 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join(files::LOG_DIR)).unwrap();
         assert!(matches!(Keys::open(dir.path(), None), Err(KeysError::Missing { .. })));
-        for text in ["", "{}", r#"{"version":2,"sealed":false,"dek":""}"#, r#"{"version":1,"sealed":false,"dek":"AAAA"}"#] {
+        for text in ["", "{}", r#"{"version":0,"sealed":false,"dek":""}"#, r#"{"version":1,"sealed":false,"dek":"AAAA"}"#] {
             std::fs::write(dir.path().join(FILE_NAME), text).unwrap();
             assert!(matches!(Keys::open(dir.path(), None), Err(KeysError::Malformed { .. })));
         }
+    }
+
+    #[test]
+    fn the_key_file_of_a_newer_release_is_not_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let (keys, path) = (Keys::open(dir.path(), None).unwrap(), dir.path().join(FILE_NAME));
+        std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replacen('{', r#"{"added":1,"#, 1)).unwrap();
+        assert_eq!(Keys::open(dir.path(), None).unwrap().deks, keys.deks);
+        std::fs::write(&path, r#"{"version":2}"#).unwrap();
+        let error = Keys::open(dir.path(), None).unwrap_err();
+        assert!(matches!(error, KeysError::NewerFormat { version: 2, .. }) && !error.needs_rebuild());
     }
 }

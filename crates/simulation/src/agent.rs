@@ -105,6 +105,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         log_subscriptions_tx: None,
         dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,
+        hint_rx: None,
         stored_fallback_addrs: persisted.fallback_addrs,
         local_manager_addrs: setup.local_manager,
         description: description_rx,

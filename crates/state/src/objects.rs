@@ -31,6 +31,9 @@ pub struct Cluster {
     /// current log.
     #[serde(default)]
     pub epoch: u64,
+    /// The time of the last `swarm restore`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<Timestamp>,
 }
 
 /// The key that protects the managers' data keys at rest. It leaves the managers only at an operator's request.
@@ -81,6 +84,7 @@ impl Cluster {
             root_rotation: None,
             former_roots: Vec::new(),
             epoch: 0,
+            restored_at: None,
         }
     }
 

@@ -31,11 +31,13 @@ pub struct AgentOptions {
     pub labels: Vec<String>,
     pub extra_args: Vec<String>,
     pub env: Vec<(String, String)>,
+    /// The directory of `swarm-agent` and `swarm-manager`. The default is [`bin_dir`].
+    pub bin_dir: Option<PathBuf>,
 }
 
 impl Default for AgentOptions {
     fn default() -> Self {
-        Self { name: "swarm".to_owned(), hostname: None, labels: Vec::new(), extra_args: Vec::new(), env: Vec::new() }
+        Self { name: "swarm".to_owned(), hostname: None, labels: Vec::new(), extra_args: Vec::new(), env: Vec::new(), bin_dir: None }
     }
 }
 
@@ -95,7 +97,7 @@ impl AgentProcess {
 
     /// Returns the command that starts the agent, for tests that expect it to fail.
     pub fn command(&self) -> Result<Command> {
-        let bin_dir = bin_dir()?;
+        let bin_dir = self.options.bin_dir.clone().map_or_else(bin_dir, Ok)?;
         let mut command = self.host.command(bin_dir.join("swarm-agent"));
         command
             .arg("--state-dir")

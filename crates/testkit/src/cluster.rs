@@ -49,7 +49,12 @@ impl Cluster {
 
     /// Starts an agent on each host of a testbed.
     pub fn on(testbed: Testbed) -> Result<Self> {
-        let agents = testbed.hosts().iter().map(|host| AgentProcess::start(host, AgentOptions::default())).collect::<Result<_>>()?;
+        Self::with_options(testbed, |_| AgentOptions::default())
+    }
+
+    /// Like [`Cluster::on`], with the given options for the agent of each host.
+    pub fn with_options(testbed: Testbed, options: impl Fn(&Host) -> AgentOptions) -> Result<Self> {
+        let agents = testbed.hosts().iter().map(|host| AgentProcess::start(host, options(host))).collect::<Result<_>>()?;
         Ok(Self { agents, injectors: Vec::new(), testbed })
     }
 

@@ -18,6 +18,7 @@ mod metadata;
 pub mod text_enum;
 pub mod time;
 
+pub mod backup;
 pub mod capabilities;
 pub mod container;
 pub mod diagnosis;

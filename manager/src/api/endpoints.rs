@@ -1,58 +1,67 @@
 //! Lists the API's endpoints, and matches requests against them. To add an endpoint, add a row to [`ENDPOINTS`].
-//!
-//! All endpoints need the same permission, so the table has no column for it. The API is reachable only through the manager's private
-//! socket, and through the forwarding route of port 2377, which admits managers only.
 
 use super::{
-    ApiError::PageNotFound, Context, diagnose, events, logs, networks, nodes, payloads, request::ApiRequest, services, status::ApiResult,
-    swarm, tasks,
+    ApiError::PageNotFound, Context, backup, diagnose, events, logs, networks, nodes, payloads, request::ApiRequest, services,
+    status::ApiResult, swarm, tasks,
 };
 use Handler::{FanOutRead, LeaderRead, Read, Stream, Write};
+use Permission::{LocalSocket, Managers};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
 use swarm_state::State;
 use swarm_types::{ApiVersion, ConfigId, SecretId};
 
 const ENDPOINTS: &[Endpoint] = &[
-    endpoint("GET", "/swarm", Read(swarm::inspect)),
-    endpoint("GET", "/swarm/unlockkey", Read(swarm::unlock_key)),
-    endpoint("GET", "/swarm/networks/diagnose", FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
-    endpoint("POST", "/swarm/update", Write(|c, r| swarm::update(c, r).boxed())),
-    endpoint("GET", "/events", Stream(events::stream)),
-    endpoint("GET", "/nodes", LeaderRead(nodes::list)),
-    endpoint("GET", "/nodes/{id}", LeaderRead(nodes::inspect)),
-    endpoint("POST", "/nodes/{id}/update", Write(|c, r| nodes::update(c, r).boxed())),
-    endpoint("DELETE", "/nodes/{id}", Write(|c, r| nodes::remove(c, r).boxed())),
-    endpoint("GET", "/services", Read(services::list)),
-    endpoint("GET", "/services/{id}", Read(services::inspect)),
-    endpoint("GET", "/services/{id}/logs", Read(logs::service_logs)),
-    endpoint("POST", "/services/create", Write(|c, r| services::create(c, r).boxed())),
-    endpoint("POST", "/services/{id}/update", Write(|c, r| services::update(c, r).boxed())),
-    endpoint("DELETE", "/services/{id}", Write(|c, r| services::remove(c, r).boxed())),
-    endpoint("GET", "/tasks", Read(tasks::list)),
-    endpoint("GET", "/tasks/{id}", Read(tasks::inspect)),
-    endpoint("GET", "/tasks/{id}/logs", Read(logs::task_logs)),
-    endpoint("GET", "/networks", Read(networks::list)),
-    endpoint("GET", "/networks/{id}", Read(networks::inspect)),
-    endpoint("POST", "/networks/create", Write(|c, r| networks::create(c, r).boxed())),
-    endpoint("POST", "/networks/prune", Write(|c, r| networks::prune(c, r).boxed())),
-    endpoint("DELETE", "/networks/{id}", Write(|c, r| networks::remove(c, r).boxed())),
-    endpoint("GET", "/secrets", Read(payloads::list::<SecretId>)),
-    endpoint("GET", "/secrets/{id}", Read(payloads::inspect::<SecretId>)),
-    endpoint("POST", "/secrets/create", Write(|c, r| payloads::create::<SecretId>(c, r).boxed())),
-    endpoint("POST", "/secrets/{id}/update", Write(|c, r| payloads::update::<SecretId>(c, r).boxed())),
-    endpoint("DELETE", "/secrets/{id}", Write(|c, r| payloads::remove::<SecretId>(c, r).boxed())),
-    endpoint("GET", "/configs", Read(payloads::list::<ConfigId>)),
-    endpoint("GET", "/configs/{id}", Read(payloads::inspect::<ConfigId>)),
-    endpoint("POST", "/configs/create", Write(|c, r| payloads::create::<ConfigId>(c, r).boxed())),
-    endpoint("POST", "/configs/{id}/update", Write(|c, r| payloads::update::<ConfigId>(c, r).boxed())),
-    endpoint("DELETE", "/configs/{id}", Write(|c, r| payloads::remove::<ConfigId>(c, r).boxed())),
+    endpoint("GET", "/swarm", Managers, Read(swarm::inspect)),
+    endpoint("GET", "/swarm/unlockkey", Managers, Read(swarm::unlock_key)),
+    endpoint("GET", "/swarm/networks/diagnose", Managers, FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
+    endpoint("POST", "/swarm/update", Managers, Write(|c, r| swarm::update(c, r).boxed())),
+    endpoint("POST", "/swarm/backup", LocalSocket, Read(backup::stream)),
+    endpoint("GET", "/events", Managers, Stream(events::stream)),
+    endpoint("GET", "/nodes", Managers, LeaderRead(nodes::list)),
+    endpoint("GET", "/nodes/{id}", Managers, LeaderRead(nodes::inspect)),
+    endpoint("POST", "/nodes/{id}/update", Managers, Write(|c, r| nodes::update(c, r).boxed())),
+    endpoint("DELETE", "/nodes/{id}", Managers, Write(|c, r| nodes::remove(c, r).boxed())),
+    endpoint("GET", "/services", Managers, Read(services::list)),
+    endpoint("GET", "/services/{id}", Managers, Read(services::inspect)),
+    endpoint("GET", "/services/{id}/logs", Managers, Read(logs::service_logs)),
+    endpoint("POST", "/services/create", Managers, Write(|c, r| services::create(c, r).boxed())),
+    endpoint("POST", "/services/{id}/update", Managers, Write(|c, r| services::update(c, r).boxed())),
+    endpoint("DELETE", "/services/{id}", Managers, Write(|c, r| services::remove(c, r).boxed())),
+    endpoint("GET", "/tasks", Managers, Read(tasks::list)),
+    endpoint("GET", "/tasks/{id}", Managers, Read(tasks::inspect)),
+    endpoint("GET", "/tasks/{id}/logs", Managers, Read(logs::task_logs)),
+    endpoint("GET", "/networks", Managers, Read(networks::list)),
+    endpoint("GET", "/networks/{id}", Managers, Read(networks::inspect)),
+    endpoint("POST", "/networks/create", Managers, Write(|c, r| networks::create(c, r).boxed())),
+    endpoint("POST", "/networks/prune", Managers, Write(|c, r| networks::prune(c, r).boxed())),
+    endpoint("DELETE", "/networks/{id}", Managers, Write(|c, r| networks::remove(c, r).boxed())),
+    endpoint("GET", "/secrets", Managers, Read(payloads::list::<SecretId>)),
+    endpoint("GET", "/secrets/{id}", Managers, Read(payloads::inspect::<SecretId>)),
+    endpoint("POST", "/secrets/create", Managers, Write(|c, r| payloads::create::<SecretId>(c, r).boxed())),
+    endpoint("POST", "/secrets/{id}/update", Managers, Write(|c, r| payloads::update::<SecretId>(c, r).boxed())),
+    endpoint("DELETE", "/secrets/{id}", Managers, Write(|c, r| payloads::remove::<SecretId>(c, r).boxed())),
+    endpoint("GET", "/configs", Managers, Read(payloads::list::<ConfigId>)),
+    endpoint("GET", "/configs/{id}", Managers, Read(payloads::inspect::<ConfigId>)),
+    endpoint("POST", "/configs/create", Managers, Write(|c, r| payloads::create::<ConfigId>(c, r).boxed())),
+    endpoint("POST", "/configs/{id}/update", Managers, Write(|c, r| payloads::update::<ConfigId>(c, r).boxed())),
+    endpoint("DELETE", "/configs/{id}", Managers, Write(|c, r| payloads::remove::<ConfigId>(c, r).boxed())),
 ];
 
 pub(super) struct Endpoint {
     method: &'static str,
     path: &'static str,
+    pub(super) permission: Permission,
     pub(super) handler: Handler,
+}
+
+/// The callers of an endpoint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Permission {
+    /// Clients of this manager's private socket.
+    LocalSocket,
+    /// Those clients, and other managers through the forwarding route of port 2377.
+    Managers,
 }
 
 /// A handler function. The variant decides which manager runs it, and on which state.
@@ -70,8 +79,8 @@ pub(super) enum Handler {
     Write(for<'a> fn(&'a Context, &'a ApiRequest) -> BoxFuture<'a, ApiResult>),
 }
 
-const fn endpoint(method: &'static str, path: &'static str, handler: Handler) -> Endpoint {
-    Endpoint { method, path, handler }
+const fn endpoint(method: &'static str, path: &'static str, permission: Permission, handler: Handler) -> Endpoint {
+    Endpoint { method, path, permission, handler }
 }
 
 /// Returns the matching endpoint, the path's `{id}` segment, and its version prefix.
@@ -182,8 +191,8 @@ mod tests {
 
     #[test]
     fn only_reads_without_reachability_are_local() {
-        for Endpoint { method, path, handler } in ENDPOINTS {
-            assert_eq!(matches!(handler, Write(_)), *method != "GET", "{method} {path}");
+        for Endpoint { method, path, handler, .. } in ENDPOINTS {
+            assert_eq!(matches!(handler, Write(_)), *method != "GET" && *path != "/swarm/backup", "{method} {path}");
             assert_eq!(matches!(handler, LeaderRead(_)), *method == "GET" && path.starts_with("/nodes"), "{method} {path}");
         }
     }

@@ -27,6 +27,7 @@ mod swarm;
 mod tasks;
 
 mod admission;
+mod backup;
 mod commit;
 mod filters;
 mod go_json;

@@ -3,7 +3,7 @@
 use super::{
     ApiError, Context, ForwardedMarker,
     commit::linearizable_state,
-    endpoints::{self, Handler},
+    endpoints::{self, Handler, Permission},
     request::ApiRequest,
     status::ApiResult,
 };
@@ -38,6 +38,9 @@ async fn serve(State(context): State<Arc<Context>>, request: Request<Body>) -> R
 async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
     let is_forwarded = request.extensions().get::<ForwardedMarker>().is_some();
     let (endpoint, target, path_version) = endpoints::find(request.method(), request.uri().path())?;
+    if is_forwarded && endpoint.permission == Permission::LocalSocket {
+        return Err(ApiError::PageNotFound);
+    }
     let request = ApiRequest::read(request, target, path_version).await?;
     let needs_leader = matches!(endpoint.handler, Handler::LeaderRead(_) | Handler::Write(_));
     let mut leadership_rx = context.store.leadership();

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
-use swarm_state::{Key, State};
+use swarm_state::{Key, Node, Object, State};
 use swarm_types::{NodeId, NodeState, Timestamp, limits::truncate_status_text};
 use tokio::{
     sync::{broadcast, mpsc, oneshot},
@@ -27,6 +27,10 @@ const MESSAGES_WAITING_MAX: usize = 4096;
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// A tick that is this late means that the process was paused and could not read heartbeats.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
+/// After a restore, nodes have this much more time to connect. The operator may have to point each of them to the new manager.
+const RESTORE_GRACE: Duration = Duration::from_secs(120);
+/// After a manager has moved, no node goes down for this long. Its agents must notice their dead connections, and may dial old addresses.
+const MOVE_GRACE: Duration = Duration::from_secs(30);
 /// Docker's default period of heartbeats.
 const PERIOD_DEFAULT: Duration = Duration::from_secs(5);
 /// Above this many nodes the period is stretched in proportion, so that heartbeats stay a small load.
@@ -145,6 +149,12 @@ async fn run(
     }
 }
 
+/// A manager that advertises a host name changes only its data path address.
+fn has_moved(old: &Node, new: &Node) -> bool {
+    let is_manager = old.manager_addr.is_some() && new.manager_addr.is_some();
+    is_manager && (old.manager_addr != new.manager_addr || old.data_path_addr.is_some_and(|ip| Some(ip) != new.data_path_addr))
+}
+
 /// Starts at the wall-clock time and ignores later steps of the host's clock.
 struct MonotonicClock {
     base: Timestamp,
@@ -168,6 +178,8 @@ struct LeaderTerm {
     clock: MonotonicClock,
     started_at: Timestamp,
     ticked_at: Timestamp,
+    /// No deadline expires before this time.
+    expiry_resumes_at: Timestamp,
     liveness: Liveness,
     dead_hosts: mpsc::Receiver<NodeId>,
     writes: NodeWrites,
@@ -179,9 +191,22 @@ impl LeaderTerm {
         let state = store.state();
         let clock = MonotonicClock::start();
         let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
-        let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now());
+        let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
+        let extension = restored_at.map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
+        let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
         let (started_at, dead_hosts, writes) = (clock.now(), find_dead_hosts(store, link), NodeWrites::default());
-        Self { store: store.clone(), timing, started_at, ticked_at: started_at, clock, liveness, dead_hosts, writes, statuses }
+        Self {
+            store: store.clone(),
+            timing,
+            started_at,
+            ticked_at: started_at,
+            expiry_resumes_at: started_at,
+            clock,
+            liveness,
+            dead_hosts,
+            writes,
+            statuses,
+        }
     }
 
     fn grace(&self) -> Duration {
@@ -202,6 +227,9 @@ impl LeaderTerm {
                 match (&event.old, &event.new) {
                     (None, Some(_)) => self.liveness.added(id, self.grace(), self.clock.now()),
                     (_, None) => self.liveness.removed(id),
+                    (Some(Object::Node(old)), Some(Object::Node(new))) if has_moved(old, new) => {
+                        self.expiry_resumes_at = self.clock.now().after(MOVE_GRACE)
+                    }
                     _ => {}
                 }
             }
@@ -209,7 +237,7 @@ impl LeaderTerm {
     }
 
     fn time_to_next_tick(&self) -> Duration {
-        self.liveness.next_deadline().map_or(TICK_MAX, |due| due.since(self.clock.now()).min(TICK_MAX))
+        self.liveness.next_deadline().map_or(TICK_MAX, |due| due.max(self.expiry_resumes_at).since(self.clock.now()).min(TICK_MAX))
     }
 
     fn tick(&mut self) {
@@ -220,8 +248,10 @@ impl LeaderTerm {
             tracing::warn!(?gap, "this manager was paused; extending the heartbeat deadlines");
             self.liveness.extend_deadlines(gap);
         }
-        let changes = self.liveness.tick(self.grace(), now);
-        self.record(changes);
+        if now >= self.expiry_resumes_at {
+            let changes = self.liveness.tick(self.grace(), now);
+            self.record(changes);
+        }
     }
 
     fn record(&mut self, changes: Vec<LivenessChange>) {

@@ -185,6 +185,11 @@ impl Dispatcher {
         self.shared.stopping.send_replace(true);
         self.shared.redirect_agents("this manager stops");
     }
+
+    /// Closes all sessions. Their nodes have the full grace period to open new ones.
+    pub(crate) fn redirect_agents(&self, reason: &str) {
+        self.shared.redirect_agents(reason);
+    }
 }
 
 /// Adds each committed entry to the journal, and wakes only the affected sessions.

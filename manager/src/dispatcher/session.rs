@@ -21,7 +21,7 @@ use std::{
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
     Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
-    PROTOCOL_VERSION, StatusReport, encode,
+    PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
 };
 use swarm_state::State;
 use swarm_types::{
@@ -144,8 +144,8 @@ impl Session {
     /// Replaces the hello's generation with a log index of the current epoch.
     async fn check_hello(&mut self, hello: &mut Hello, peer: &NodeIdentity) -> Result<(), SessionEnd> {
         let refused = |text: String| Err(SessionEnd::Close(CloseReason::Refused(text)));
-        if hello.protocol != PROTOCOL_VERSION {
-            return refused(format!("this manager speaks protocol {PROTOCOL_VERSION}, not {}", hello.protocol));
+        if !is_compatible_protocol(hello.protocol) {
+            return refused(format!("this manager speaks protocol {PROTOCOL_VERSION}, not {}: upgrade the older host", hello.protocol));
         }
         if hello.node_id.as_str() != peer.node_id {
             return refused("the node id in the hello does not match the certificate".into());

@@ -135,6 +135,37 @@ impl Membership {
         .await
     }
 
+    /// Verifies the address that another member announces, and uses it from now on. Returns the current addresses of all members.
+    pub(super) async fn accept_address(&self, request: &RaftJoinRequest) -> Result<Vec<String>, MembershipError> {
+        // This manager receives its own announcement if its former address still works.
+        if request.raft_id == self.node.raft_id || self.find_member(request).is_none() {
+            return Err(MembershipError::UnknownNode(request.node_id));
+        }
+        self.check_reachable(request).await?;
+        self.node.peers.record_announcement(request.raft_id, &request.addr);
+        self.commit_address(request).await?;
+        Ok(self.store.peers().iter().map(|peer| self.node.peers.current_addr(peer.raft_id, &peer.addr)).collect())
+    }
+
+    /// Records a member's address in the membership and in its node. Does nothing on a follower.
+    pub(super) async fn commit_address(&self, request: &RaftJoinRequest) -> Result<(), MembershipError> {
+        let _guard = self.change_lock.lock().await;
+        let (Ok(()), Some(peer)) = (self.require_leadership(), self.find_member(request)) else { return Ok(()) };
+        if peer.addr != request.addr {
+            tracing::info!(node = %request.node_id, from = peer.addr, to = request.addr, "recording the new address of a manager");
+            self.leave_joint_consensus().await?;
+            let member = Member { node_id: request.node_id, addr: request.addr.clone() };
+            self.change(ChangeMembers::SetNodes(BTreeMap::from([(request.raft_id, member)])), true).await?;
+        }
+        // A node that is joining or leaving has no address.
+        self.update_node(request.node_id, crate::now(), |node| node.manager_addr = node.manager_addr.as_ref().map(|_| request.addr.clone()))
+            .await
+    }
+
+    fn find_member(&self, request: &RaftJoinRequest) -> Option<Peer> {
+        self.store.peers().into_iter().find(|peer| peer.raft_id == request.raft_id && peer.node_id == request.node_id)
+    }
+
     /// Checks that this member leads, and that the node exists with the desired role of manager.
     fn check_desired_role(&self, RaftJoinRequest { node_id, raft_id, .. }: &RaftJoinRequest) -> Result<(), MembershipError> {
         self.require_leadership()?;

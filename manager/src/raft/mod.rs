@@ -7,6 +7,7 @@
 //! - The leader sends entries while its own disk writes them ([`pipeline`]), so a restarted leader never continues its term.
 //! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
 
+pub(crate) mod announce;
 mod clock_check;
 mod compaction;
 mod elections;

@@ -113,8 +113,8 @@ impl PeerClient {
         A: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
-        let path = path_to(path, self.target);
-        let call = self.peers.call_encoded::<Result<A, RaftError<u64, E>>>(&self.addr, &path, message);
+        let (addr, path) = (self.peers.current_addr(self.target, &self.addr), path_to(path, self.target));
+        let call = self.peers.call_encoded::<Result<A, RaftError<u64, E>>>(&addr, &path, message);
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(Ok(response))) => Ok(response),
             Ok(Ok(Err(refused))) => Err(RPCError::RemoteError(RemoteError::new(self.target, refused))),
@@ -240,7 +240,8 @@ impl RaftNetwork<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
         let header = SnapshotHeader { vote, meta: snapshot.meta };
         let path = path_to(paths::RAFT_SNAPSHOT, self.target);
-        let send = send_snapshot(Arc::clone(&self.peers), self.addr.clone(), path, header, snapshot.snapshot);
+        let send =
+            send_snapshot(Arc::clone(&self.peers), self.peers.current_addr(self.target, &self.addr), path, header, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = send => match sent {

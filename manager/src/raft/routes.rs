@@ -27,7 +27,7 @@ use openraft::{
 };
 use std::{net::SocketAddr, time::SystemTime};
 use swarm_pki::{Peer, PermissionDenied, RoleInState};
-use swarm_protocol::{ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
+use swarm_protocol::{AnnounceResponse, ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
 use swarm_types::{NodeId, Timestamp};
 
 #[derive(Clone)]
@@ -186,7 +186,16 @@ pub async fn status(
     require_raft_id(&routes, &to)?;
     let (has_disk_space, log_end) = (routes.node.disk_space.check(WriteClass::Addition, 0).is_ok(), routes.node.log_end());
     let (clock, has_clock_fault) = (Some(SystemTime::now()), routes.node.clock_fault().is_some());
-    Ok(Msgpack(MemberStatus { node_id: routes.node_id, raft_id: routes.node.raft_id, has_disk_space, log_end, clock, has_clock_fault }))
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    Ok(Msgpack(MemberStatus {
+        node_id: routes.node_id,
+        raft_id: routes.node.raft_id,
+        has_disk_space,
+        log_end,
+        clock,
+        has_clock_fault,
+        version,
+    }))
 }
 
 /// Returns whether the group has a member with this id. Fails with 503 without a quorum or on a follower, which names the leader if it can.
@@ -226,6 +235,18 @@ pub async fn join(
     let now = Timestamp::from_system(SystemTime::now());
     routes.membership.join(&request, now).await.map_err(membership_status)?;
     Ok(Msgpack(request.addr))
+}
+
+/// Accepts the current address of the calling member. Fails with 403 for a request about another node.
+pub async fn announce(
+    State(routes): State<RaftRoutes>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(request): Msgpack<RaftJoinRequest>,
+) -> Result<Msgpack<AnnounceResponse>, CallError> {
+    if node_of(caller(&peer)?)? != request.node_id {
+        return Err(CallError::new(StatusCode::FORBIDDEN, "a node can announce only its own address"));
+    }
+    Ok(Msgpack(AnnounceResponse { contacts: routes.membership.accept_address(&request).await.map_err(membership_status)? }))
 }
 
 /// Removes the calling manager from the group. Fails like [`join`].

@@ -1,7 +1,11 @@
 //! Streams a snapshot from the leader to a follower, without holding its encoding in memory.
 
 use super::{Member, StateSnapshot};
-use crate::{blocking, peer::Peers};
+use crate::{
+    blocking,
+    body_writer::{CHUNK_BYTES, CHUNKS_QUEUED_MAX, write_body},
+    peer::Peers,
+};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -10,12 +14,6 @@ use serde::{Deserialize, Serialize};
 use std::{io, sync::Arc};
 use swarm_rpc::RpcError;
 use tokio::sync::mpsc;
-
-/// The chunk size of a snapshot stream.
-const CHUNK_BYTES: usize = 256 << 10;
-
-/// Limits the chunks between the codec thread and the connection.
-const CHUNKS_QUEUED_MAX: usize = 4;
 
 /// The length-prefixed header of a snapshot stream. The state follows it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -37,15 +35,7 @@ pub(super) async fn send_snapshot(
         encoded.map_err(|e| RpcError::codec(&addr, e))?;
         return post_snapshot(&peers, &addr, path, Body::from(bytes)).await;
     }
-    let (sender, receiver) = mpsc::channel::<Result<Bytes, io::Error>>(CHUNKS_QUEUED_MAX);
-    // The encoder runs on a blocking thread; when the request ends early, its channel closes and it stops.
-    let encoder = tokio::task::spawn_blocking(move || encode_snapshot(&header, &snapshot, sender));
-    let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let response = post_snapshot(&peers, &addr, path, Body::from_stream(stream)).await?;
-    if let Ok(Err(error)) = encoder.await {
-        tracing::debug!(%addr, %error, "the snapshot stream ended early");
-    }
-    Ok(response)
+    post_snapshot(&peers, &addr, path, write_body(move |out| write_snapshot(&header, &snapshot, out))).await
 }
 
 async fn post_snapshot(peers: &Peers, addr: &str, path: String, body: Body) -> Result<Result<SnapshotResponse<u64>, Fatal<u64>>, RpcError> {
@@ -53,18 +43,6 @@ async fn post_snapshot(peers: &Peers, addr: &str, path: String, body: Body) -> R
     let response = peers.send(addr, request).await?;
     let bytes = swarm_rpc::read_response(addr, response, CHUNK_BYTES).await?;
     rmp_serde::from_slice(&bytes).map_err(|e| RpcError::codec(addr, e))
-}
-
-fn encode_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, sender: mpsc::Sender<Result<Bytes, io::Error>>) -> io::Result<()> {
-    let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { sender });
-    let result = write_snapshot(header, snapshot, &mut out);
-    let result = result.and_then(|()| io::Write::flush(&mut out));
-    if let Err(error) = &result {
-        // The receiver must not mistake a truncated stream for a complete one.
-        let cut = io::Error::new(error.kind(), error.to_string());
-        let _ = out.get_ref().sender.blocking_send(Err(cut));
-    }
-    result
 }
 
 fn write_snapshot(header: &SnapshotHeader, snapshot: &StateSnapshot, out: &mut impl io::Write) -> io::Result<()> {
@@ -83,21 +61,6 @@ fn read_snapshot(input: &mut impl io::Read) -> io::Result<(SnapshotHeader, State
     let header: SnapshotHeader = rmp_serde::from_slice(&header).map_err(io::Error::other)?;
     let state = swarm_state::State::read_from(input).map_err(io::Error::other)?;
     Ok((header, StateSnapshot(state)))
-}
-
-struct ChunkWriter {
-    sender: mpsc::Sender<Result<Bytes, io::Error>>,
-}
-
-impl io::Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.sender.blocking_send(Ok(Bytes::copy_from_slice(bytes))).map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// Decodes a snapshot stream from the leader.

@@ -12,7 +12,7 @@ use crate::{
 };
 use http::StatusCode;
 use openraft::{
-    ServerState,
+    RaftMetrics, ServerState,
     error::{CheckIsLeaderError, RaftError},
 };
 use std::{sync::Arc, time::Duration};
@@ -127,11 +127,13 @@ impl RaftBackedLog {
         let Leadership::Other(leader) = leader else { return Err(ReadError::NoLeader) };
         let mut metrics = self.raft.metrics();
         let queried_leader = metrics.borrow().current_leader;
+        let has_moved =
+            |m: &RaftMetrics<u64, Member>| m.membership_config.nodes().any(|(_, n)| n.node_id == leader.node_id && n.addr != leader.addr);
         let request = ReadIndexRequest { raft_id: Some(self.raft_id) };
         let response = tokio::select! {
             response = self.peers.call::<_, u64>(&leader.addr, paths::RAFT_READ_INDEX, &request) => response,
             // An unresponsive leader is replaced long before its connection breaks.
-            _ = metrics.wait_for(|m| m.current_leader != queried_leader) => return Err(ReadError::NoLeader),
+            _ = metrics.wait_for(|m| m.current_leader != queried_leader || has_moved(m)) => return Err(ReadError::NoLeader),
         };
         response.map_err(|error| {
             tracing::debug!(%error, "the read-index request failed");

@@ -42,7 +42,15 @@ impl Transport for StalledPeer {
 }
 
 fn member_status() -> MemberStatus {
-    MemberStatus { node_id: id(2), raft_id: 2, has_disk_space: true, log_end: None, clock: None, has_clock_fault: false }
+    MemberStatus {
+        node_id: id(2),
+        raft_id: 2,
+        has_disk_space: true,
+        log_end: None,
+        clock: None,
+        has_clock_fault: false,
+        version: String::new(),
+    }
 }
 
 fn id(n: u8) -> NodeId {

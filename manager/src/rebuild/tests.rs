@@ -15,7 +15,7 @@ fn config(dir: &Path, join: &[&str]) -> Config {
         certs: dir.join("certificates"),
         socket: PathBuf::new(),
         listen_addr: "127.0.0.1:2377".parse().expect("an address"),
-        advertise_addr: "127.0.0.1:2377".parse().expect("an address"),
+        advertise_addr: "127.0.0.1:2377".to_owned(),
         init: None,
         join: join.iter().map(ToString::to_string).collect(),
         log_level: "info".into(),
@@ -150,4 +150,19 @@ fn a_lost_or_torn_member_file_is_damage_unless_it_was_another_nodes() {
     let found = ensure_member(&config, Some(id(2)), &certs(dir.path())).expect("starts empty");
     assert!(found.rebuild.is_none() && !found.finished);
     assert!(!config.state_dir.join("log").exists() && !config.state_dir.join("managers.json").exists());
+}
+
+#[test]
+fn the_state_of_a_newer_release_is_not_damage() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let former = member(dir.path(), &["10.0.0.2:2377"]);
+    let config = config(dir.path(), &[]);
+    let (path, before) = (config.state_dir.join(member::FILE), names(&config.state_dir));
+    fs::write(&path, r#"{"raft_id":7,"finished":true,"added":1}"#).expect("writes");
+    assert_eq!(ensure_member(&config, None, &certs(dir.path())).expect("ignores the field"), former);
+
+    fs::write(&path, r#"{"format":2}"#).expect("writes");
+    let error = ensure_member(&config, None, &certs(dir.path())).expect_err("the format is newer");
+    assert!(format!("{error:#}").contains("a newer release"), "{error:#}");
+    assert_eq!(names(&config.state_dir), before);
 }

@@ -38,6 +38,19 @@ impl WriteRecorder {
         }
     }
 
+    /// Runs `action` while one writer per manager writes.
+    pub(crate) fn during<T>(&self, cluster: &Cluster, prefix: &str, action: impl FnOnce() -> Result<T>) -> Result<T> {
+        thread::scope(|scope| {
+            for number in 1..=MANAGERS {
+                scope.spawn(move || self.write(cluster, number, prefix));
+            }
+            let result = self.wait_for_more(cluster, 10).and_then(|()| action());
+            let result = result.and_then(|value| self.wait_for_more(cluster, 10).map(|()| value));
+            self.stop();
+            result
+        })
+    }
+
     /// Waits until `count` more writes are acknowledged.
     pub(crate) fn wait_for_more(&self, cluster: &Cluster, count: usize) -> Result<()> {
         let written = || self.acknowledged.lock().expect("the lock is not poisoned").len();

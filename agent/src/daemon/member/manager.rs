@@ -10,13 +10,14 @@ use crate::{
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use swarm_pki::CertStore;
-use swarm_protocol::Generation;
+use swarm_protocol::ManagerAddresses;
 use swarm_types::{NodeId, Role};
 use tokio::{sync::watch, task::JoinHandle};
 
 #[derive(Debug)]
 pub(crate) struct RunningManager {
     pub(crate) state: watch::Receiver<ManagerState>,
+    pub(super) addresses_tx: watch::Sender<ManagerAddresses>,
     stop: watch::Sender<Option<StopMode>>,
     supervisor: JoinHandle<()>,
 }
@@ -25,8 +26,9 @@ impl RunningManager {
     pub(crate) fn start(command: ManagerCommand) -> Self {
         let (state, state_rx) = watch::channel(ManagerState::Starting);
         let (stop, stopped) = watch::channel(None);
-        let supervisor = tokio::spawn(Supervisor { command, state, stop: stopped }.run());
-        Self { state: state_rx, stop, supervisor }
+        let (addresses_tx, addresses_rx) = watch::channel(command.addresses.clone());
+        let supervisor = tokio::spawn(Supervisor { command, addresses_rx, state, stop: stopped }.run());
+        Self { state: state_rx, addresses_tx, stop, supervisor }
     }
 
     pub(crate) async fn stop(self, mode: StopMode) {
@@ -47,11 +49,22 @@ pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: St
         socket: paths.manager_socket.clone(),
         lock: paths.manager_lock.clone(),
         log_file: paths.manager_log.clone(),
-        listen_addr: record.listen_addr.clone(),
-        advertise_addr: record.advertise_addr.clone(),
+        addresses: manager_addresses(record),
         log_level: host.config.log_level,
         log_format: host.config.log_format,
         start,
+    }
+}
+
+pub(super) fn manager_addresses(record: &NodeRecord) -> ManagerAddresses {
+    let socket = record.advertised_socket();
+    let named = record.advertise_name.as_ref().zip(socket).map(|(name, socket)| format!("{name}:{}", socket.port()));
+    let others = record.managers.iter().filter(|manager| Some(manager.node_id) != record.node_id);
+    ManagerAddresses {
+        listen: record.listen_addr.clone(),
+        advertise: named.unwrap_or_else(|| record.advertise_addr.clone()),
+        ip: socket.map(|socket| socket.ip()),
+        contacts: others.map(|manager| manager.addr.clone()).collect(),
     }
 }
 
@@ -64,17 +77,7 @@ pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, local_id: N
 
 /// Stops a manager that a previous agent left running, if there is one.
 pub(crate) async fn stop_orphaned_manager(host: &HostContext) {
-    let record = NodeRecord {
-        phase: Phase::Leaving,
-        node_id: None,
-        cluster_id: None,
-        listen_addr: String::new(),
-        advertise_addr: String::new(),
-        data_path_addr: String::new(),
-        managers: vec![],
-        fallback_addrs: vec![],
-        config_generation: Generation::default(),
-    };
+    let record = NodeRecord::new(Phase::Leaving);
     supervisor::stop_orphan(&manager_command(host, &record, StartMode::Join(vec![]))).await;
 }
 
@@ -102,8 +105,7 @@ pub(crate) fn local_manager_addresses(record: &NodeRecord, interfaces: &[Interfa
 
 /// Returns the address for overlay traffic: the configured one, or else the advertise address.
 ///
-/// Returns `None` for a worker whose address has changed since it joined, for example by DHCP. The managers then use the source address of
-/// its session. The address of a manager never changes.
+/// Returns `None` for a worker whose advertise address is not local. The managers then use the source address of its session.
 pub(crate) fn data_path_addr(record: &NodeRecord, role: Role, interfaces: Option<&[Interface]>) -> Option<IpAddr> {
     let configured = record.data_path_addr.parse().ok();
     let advertised = || record.advertise_addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
@@ -134,17 +136,7 @@ mod tests {
     }
 
     fn record(listen: &str, advertise: &str) -> NodeRecord {
-        NodeRecord {
-            phase: Phase::Active,
-            node_id: None,
-            cluster_id: None,
-            listen_addr: listen.into(),
-            advertise_addr: advertise.into(),
-            data_path_addr: String::new(),
-            managers: vec![],
-            fallback_addrs: vec![],
-            config_generation: Generation::default(),
-        }
+        NodeRecord { listen_addr: listen.into(), advertise_addr: advertise.into(), ..NodeRecord::new(Phase::Active) }
     }
 
     #[test]

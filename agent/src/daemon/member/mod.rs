@@ -2,6 +2,7 @@
 //!
 //! Each loop publishes its state on a `watch` channel. [`Member::reconcile`] reads all of them and is idempotent.
 
+mod addresses;
 mod attachment_client;
 mod lifecycle;
 mod manager;
@@ -26,6 +27,7 @@ use crate::{
     watch_ext::send_if_changed,
     worker::WorkerHandle,
 };
+use addresses::AddressCheckTimer;
 use lifecycle::ManagerLifecycle;
 use manager::{data_path_addr, local_manager_addresses};
 use session_runner::SessionRunner;
@@ -36,7 +38,7 @@ use std::{
 };
 use swarm_pki::{CertStore, LiveIdentity, RootBundle, StoredIdentity};
 use swarm_protocol::NodeConfig;
-use swarm_types::{LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults, TlsInfo};
+use swarm_types::{JoinRequest, LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults, TlsInfo};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -53,6 +55,11 @@ pub(crate) struct Member {
     roots: Arc<watch::Sender<RootBundle>>,
     managers: watch::Sender<Vec<RemoteManager>>,
     local_manager_addrs: watch::Sender<Vec<String>>,
+    address_check: AddressCheckTimer,
+    /// The address of a manager that the session may not know.
+    hint_tx: watch::Sender<String>,
+    /// The address that the operator passed to `swarm reconnect`, until a new list of managers arrives.
+    requested_manager: Option<String>,
     /// The description that the session sends to the managers.
     description: watch::Sender<Option<NodeDescription>>,
     node_config: Arc<watch::Sender<Option<NodeConfig>>>,
@@ -131,6 +138,9 @@ impl Member {
             roots,
             managers,
             local_manager_addrs: watch::channel(Vec::new()).0,
+            address_check: AddressCheckTimer::new(),
+            hint_tx: watch::Sender::default(),
+            requested_manager: None,
             description: watch::channel(None).0,
             node_config: Arc::new(node_config),
             session_state: Arc::new(session_state),
@@ -197,16 +207,19 @@ impl Member {
             Ok(()) = subscriptions.worker.changed() => subscriptions.worker.mark_changed(),
             Ok(()) = subscriptions.description.changed() => {}
             Ok(()) = subscriptions.roots.changed() => {}
+            () = self.address_check.until_due() => {}
             result = manager => return result,
         }
         Ok(())
     }
 
     pub(crate) async fn reconcile(&mut self) {
+        self.follow_host_addresses().await;
         self.apply_node_config().await;
         self.apply_renewed_certificate().await;
         self.renew_if_seal_changed();
         self.ensure_manager().await;
+        self.publish_addresses();
         self.publish_description().await;
         // Runs last, because it can take seconds and the session waits for the steps above.
         if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
@@ -286,9 +299,12 @@ impl Member {
     }
 
     /// Restarts the manager as the only member of a new Raft group, with its current state.
-    pub(crate) async fn force_new_cluster(&mut self) -> Result<NodeId, InitError> {
+    pub(crate) async fn force_new_cluster(&mut self, addresses: JoinRequest) -> Result<NodeId, InitError> {
         if self.manager.state() == Some(ManagerState::Locked) {
             return Err(InitError::Locked);
+        }
+        if self.manager.is_running() {
+            self.reconnect(addresses).await?;
         }
         let Some(manager) = self.manager.take_running(ManagerLifecycle::Stopped) else { return Err(InitError::NotManager) };
         manager.stop(StopMode::StopManager).await;
@@ -351,6 +367,7 @@ impl Member {
         };
         let is_new = node_config.generation != self.record.config_generation || node_config.managers != self.record.managers;
         if is_new && !node_config.managers.is_empty() {
+            self.requested_manager = None;
             self.record.managers.clone_from(&node_config.managers);
             self.record.fallback_addrs.clone_from(&node_config.fallback_addrs);
             self.record.config_generation = node_config.generation;
@@ -519,6 +536,9 @@ impl Member {
             local_manager_addrs: self.local_manager_addrs.subscribe(),
             description: self.description.subscribe(),
             node_config: Arc::clone(&self.node_config),
+            listen_addr: self.record.listen_addr.clone(),
+            hint_tx: self.hint_tx.clone(),
+            hint_rx: self.hint_tx.subscribe(),
             stored_fallback_addrs: self.record.fallback_addrs.clone(),
             stored_config_generation: self.record.config_generation,
             state: Arc::clone(&self.session_state),

@@ -6,7 +6,7 @@ use crate::{
     daemon::host::HostContext,
     logs::LogReader,
     network::{AttachmentApi, Networks},
-    session::{Session, SessionState, TlsDialer},
+    session::{HintListener, Session, SessionState, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -31,6 +31,9 @@ pub(crate) struct SessionRunner {
     pub(crate) identity: Arc<LiveIdentity>,
     pub(crate) roots: watch::Receiver<RootBundle>,
     pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
+    pub(crate) listen_addr: String,
+    pub(crate) hint_rx: watch::Receiver<String>,
+    pub(crate) hint_tx: watch::Sender<String>,
     pub(crate) stored_fallback_addrs: Vec<String>,
     pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
@@ -64,6 +67,14 @@ impl SessionRunner {
             roots: self.roots.clone(),
             local_manager_addrs: self.local_manager_addrs.clone(),
         };
+        let hints = HintListener {
+            listen_addr: self.listen_addr,
+            node_id: self.node_id,
+            roots: self.roots.clone(),
+            managers: self.managers.clone(),
+            session: self.state.subscribe(),
+            hint_tx: self.hint_tx,
+        };
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -74,6 +85,7 @@ impl SessionRunner {
             log_subscriptions_tx: Some(log_subscriptions_tx),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
             managers: self.managers,
+            hint_rx: Some(self.hint_rx),
             stored_fallback_addrs: self.stored_fallback_addrs,
             local_manager_addrs: self.local_manager_addrs,
             description: self.description,
@@ -87,6 +99,7 @@ impl SessionRunner {
         tokio::select! {
             () = session.run() => {}
             () = accepted => {}
+            () = hints.run() => {}
             () = logs.run(log_subscriptions_rx) => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Makes this host a member of a swarm: by init, by join, or after an unlock.
+//! Makes this host a member of a swarm: by init, by restore, by join, or after an unlock.
 
 use super::{
     locked::LockedMember,
@@ -12,28 +12,38 @@ use crate::{
         paths::wipe,
     },
     identity::{
-        bootstrap,
+        bootstrap, host_name,
         interfaces::interfaces,
         record::{NodeRecord, Phase, RecordFile},
-        request::{InitPlan, plan_init, plan_join},
+        request::{InitPlan, JoinPlan, plan_init, plan_join},
     },
     membership::{InitError, JoinError},
     supervisor::{StartMode, StopMode},
 };
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use swarm_pki::{CertStore, StoredIdentity};
-use swarm_protocol::{Generation, InitFile, ManagerStatus};
+use swarm_protocol::{CLUSTER_PORT, InitFile, ManagerStatus};
 use swarm_types::{InitRequest, JoinRequest, NodeId};
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::UnixListener,
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
 
 /// Time that an init waits for the first session after the cluster exists.
 const INIT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Extends the timeout of a restore by the time that a slow disk needs for the state.
+const RESTORE_BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 /// Same as in Docker.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl NodeLoop {
-    pub(crate) fn init(&mut self, request: InitRequest, reply: oneshot::Sender<Result<NodeId, InitError>>) {
-        match self.begin_init(request) {
+    pub(crate) async fn init(&mut self, request: InitRequest, backup: Option<Vec<u8>>, reply: oneshot::Sender<Result<NodeId, InitError>>) {
+        match self.begin_init(request, backup).await {
             Ok(init) => {
                 let (node_id, until) = (init.node_id, init.deadline);
                 self.state = State::Initializing(Box::new(init));
@@ -44,46 +54,58 @@ impl NodeLoop {
     }
 
     /// Recovers from a lost quorum by making the local manager the only one.
-    pub(crate) async fn force_new_cluster(&mut self, reply: oneshot::Sender<Result<NodeId, InitError>>) {
-        let forced = match &mut self.state {
-            State::Inactive { .. } | State::Joining(_) => Err(InitError::NoSwarm),
-            State::Initializing(_) => Err(InitError::AlreadyInSwarm),
-            State::Failed { error, .. } => Err(InitError::Manager(error.clone())),
-            State::Member(member) => member.force_new_cluster().await,
-            State::Locked(_) => Err(InitError::Locked),
-        };
+    pub(crate) async fn force_new_cluster(&mut self, request: InitRequest, reply: oneshot::Sender<Result<NodeId, InitError>>) {
+        let InitRequest { mut listen_addr, advertise_addr, data_path_addr, .. } = request;
+        // Docker's clients send this value when the operator sets none.
+        if listen_addr == format!("0.0.0.0:{CLUSTER_PORT}") {
+            listen_addr.clear();
+        }
+        let addresses = JoinRequest { listen_addr, advertise_addr, data_path_addr, ..JoinRequest::default() };
+        let forced = async { self.require_member()?.force_new_cluster(addresses).await }.await;
         match forced {
             Ok(node_id) => self.pending = PendingRequest::NewCluster { node_id, until: Instant::now() + INIT_TIMEOUT, reply },
             Err(error) => self.reply(reply, Err(error)),
         }
     }
 
-    fn begin_init(&mut self, request: InitRequest) -> Result<InitAttempt, InitError> {
+    pub(super) fn require_member(&mut self) -> Result<&mut Member, InitError> {
+        match &mut self.state {
+            State::Inactive { .. } | State::Joining(_) => Err(InitError::NoSwarm),
+            State::Initializing(_) => Err(InitError::AlreadyInSwarm),
+            State::Failed { error, .. } => Err(InitError::Manager(error.clone())),
+            State::Member(member) => Ok(member),
+            State::Locked(_) => Err(InitError::Locked),
+        }
+    }
+
+    async fn begin_init(&mut self, mut request: InitRequest, backup: Option<Vec<u8>>) -> Result<InitAttempt, InitError> {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(InitError::AlreadyInSwarm);
         }
-        let InitPlan { listen, advertise, request } = plan_init(request, &self.host.config.default_advertise_addr, &interfaces()?)?;
+        let (default, interfaces) = (&self.host.config.default_advertise_addr, interfaces()?);
+        let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
+        let InitPlan { listen, advertise, request } = plan_init(request, default, &interfaces)?;
         let paths = &self.host.paths;
         let node_id = NodeId::from_random(random_id().map_err(InitError::State)?);
         let record = NodeRecord {
-            phase: Phase::Initializing,
             node_id: Some(node_id),
-            cluster_id: None,
             listen_addr: listen.to_string(),
             advertise_addr: advertise.to_string(),
+            advertise_name,
             data_path_addr: request.data_path_addr.clone(),
-            managers: vec![],
-            fallback_addrs: vec![],
-            config_generation: Generation::default(),
+            ..NodeRecord::new(Phase::Initializing)
         };
         wipe(paths).map_err(InitError::State)?;
         RecordFile::new(&paths.state_dir).save(&record).map_err(|error| InitError::State(chain(&error)))?;
-        let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone() };
+        let deadline =
+            Instant::now() + INIT_TIMEOUT + Duration::from_secs(backup.as_ref().map_or(0, Vec::len) as u64 / RESTORE_BYTES_PER_SECOND_MIN);
+        let restore_from = backup.map(|backup| serve_backup(&paths.restore_socket, backup, deadline)).transpose()?;
+        let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone(), restore_from };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
         let command = manager_command(&self.host, &record, StartMode::Init(paths.init.clone()));
         tracing::info!(node = %node_id, advertise = %record.advertise_addr, "creating a swarm");
-        Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline: Instant::now() + INIT_TIMEOUT })
+        Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline })
     }
 
     pub(crate) async fn finish_init(&mut self, status: &ManagerStatus) {
@@ -127,8 +149,8 @@ impl NodeLoop {
         }
     }
 
-    pub(crate) fn join(&mut self, request: &JoinRequest, reply: oneshot::Sender<Result<(), JoinError>>) {
-        match self.begin_join(request) {
+    pub(crate) async fn join(&mut self, request: JoinRequest, reply: oneshot::Sender<Result<(), JoinError>>) {
+        match self.begin_join(request).await {
             Ok(state) => {
                 self.state = state;
                 self.pending = PendingRequest::Join { until: Instant::now() + JOIN_TIMEOUT, reply };
@@ -137,11 +159,13 @@ impl NodeLoop {
         }
     }
 
-    fn begin_join(&mut self, request: &JoinRequest) -> Result<State, JoinError> {
+    async fn begin_join(&mut self, mut request: JoinRequest) -> Result<State, JoinError> {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(JoinError::AlreadyInSwarm);
         }
-        let plan = plan_join(request, &self.host.config.default_advertise_addr, &interfaces()?)?;
+        let (default, interfaces) = (&self.host.config.default_advertise_addr, interfaces()?);
+        let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
+        let plan = JoinPlan { advertise_name, ..plan_join(&request, default, &interfaces)? };
         let paths = &self.host.paths;
         let file = RecordFile::new(&paths.state_dir);
         let certificates = CertStore::new(&paths.state_dir);
@@ -194,6 +218,18 @@ impl NodeLoop {
             }
         }
     }
+}
+
+/// Sends `backup` to the first client of a new socket, and returns the socket's path. A file would put the secrets on disk in clear text.
+fn serve_backup(path: &Path, backup: Vec<u8>, deadline: Instant) -> Result<PathBuf, InitError> {
+    let listener = UnixListener::bind(path).map_err(|error| InitError::State(format!("{}: {error}", path.display())))?;
+    tokio::spawn(timeout_at(deadline, async move {
+        // The manager fails on an incomplete stream, and the client gets that error.
+        if let Err(error) = async { listener.accept().await?.0.write_all(&backup).await }.await {
+            tracing::warn!(%error, "could not send the backup to the manager");
+        }
+    }));
+    Ok(path.to_owned())
 }
 
 fn load_certificates(host: &HostContext, node_id: NodeId) -> Result<StoredIdentity, String> {

@@ -9,7 +9,7 @@ use crate::{
         host::HostContext,
         member::{RunningManager, host_of, start_manager},
     },
-    identity::record::NodeRecord,
+    identity::{interfaces::interfaces, record::NodeRecord, relocation},
     membership::{ManagerView, NodeView},
     supervisor::{ManagerState, StopMode},
 };
@@ -31,7 +31,10 @@ pub(crate) struct LockedMember {
 impl LockedMember {
     pub(super) fn start(host: &HostContext, record: NodeRecord, node_id: NodeId) -> Self {
         tracing::warn!(node = %node_id, "this node's key is sealed; unlock its manager to reconnect to the swarm");
-        let manager = start_manager(host, &record, node_id);
+        // A later change of the listen address would restart the manager, and lock it again.
+        let mut relocated = record.clone();
+        relocation::follow_interfaces(&mut relocated, &interfaces().unwrap_or_default());
+        let manager = start_manager(host, &relocated, node_id);
         Self { record, node_id, manager }
     }
 

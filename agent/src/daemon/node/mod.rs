@@ -7,9 +7,9 @@ mod init_and_join;
 mod leave;
 mod locked;
 mod node_loop;
-mod restore;
+mod startup;
 
-pub use restore::NodeStartError;
+pub use startup::NodeStartError;
 
 use super::{host::HostContext, paths::Paths};
 use crate::{
@@ -45,7 +45,7 @@ impl Node {
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
         let (view, view_rx) = watch::channel(NodeView::default());
         let paths = host.paths.clone();
-        let state = restore::restore(&host).await?;
+        let state = startup::initial_state(&host).await?;
         let node_loop = NodeLoop::new(host, commands_rx, view, state);
         Ok((Self { commands, view: view_rx, paths }, node_loop.run()))
     }
@@ -74,9 +74,9 @@ impl Membership for Node {
         Box::pin(supervisor::status(&self.paths.manager_socket))
     }
 
-    fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>> {
+    fn init(&self, request: InitRequest, backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>> {
         let (reply, response) = oneshot::channel();
-        let call = self.send_command(Command::Init(Box::new(request), reply), response);
+        let call = self.send_command(Command::Init(Box::new(request), backup, reply), response);
         Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
     }
 
@@ -84,6 +84,12 @@ impl Membership for Node {
         let (reply, response) = oneshot::channel();
         let call = self.send_command(Command::Join(request, reply), response);
         Box::pin(async { call.await.unwrap_or(Err(JoinError::Interrupted(STOPPING))) })
+    }
+
+    fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>> {
+        let (reply, response) = oneshot::channel();
+        let call = self.send_command(Command::Reconnect(request, reply), response);
+        Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
     }
 
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>> {

@@ -24,10 +24,17 @@ pub(crate) const INIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const STOPPING: &str = "the agent is stopping";
 
 pub(super) enum Command {
-    Init(Box<InitRequest>, oneshot::Sender<Result<NodeId, InitError>>),
+    /// The bytes are a backup stream.
+    Init(Box<InitRequest>, Option<Vec<u8>>, oneshot::Sender<Result<NodeId, InitError>>),
     Join(JoinRequest, oneshot::Sender<Result<(), JoinError>>),
-    Leave { force: bool, reply: oneshot::Sender<Result<(), LeaveError>> },
-    Stop { reply: oneshot::Sender<()> },
+    Reconnect(JoinRequest, oneshot::Sender<Result<(), InitError>>),
+    Leave {
+        force: bool,
+        reply: oneshot::Sender<Result<(), LeaveError>>,
+    },
+    Stop {
+        reply: oneshot::Sender<()>,
+    },
 }
 
 pub(crate) enum State {
@@ -108,9 +115,15 @@ impl NodeLoop {
                     return;
                 }
                 Event::Joined(result) => self.finish_join(result),
-                Event::Command(Some(Command::Init(request, reply))) if request.force_new_cluster => self.force_new_cluster(reply).await,
-                Event::Command(Some(Command::Init(request, reply))) => self.init(*request, reply),
-                Event::Command(Some(Command::Join(request, reply))) => self.join(&request, reply),
+                Event::Command(Some(Command::Init(request, None, reply))) if request.force_new_cluster => {
+                    self.force_new_cluster(*request, reply).await
+                }
+                Event::Command(Some(Command::Init(request, backup, reply))) => self.init(*request, backup, reply).await,
+                Event::Command(Some(Command::Reconnect(request, reply))) => {
+                    let result = async { self.require_member()?.reconnect(request).await }.await;
+                    self.reply(reply, result);
+                }
+                Event::Command(Some(Command::Join(request, reply))) => self.join(request, reply).await,
                 Event::Command(Some(Command::Leave { force, reply })) => {
                     let result = self.leave(force).await;
                     self.reply(reply, result);
@@ -184,7 +197,7 @@ impl NodeLoop {
                         self.roll_back_init(InitError::Manager("the new manager is not a Raft member".to_owned())).await;
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
-                        let error = format!("the manager did not become ready within {} s", INIT_TIMEOUT.as_secs());
+                        let error = "the manager did not become ready in time".to_owned();
                         self.roll_back_init(InitError::Manager(error)).await;
                     }
                     // A new manager is never locked.

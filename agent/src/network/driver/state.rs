@@ -309,4 +309,20 @@ mod tests {
         state.leave("new").expect("writes");
         assert!(state.link_of("new").is_none());
     }
+
+    #[test]
+    fn golden_driver_states_load() {
+        for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
+            let dir = tempfile::tempdir().expect("a directory");
+            golden.unpack("agent", dir.path()).expect("unpacks");
+            let state = DriverState::open(&dir.path().join("network-driver.json"));
+            let networks = golden.objects("networks").expect("reads");
+            let front = networks.iter().find(|network| network["Name"] == "front").expect("a network");
+            let front: NetworkId = front["Id"].as_str().expect("text").parse().expect("an id");
+            assert!(state.durable.networks.values().any(|network| *network == front));
+            // The worker had three tasks and one standalone container on this network.
+            assert_eq!(state.endpoints().values().filter(|endpoint| endpoint.network == front && endpoint.joined.is_some()).count(), 4);
+            assert_eq!(state.attachments().len(), 1);
+        }
+    }
 }

@@ -132,3 +132,29 @@ fn long_errors_in_records_of_earlier_versions_are_cut() {
     let (_records, found) = open(dir.path());
     assert!(found.records[&task(1).id].status.err.len() <= swarm_types::limits::STATUS_TEXT_BYTES_MAX);
 }
+
+#[test]
+fn golden_task_records_load() {
+    for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
+        let dir = tempfile::tempdir().expect("a directory");
+        golden.unpack("agent", dir.path()).expect("unpacks");
+        let nodes = golden.objects("nodes").expect("reads");
+        let node_id = &nodes.iter().find(|node| node["Spec"]["Role"] == "worker").expect("a worker")["ID"];
+        let owner = node_id.as_str().expect("text").parse().expect("an id");
+        let (_store, stored) = RecordStore::open(&dir.path().join("worker"), owner).expect("opens");
+        let mut tasks = golden.objects("tasks").expect("reads");
+        tasks
+            .retain(|task| task["NodeID"] == *node_id && task["Status"]["State"] == "running" && task["Spec"]["ContainerSpec"].is_object());
+        assert_eq!(tasks.len(), 3);
+        for task in tasks {
+            let id: TaskId = task["ID"].as_str().expect("text").parse().expect("an id");
+            let (record, assigned) = (&stored.records[&id], &stored.view.tasks[&id]);
+            assert_eq!(record.status.state, swarm_types::TaskState::Running);
+            assert_eq!(serde_json::json!(record.container), task["Status"]["ContainerStatus"]["ContainerID"]);
+            let template = &stored.view.specs[&assigned.spec].template;
+            assert_eq!(template.container_spec, serde_json::from_value(task["Spec"]["ContainerSpec"].clone()).expect("a spec"));
+            assert!(stored.view.networks.tables.values().any(|table| table.endpoints.contains_key(&id)));
+        }
+        assert!(stored.node.is_some());
+    }
+}

@@ -44,10 +44,14 @@ impl Membership for FakeNode {
         let status = self.status.lock().expect("not poisoned").clone();
         Box::pin(async { status })
     }
-    fn init(&self, request: InitRequest) -> MembershipFuture<'_, Result<NodeId, InitError>> {
+    fn init(&self, request: InitRequest, _backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>> {
         self.record_call(format!("init {}", request.listen_addr));
         Box::pin(async { Ok(NodeId::from_random([1; 16])) })
     }
+    fn reconnect(&self, _request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>> {
+        Box::pin(async { Err(InitError::NoSwarm) })
+    }
+
     fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>> {
         self.record_call(format!("join {}", request.remote_addrs.join(",")));
         Box::pin(async { Err(JoinError::Timeout) })

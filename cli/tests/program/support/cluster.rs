@@ -19,7 +19,7 @@ fn service(letter: char, name: &str, mode: Value) -> Value {
     })
 }
 
-fn node(letter: char, hostname: &str, manager: Value) -> Value {
+pub(crate) fn node(letter: char, hostname: &str, manager: Value) -> Value {
     json!({
         "ID": id(letter), "Version": {"Index": 5}, "CreatedAt": TIME, "UpdatedAt": TIME,
         "Spec": {"Labels": {"rack": "1"}, "Role": if manager.is_null() { "worker" } else { "manager" }, "Availability": "active"},
@@ -44,7 +44,7 @@ fn network(letter: char, name: &str, ingress: bool) -> Value {
     })
 }
 
-fn swarm() -> Value {
+pub(crate) fn swarm() -> Value {
     json!({
         "ID": id('k'), "Version": {"Index": 9}, "CreatedAt": TIME, "UpdatedAt": TIME,
         "Spec": {"Name": "default", "Labels": {}, "Orchestration": {"TaskHistoryRetentionLimit": 5}, "Newer": 1},
@@ -97,7 +97,7 @@ pub(crate) fn daemon() -> FakeDaemon {
             ("DELETE", ["services" | "nodes", word]) if word.starts_with("no") => {
                 Some((404, json!({"message": format!("service {word} not found")}).to_string()))
             }
-            ("POST", ["swarm", "init"]) => ok(id('x').into()),
+            ("POST", ["swarm", "init" | "restore"]) => ok(id('x').into()),
             ("POST" | "DELETE", _) => Some((200, String::new())),
             _ => None,
         }

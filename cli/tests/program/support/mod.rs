@@ -21,6 +21,7 @@ pub(crate) struct Request {
     pub(crate) query: String,
     /// Null if the request had no body.
     pub(crate) body: Value,
+    pub(crate) raw_body: Vec<u8>,
 }
 
 /// Status and body.
@@ -140,6 +141,7 @@ fn serve(stream: UnixStream, handler: &Handler, log: &Mutex<Vec<Request>>) {
             route: format!("{method} {path}"),
             query: query.to_owned(),
             body: serde_json::from_slice(&body).unwrap_or(Value::Null),
+            raw_body: body,
         };
         let (status, text) = if path == "/_ping" {
             (200, "OK".to_owned())

@@ -1,6 +1,7 @@
 //! Tests the API's status codes and bodies against a single-manager log.
 
 mod events;
+mod golden;
 mod hostile;
 mod invalid_services;
 mod leader;

@@ -1,4 +1,4 @@
-//! Restores the membership from the state directory when the agent starts.
+//! Resumes the membership from the state directory when the agent starts.
 
 use super::{leave::remove_task_files, locked::LockedMember, node_loop::State};
 use crate::{
@@ -31,7 +31,7 @@ pub enum NodeStartError {
 }
 
 /// Resumes an interrupted leave, discards an unfinished init or join, or starts the loops of a member.
-pub(crate) async fn restore(host: &HostContext) -> Result<State, NodeStartError> {
+pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStartError> {
     let file = RecordFile::new(&host.paths.state_dir);
     let record = file.load()?;
     let on_disk = record.clone();

@@ -1,0 +1,119 @@
+//! Keeps a member's addresses current, and passes each change to its session and its manager.
+
+use super::{Member, lifecycle::ManagerLifecycle, manager::manager_addresses};
+use crate::{
+    chain,
+    identity::{
+        address, host_name,
+        interfaces::{AddressEvents, interfaces},
+        manager_requests,
+        record::NodeRecord,
+        relocation,
+    },
+    membership::InitError,
+    watch_ext::send_if_changed,
+};
+use futures_util::future::OptionFuture;
+use std::{net::SocketAddr, time::Duration};
+use swarm_types::JoinRequest;
+use tokio::time::{Instant, sleep_until};
+
+/// The kernel reports changes of interfaces at once. This interval covers changes in DNS.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Decides when the addresses are checked next.
+pub(super) struct AddressCheckTimer {
+    events: Option<AddressEvents>,
+    due: Instant,
+}
+
+impl AddressCheckTimer {
+    pub(super) fn new() -> Self {
+        let events =
+            AddressEvents::subscribe().inspect_err(|error| tracing::warn!(%error, "could not watch the host's addresses; polling"));
+        Self { events: events.ok(), due: Instant::now() }
+    }
+
+    /// Cancel-safe.
+    pub(super) async fn until_due(&mut self) {
+        tokio::select! {
+            Some(Ok(())) = OptionFuture::from(self.events.as_ref().map(AddressEvents::next)) => self.due = Instant::now(),
+            () = sleep_until(self.due) => {}
+        }
+    }
+}
+
+impl Member {
+    pub(super) async fn follow_host_addresses(&mut self) {
+        if Instant::now() < self.address_check.due {
+            return;
+        }
+        self.address_check.due = Instant::now() + CHECK_INTERVAL;
+        let Ok(interfaces) = interfaces().inspect_err(|error| tracing::warn!(%error, "could not check the host's addresses")) else {
+            return;
+        };
+        let mut record = self.record.clone();
+        relocation::follow_interfaces(&mut record, &interfaces);
+        // DNS decides only behind a NAT, because it may lag behind the interfaces. The overlay networks need one address family.
+        if let (Some(name), Some(socket)) = (&record.advertise_name, record.advertised_socket())
+            && !record.address_origins.contains_key(&socket.ip())
+            && let Some(ip) = host_name::select_address(&host_name::lookup(name).await, &interfaces)
+            && ip.is_ipv4() == socket.is_ipv4()
+        {
+            record.advertise_addr = SocketAddr::new(ip, socket.port()).to_string();
+        }
+        if record != self.record {
+            // The node must stay reachable with a full disk. The next start derives the same addresses.
+            if let Err(error) = self.file.save(&record) {
+                tracing::error!(error = %chain(&error), "could not save the addresses of this node");
+            }
+            self.adopt_addresses(record).await;
+        }
+    }
+
+    /// See [`Membership::reconnect`](crate::membership::Membership::reconnect). An error changes nothing.
+    pub(crate) async fn reconnect(&mut self, mut request: JoinRequest) -> Result<(), InitError> {
+        let interfaces = interfaces()?;
+        let name = host_name::replace_with_ip(&mut request.advertise_addr, "", &interfaces).await;
+        let mut record = relocation::apply_request(&self.record, &request, &interfaces)?;
+        if !request.advertise_addr.is_empty() {
+            record.advertise_name = name;
+        }
+        let manager = request.remote_addrs.first().map(|addr| address::complete("remoteAddr", addr)).transpose()?;
+        if let Some(addr) = &manager {
+            let roots = self.roots.borrow().clone();
+            manager_requests::probe(addr, &roots).await.map_err(InitError::NoManager)?;
+        }
+        if record != self.record {
+            self.file.save(&record).map_err(|error| InitError::State(chain(&error)))?;
+            self.adopt_addresses(record).await;
+        }
+        if let Some(addr) = manager {
+            self.hint_tx.send_replace(addr.clone());
+            self.requested_manager = Some(addr);
+        }
+        Ok(())
+    }
+
+    async fn adopt_addresses(&mut self, record: NodeRecord) {
+        let addresses = |record: &NodeRecord| [&record.listen_addr, &record.advertise_addr, &record.data_path_addr].map(String::clone);
+        let old = std::mem::replace(&mut self.record, record);
+        if addresses(&old) != addresses(&self.record) {
+            tracing::info!(from = ?addresses(&old), to = ?addresses(&self.record), "the addresses of this node changed");
+            self.publish_addresses();
+            // `ensure_manager` derives them again.
+            self.local_manager_addrs.send_replace(Vec::new());
+            // The hello of a new session reports the addresses.
+            self.stop_session().await;
+            self.start_session();
+        }
+    }
+
+    pub(super) fn publish_addresses(&self) {
+        if let ManagerLifecycle::Running(manager) = &self.manager {
+            let mut addresses = manager_addresses(&self.record);
+            addresses.contacts.extend(self.requested_manager.clone());
+            send_if_changed(&manager.addresses_tx, addresses);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Sends the leader's address to nodes that may know no current manager, as [`ManagerHint`] datagrams.
+//!
+//! An agent learns the managers' addresses through its session. That fails after a restore on another host, and when the only manager moves.
+//! So the leader sends hints to all nodes after it has started or moved, and afterwards to the nodes that are not ready.
+
+use crate::store::Store;
+use std::{
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
+    time::Duration,
+};
+use swarm_protocol::{CLUSTER_PORT, ManagerAddresses, ManagerHint};
+use swarm_state::Node;
+use swarm_types::NodeState;
+use tokio::{sync::watch, time::sleep};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// These rounds cover the time after a restore in which a node without a session still counts as ready.
+const ROUNDS_TO_ALL_NODES: u64 = 200;
+/// Most nodes receive one of these first hints. Later hints are sparser.
+const ROUNDS_WITHOUT_PAUSE: u64 = 5;
+const ROUNDS_PER_REMINDER: u64 = 5;
+
+pub(crate) async fn run(store: Store, addresses_rx: watch::Receiver<ManagerAddresses>) {
+    let (mut addr, mut round) = (String::new(), 0);
+    loop {
+        if addr != addresses_rx.borrow().advertise {
+            (addr, round) = (addresses_rx.borrow().advertise.clone(), 0);
+        }
+        if store.leadership().borrow().is_own() {
+            let is_active_round = round < ROUNDS_WITHOUT_PAUSE || round % ROUNDS_PER_REMINDER == 0;
+            let is_due = |node: &Node| is_active_round && (round < ROUNDS_TO_ALL_NODES || node.api.status.state != NodeState::Ready);
+            for node in store.state().nodes().filter(|node| is_due(node)) {
+                if let Err(error) = send_hint(node, &addr) {
+                    tracing::debug!(node = %node.id(), %error, "could not send this manager's address to a node");
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            round += 1;
+        }
+        sleep(ROUND_INTERVAL).await;
+    }
+}
+
+/// Uses a new socket for each address. Datagrams to dead hosts wait for ARP, and would fill the buffer of a shared socket.
+fn send_hint(node: &Node, addr: &str) -> io::Result<()> {
+    let hint = serde_json::to_vec(&ManagerHint { node_id: node.id(), addr: addr.to_owned() })?;
+    // The state does not record the port of a worker. It is normally the default, or the same on all nodes.
+    let ports: BTreeSet<u16> = addr.rsplit(':').next().and_then(|port| port.parse().ok()).into_iter().chain([CLUSTER_PORT]).collect();
+    for ip in node.api.status.addr.parse().into_iter().chain(node.data_path_addr).collect::<BTreeSet<IpAddr>>() {
+        let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0))?;
+        ports.iter().try_for_each(|port| socket.send_to(&hint, (ip, *port)).map(drop))?;
+    }
+    Ok(())
+}

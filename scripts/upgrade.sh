@@ -1,0 +1,62 @@
+#!/bin/sh
+# Runs the scenario `upgrade` with two different builds. usage: upgrade.sh [REV]
+#
+# With REV it upgrades from that revision to this tree. Without REV it upgrades from this tree to a copy that is patched like a next
+# release: higher versions, new fields and new session messages.
+set -eu
+cd "$(dirname "$0")/.."
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+trap 'exit 130' HUP INT TERM
+
+# usage: edit FILE PATTERN REPLACEMENT. Fails unless exactly one line matches.
+edit() {
+	if [ "$(grep -c "$2" "$scratch/$1")" != 1 ]; then
+		echo "upgrade: expected one line with '$2' in $1: update this script" >&2
+		exit 1
+	fi
+	sed -i "s/$2/$3/" "$scratch/$1"
+}
+
+# serde writes the tag of a struct as an additional field and does not require it, so no struct literal has to change.
+add_field() {
+	edit "$1" "^pub struct $2 {" '#[serde(tag = "next_field")] &'
+}
+
+patch_next_release() {
+	messages=crates/protocol/src/session.rs
+	minor=$(sed -n 's/^version = "[0-9]*\.\([0-9]*\)\..*/\1/p' Cargo.toml)
+	edit Cargo.toml '^\(version = "[0-9]*\)\..*' "\\1.$((minor + 1)).0\""
+	edit $messages '^pub const PROTOCOL_VERSION: u32 =' '& 1 +'
+	add_field $messages Hello
+	add_field $messages NodeConfig
+	add_field $messages AssignedTask
+	add_field crates/protocol/src/control.rs ManagerStatus
+	add_field crates/protocol/src/raft.rs MemberStatus
+	add_field crates/state/src/objects.rs Service
+	add_field crates/state/src/objects.rs Task
+
+	# Each side sends its new message at the start of every session.
+	edit $messages '^pub enum FromAgent {' '& Next { value: u64 },'
+	edit $messages '^pub enum FromManager {' '& Next { value: u64 },'
+	edit agent/src/session/machine.rs 'let accepted = \[Effect::Accepted([a-z_()]*),' '& Effect::Send(FromAgent::Next { value: 1 }),'
+	edit agent/src/session/machine.rs '^ *FromManager::Assign(.*) =>' 'FromManager::Next { .. } => vec![], &'
+	edit manager/src/dispatcher/session.rs '^ *let mut outbox = Outbox::new' 'let _ = self.send(\&FromManager::Next { value: 1 }).await; &'
+	edit manager/src/dispatcher/session.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
+}
+
+if [ "${1:-}" ]; then
+	git archive "$1" | tar -xf - -C "$scratch"
+	export SWARM_UPGRADE_FROM="$scratch/target/debug"
+else
+	git ls-files -z --cached --others --exclude-standard | tar -cf - --null --ignore-failed-read -T - | tar -xf - -C "$scratch"
+	patch_next_release
+	export SWARM_UPGRADE_TO="$scratch/target/debug"
+fi
+
+cargo build --profile test --workspace --locked
+# The second build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
+tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' target/debug/.fingerprint target/debug/build \
+	target/debug/deps/lib* target/debug/deps/*.d | tar -xf - -C "$scratch"
+(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --bin swarm-agent --bin swarm-manager)
+sh scripts/isolated.sh target/debug/cluster-tests upgrade

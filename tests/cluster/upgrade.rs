@@ -1,0 +1,153 @@
+//! Tests a rolling upgrade of three managers and two workers under write load, in the order of `docs/upgrade.md`.
+//!
+//! `SWARM_UPGRADE_FROM` and `SWARM_UPGRADE_TO` name the directories of the old and the new programs. Both default to the current build.
+//! `scripts/upgrade.sh` runs this scenario with two different builds.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::{env, fs};
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
+use serde_json::json;
+use swarm_testkit::{AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir};
+use swarm_tests::networks::{get_from, task_endpoints};
+use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::services::{create, service, swarm_stdout, update};
+use swarm_tests::{TIMEOUT, task_containers_on};
+
+use crate::failover::writer::{WriteRecorder, config_names, expect_on_all_managers};
+use crate::failover::{expect_no_restarts, leader};
+
+const MANAGERS: u8 = 3;
+const WORKERS: u8 = 2;
+const HOSTS: u8 = MANAGERS + WORKERS;
+/// The directories of the two builds in the testbed.
+const OLD_BUILD: &str = "old-build";
+const NEW_BUILD: &str = "new-build";
+/// The link from a host's directory to its installed build.
+const INSTALLED_BUILD: &str = "installed-build";
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    vec![Scenario::new("upgrade", CheckOrder::Sequence, set_up, &[("containers and writes survive", containers_and_writes_survive)])]
+}
+
+fn set_up() -> Result<Cluster> {
+    let testbed = Testbed::up(HOSTS)?;
+    copy_build("SWARM_UPGRADE_FROM", &testbed.dir().join(OLD_BUILD))?;
+    copy_build("SWARM_UPGRADE_TO", &testbed.dir().join(NEW_BUILD))?;
+    for host in testbed.hosts() {
+        symlink(testbed.dir().join(OLD_BUILD), host.dir().join(INSTALLED_BUILD))?;
+    }
+    Cluster::with_options(testbed, |host| AgentOptions { bin_dir: Some(host.dir().join(INSTALLED_BUILD)), ..AgentOptions::default() })?
+        .form(MANAGERS, WORKERS)
+}
+
+fn copy_build(variable: &str, destination: &Path) -> Result<()> {
+    let source = env::var_os(variable).map_or_else(bin_dir, |dir| Ok(dir.into()))?;
+    fs::create_dir(destination)?;
+    for program in ["swarm-agent", "swarm-manager"] {
+        let (from, to) = (source.join(program), destination.join(program));
+        fs::copy(&from, to).with_context(|| format!("could not copy {}", from.display()))?;
+    }
+    Ok(())
+}
+
+fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
+    swarm_stdout(cluster, "network create --driver overlay front")?;
+    create(cluster, &format!("--name steady --mode global --network front {WEB_1}"))?;
+    cluster.wait_running("steady", HOSTS.into(), TIMEOUT)?;
+    let containers = task_containers_on(cluster, 1..=HOSTS)?;
+    create(cluster, &format!("--name changing --mode global --network front --update-parallelism 0 {SLEEP}"))?;
+    cluster.wait_running("changing", HOSTS.into(), TIMEOUT)?;
+
+    let recorder = &WriteRecorder::default();
+    recorder.during(cluster, "upgrade", || upgrade_hosts(cluster, recorder))?;
+    update_service(cluster, "upgraded")?;
+    expect_on_all_managers(cluster, &recorder.names())?;
+    expect_overlay_traffic(cluster)?;
+    expect_no_restarts(cluster, &containers)
+}
+
+fn upgrade_hosts(cluster: &Cluster, recorder: &WriteRecorder) -> Result<()> {
+    for number in 1..=HOSTS {
+        upgrade_agent(cluster, number)?;
+        if number == 1 {
+            update_service(cluster, "new-agent-with-old-managers")?;
+        }
+        if number <= MANAGERS {
+            expect_build(cluster.agent(number).manager(), OLD_BUILD)?;
+            restart_manager(cluster, number, Signal::SIGTERM)?;
+            expect_build(cluster.agent(number).manager(), NEW_BUILD)?;
+        }
+        if number < MANAGERS {
+            // The managers of both builds elect a leader.
+            restart_manager(cluster, leader(cluster)?.0, Signal::SIGKILL)?;
+        }
+        if number == MANAGERS - 1 {
+            update_service(cluster, "mixed-managers")?;
+        }
+        if number == MANAGERS {
+            update_service(cluster, "old-agents-with-new-managers")?;
+        }
+        recorder.wait_for_more(cluster, 10)?;
+    }
+    Ok(())
+}
+
+fn upgrade_agent(cluster: &Cluster, number: u8) -> Result<()> {
+    let (agent, link) = (cluster.agent(number), cluster.host(number).dir().join(INSTALLED_BUILD));
+    expect_build(agent.process(), OLD_BUILD)?;
+    fs::remove_file(&link)?;
+    symlink(cluster.testbed().dir().join(NEW_BUILD), &link)?;
+    agent.restart()?;
+    expect_build(agent.process(), NEW_BUILD)?;
+    wait_for_cluster(cluster)
+}
+
+fn expect_build(process: Option<Process>, build: &str) -> Result<()> {
+    let executable = process.and_then(|process| process.exe).context("the program does not run")?;
+    ensure!(executable.parent().is_some_and(|dir| dir.ends_with(build)), "{} is not in {build}", executable.display());
+    Ok(())
+}
+
+/// Stops a manager, and waits until its agent has started the installed build.
+fn restart_manager(cluster: &Cluster, number: u8, signal: Signal) -> Result<()> {
+    let previous = cluster.agent(number).manager().context("the manager does not run")?;
+    previous.signal(signal)?;
+    cluster.until("a new manager process", TIMEOUT, || {
+        cluster.agent(number).manager().filter(|manager| manager.pid != previous.pid).context("the agent has not started one")
+    })?;
+    wait_for_cluster(cluster)
+}
+
+fn wait_for_cluster(cluster: &Cluster) -> Result<()> {
+    for number in 1..=MANAGERS {
+        cluster.until(&format!("a read through h{number}"), TIMEOUT, || config_names(cluster, number))?;
+    }
+    cluster.wait_ready(MANAGERS, WORKERS)
+}
+
+/// Replaces a task on every host, which needs every session to work in both directions.
+fn update_service(cluster: &Cluster, stage: &str) -> Result<()> {
+    let variable = format!("STAGE={stage}");
+    update(cluster, "changing", &format!("--update-monitor 1ms --env-add {variable}"))?;
+    cluster.until(&format!("the update to {variable}"), TIMEOUT, || {
+        let mut tasks = cluster.running_tasks("changing")?;
+        tasks.retain(|task| task["Spec"]["ContainerSpec"]["Env"] == json!([variable]));
+        ensure!(tasks.len() == usize::from(HOSTS), "{} updated tasks run", tasks.len());
+        let status = &service(cluster, "changing")?["UpdateStatus"];
+        ensure!(status["State"] == "completed", "{status}");
+        Ok(())
+    })
+}
+
+/// Checks that a container of the new build reaches all containers of the old build.
+fn expect_overlay_traffic(cluster: &Cluster) -> Result<()> {
+    let client = task_endpoints(cluster, "changing")?.pop().context("no task runs")?;
+    for server in task_endpoints(cluster, "steady")? {
+        cluster
+            .until("a response over the overlay network", TIMEOUT, || get_from(cluster, &client, server.addresses[0].into(), 8080, "/"))?;
+    }
+    Ok(())
+}
