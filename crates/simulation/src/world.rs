@@ -252,13 +252,13 @@ impl World {
         for host_index in 0..NODES {
             let due = |restart_at: Option<Duration>, now| restart_at.is_some_and(|at| at <= now);
             if due(self.hosts[host_index].agent_restart_at, self.now) {
-                self.record_event(format!("agent {host_index} starts again"));
+                self.record_event(format!("agent {host_index} restarts"));
                 self.boot_agent(host_index);
             }
             if due(self.hosts[host_index].manager_restart_at, self.now) {
                 self.hosts[host_index].manager_restart_at = None;
                 if self.hosts[host_index].is_member {
-                    self.record_event(format!("manager {host_index} starts again"));
+                    self.record_event(format!("manager {host_index} restarts"));
                     self.boot_manager(host_index);
                 }
             }
@@ -297,10 +297,10 @@ impl World {
             if let Some(node) = self.newest.node(node_id(host_index)) {
                 host.assigned_role = (self.newest.applied(), node.role);
             }
-            self.record_event(format!("manager {host_index} is no member any more"));
+            self.record_event(format!("manager {host_index} is removed from Raft"));
             self.wipe_manager(host_index);
         } else if host.assigned_role.1 == Role::Worker && host.is_member {
-            self.record_event(format!("manager {host_index} is told to be a worker"));
+            self.record_event(format!("manager {host_index} is demoted"));
             self.wipe_manager(host_index);
         } else if host.assigned_role.1 == Role::Manager && !host.is_member {
             self.record_event(format!("manager {host_index} is promoted"));
@@ -326,7 +326,7 @@ impl World {
             let knows_one =
                 host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.iter().any(|m| managers.contains(m));
             if host.agent.is_up() && !has_session && !knows_one {
-                self.record_event(format!("agent {host_index} knows none of the managers any more, and is told"));
+                self.record_event(format!("agent {host_index} knows no current manager and gets their addresses"));
                 self.hosts[host_index].agent_setup.persisted.lock().expect("the lock is not poisoned").managers.clone_from(&managers);
                 self.hosts[host_index].agent.crash();
                 self.boot_agent(host_index);
@@ -427,7 +427,7 @@ impl World {
     }
 
     fn heal(&mut self) -> Result<(), String> {
-        self.record_event("everything heals".to_owned());
+        self.record_event("all faults end".to_owned());
         self.healed_at = Some(self.now);
         self.intruder = None;
         self.net.heal_cuts();
@@ -448,11 +448,11 @@ impl World {
         self.until(HEAL_TIMEOUT, "writes do not work again", |w| w.oracle.counts().0 > before + 5)?;
         self.clients_stop.store(true, Ordering::Relaxed);
         self.converge()?;
-        self.record_event("all is as it should be".to_owned());
+        self.record_event("the cluster has converged".to_owned());
         self.is_fault_free = true;
         self.update_service()?;
         self.converge()?;
-        self.record_event("an update went through".to_owned());
+        self.record_event("a service update has completed".to_owned());
         if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
         }
@@ -501,7 +501,7 @@ impl World {
         }
         self.update_service()?;
         self.hosts[host_index].clock_offset = 0;
-        self.record_event(format!("the clock of host {host_index} is right again"));
+        self.record_event(format!("the clock of host {host_index} is corrected"));
         self.converge()
     }
 

@@ -26,17 +26,17 @@ impl World {
             6 => self.kill_agent(host_index),
             7..=9 => self.cut_links(),
             10 | 11 => {
-                self.record_event("the cuts heal".to_owned());
+                self.record_event("the partitions heal".to_owned());
                 self.net.heal_cuts();
             }
             12 | 13 => {
                 let (loss, delay) = (self.rng.below(8), 1 + self.rng.below(80));
-                self.record_event(format!("{loss} % are lost, up to {delay} ms late"));
+                self.record_event(format!("the network drops {loss} % of the messages and delays them by up to {delay} ms"));
                 self.net.set_link_quality(loss, delay);
             }
             14 | 15 => {
                 let span = Duration::from_millis(self.rng.below(2500) as u64);
-                self.record_event(format!("host {host_index} stands still for {span:?}"));
+                self.record_event(format!("host {host_index} pauses for {span:?}"));
                 self.hosts[host_index].stalled_until = self.now + span;
             }
             16..=18 => self.crash_container(host_index),
@@ -71,7 +71,7 @@ impl World {
         (host.agent_restart_at, host.manager_restart_at) = (Some(restart_at), Some(restart_at));
         self.net.set_power(&host_ip(host_index), false);
         self.crashes += 1;
-        self.record_event(format!("host {host_index} loses its power until {restart_at:?}"));
+        self.record_event(format!("host {host_index} loses power until {restart_at:?}"));
     }
 
     fn kill_manager(&mut self, host_index: usize) {
@@ -98,7 +98,7 @@ impl World {
     fn cut_links(&mut self) {
         let one_way = self.rng.percent(30);
         let side: Vec<bool> = (0..NODES).map(|_| self.rng.percent(50)).collect();
-        self.record_event(format!("cut {side:?}, one way: {one_way}"));
+        self.record_event(format!("a partition isolates {side:?}, one-way: {one_way}"));
         for from in 0..NODES {
             for to in 0..NODES {
                 if side[from] != side[to] && (!one_way || side[from]) {
@@ -112,7 +112,7 @@ impl World {
     pub(crate) fn skew_clock(&mut self, host_index: usize) {
         let offsets = [-2 * HOUR, 2 * HOUR, 24 * 30 * HOUR, 24 * 365 * HOUR, 60 - system::START_TIME as i64];
         let offset = offsets[self.rng.below(offsets.len())];
-        self.record_event(format!("the clock of host {host_index} is set wrong by {offset} s"));
+        self.record_event(format!("the clock of host {host_index} is offset by {offset} s"));
         self.hosts[host_index].clock_offset = offset;
     }
 
@@ -124,7 +124,7 @@ impl World {
             let exit_code = self.rng.below(3) as i64;
             let error_bytes = if self.rng.percent(10) { self.rng.below(ERROR_BYTES_MAX) } else { 0 };
             self.record_event(format!(
-                "the process of task {task} on host {host_index} ends with {exit_code} and an error of {error_bytes} bytes"
+                "the process of task {task} on host {host_index} exits with {exit_code} and an error of {error_bytes} bytes"
             ));
             engine.die(task, exit_code, "x".repeat(error_bytes));
         }
