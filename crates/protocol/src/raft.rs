@@ -1,10 +1,32 @@
 //! Raft membership and read-index messages.
 //!
-//! Appends and votes use openraft's own types. The snapshot stream embeds openraft types, so `manager/src/raft/network.rs` defines it.
+//! Appends and votes use openraft's own types.
 
 use serde::{Deserialize, Serialize};
 use std::time::SystemTime;
 use swarm_types::NodeId;
+
+/// A manager in Raft's membership.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub node_id: NodeId,
+    /// The manager's advertised `host:port`.
+    pub addr: String,
+}
+
+/// openraft requires a default. No real member has this value.
+impl Default for Member {
+    fn default() -> Self {
+        Self { node_id: NodeId::from_random([0; 16]), addr: String::new() }
+    }
+}
+
+/// The length-prefixed header of a snapshot stream. The state follows it. Both fields have types of openraft.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SnapshotHeader<Vote, Meta> {
+    pub vote: Vote,
+    pub meta: Meta,
+}
 
 /// The query that names the receiver of a Raft message. Any other member responds with 410.
 ///

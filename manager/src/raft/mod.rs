@@ -38,27 +38,12 @@ pub use node::{OpenError, RaftNode};
 pub use proposal::Proposal;
 pub use tuning::{QUORUM_TIMEOUT, Tuning};
 
-use serde::{Deserialize, Serialize};
+pub use swarm_protocol::raft::Member;
 use swarm_state::{Conflict, State};
-use swarm_types::{NodeId, Version};
+use swarm_types::Version;
 
 /// One result per batch of a [`Proposal`]; empty for entries without batches.
 pub type Outcome = Vec<Result<Version, Conflict>>;
-
-/// A manager in Raft's membership.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    pub node_id: NodeId,
-    /// The manager's advertised `host:port`.
-    pub addr: String,
-}
-
-/// openraft requires a default. No real member has this value.
-impl Default for Member {
-    fn default() -> Self {
-        Self { node_id: NodeId::from_random([0; 16]), addr: String::new() }
-    }
-}
 
 /// openraft's snapshot data: a complete state.
 #[derive(Debug, Clone)]

@@ -10,17 +10,11 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::{SnapshotMeta, Vote, error::Fatal, raft::SnapshotResponse};
-use serde::{Deserialize, Serialize};
 use std::{io, sync::Arc};
 use swarm_rpc::RpcError;
 use tokio::sync::mpsc;
 
-/// The length-prefixed header of a snapshot stream. The state follows it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct SnapshotHeader {
-    pub(super) vote: Vote<u64>,
-    pub(super) meta: SnapshotMeta<u64, Member>,
-}
+pub(super) type SnapshotHeader = swarm_protocol::raft::SnapshotHeader<Vote<u64>, SnapshotMeta<u64, Member>>;
 
 pub(super) async fn send_snapshot(
     peers: Arc<Peers>,
