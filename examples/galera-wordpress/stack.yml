@@ -1,5 +1,6 @@
 services:
-  # The database members discover each other through etcd.
+  # The database members discover each other through etcd. It has no volume: a restarted etcd renews all stored leases,
+  # so new members would try to join members that no longer exist. Running members register again.
   etcd:
     image: swarm-example/etcd:1
     networks: [database]
@@ -8,10 +9,7 @@ services:
       ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
       ETCD_ADVERTISE_CLIENT_URLS: http://etcd:2379
       ETCD_LOGGER: zap
-    volumes: ["etcd:/data"]
     deploy:
-      placement:
-        constraints: ["node.hostname==h1"]
       update_config: {order: stop-first}
 
   # Each host runs one member with a local volume. Only synced members receive connections.
@@ -51,4 +49,4 @@ networks:
 secrets:
   db-password: {file: ./db-password.txt}
   salt: {file: ./salt.txt}
-volumes: {etcd: {}, db: {}}
+volumes: {db: {}}

@@ -15,8 +15,8 @@ use anyhow::{Context, Result, bail, ensure};
 use swarm_testkit::{Cluster, Output, run_with_timeout, until};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
-/// How long a command of a `console wait` block is retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a command of a `console wait` block is retried. The database example needs a minute to start on a busy machine.
+const RETRY_TIMEOUT: Duration = crate::LONG_TIMEOUT;
 /// The shorter limit after an earlier command has failed.
 const RETRY_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
