@@ -30,8 +30,8 @@ const CONFIGS: usize = 2_000;
 const CONFIG_BYTES: usize = 100_000;
 const CLIENTS: usize = 32;
 const ROUNDS: usize = 3;
-/// The duration of one measurement of the write rate.
-const SPAN: Duration = Duration::from_secs(3);
+/// The duration of one measurement of the write rate. It covers most of a backup that yields to the writers.
+const SPAN: Duration = Duration::from_secs(10);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(options: Options) -> Result<Vec<Measurement>> {

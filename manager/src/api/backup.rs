@@ -5,13 +5,19 @@
 
 use super::{Context, commit::require_cluster, request::ApiRequest, status::ApiResult};
 use crate::body_writer::write_body;
-use axum::response::IntoResponse as _;
+use axum::{body::Body, response::IntoResponse as _};
+use futures_util::StreamExt as _;
 use http::header::CONTENT_TYPE;
 use std::io::{self, Write as _};
+use std::time::Duration;
 use swarm_state::State;
 use swarm_types::backup::{BackupHeader, FORMAT, TRAILER, VERSION};
+use tokio::sync::watch;
 
-pub(super) fn stream(_: &Context, _: &ApiRequest, state: &State) -> ApiResult {
+/// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this rate take about a sixth of a core.
+const BUSY_BYTES_PER_SECOND: f64 = 16e6;
+
+pub(super) fn stream(context: &Context, _: &ApiRequest, state: &State) -> ApiResult {
     let header = BackupHeader {
         format: FORMAT,
         version: VERSION.to_owned(),
@@ -32,5 +38,42 @@ pub(super) fn stream(_: &Context, _: &ApiRequest, state: &State) -> ApiResult {
         state.write_to(out).map_err(io::Error::other)?;
         out.write_all(TRAILER)
     });
-    Ok(([(CONTENT_TYPE, "application/octet-stream")], body).into_response())
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], yield_to_writes(body, context.store.watch_state())).into_response())
+}
+
+/// Delays each chunk that follows a commit. The backup of an idle cluster runs at full speed.
+///
+/// A process priority cannot do this, because it has no effect between cgroups.
+fn yield_to_writes(body: Body, state_rx: watch::Receiver<State>) -> Body {
+    let mut last_index = state_rx.borrow().applied();
+    Body::from_stream(body.into_data_stream().then(move |chunk| {
+        let index = state_rx.borrow().applied();
+        let is_busy = std::mem::replace(&mut last_index, index) != index;
+        async move {
+            if is_busy && let Ok(bytes) = &chunk {
+                tokio::time::sleep(Duration::from_secs_f64(bytes.len() as f64 / BUSY_BYTES_PER_SECOND)).await;
+            }
+            chunk
+        }
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_chunk_after_a_commit_is_delayed() {
+        let (state_tx, state_rx) = watch::channel(State::default());
+        let chunks = futures_util::stream::repeat_with(|| io::Result::Ok(vec![0; 160_000]));
+        let mut chunks = yield_to_writes(Body::from_stream(chunks), state_rx).into_data_stream();
+        for commits in [false, true, false] {
+            if commits {
+                state_tx.send_modify(|state| drop(state.apply(1, vec![])));
+            }
+            let started = tokio::time::Instant::now();
+            chunks.next().await.unwrap().unwrap();
+            assert_eq!(started.elapsed() >= Duration::from_millis(10), commits);
+        }
+    }
 }
