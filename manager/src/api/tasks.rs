@@ -12,7 +12,7 @@ use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_planner::is_up_to_date;
 use swarm_state::{State, Task};
-use swarm_types::{NodeId, ServiceId, TaskState};
+use swarm_types::{NodeId, ServiceId, TaskSpec, TaskState};
 
 /// `_up-to-date` selects the tasks of a service's current spec, for progress bars.
 const FILTERS: &[&str] = &["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
@@ -34,10 +34,12 @@ pub(super) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiRe
     json(StatusCode::OK, &to_api(state, task).ok_or(ApiError::PageNotFound)?)
 }
 
-/// Docker shows the runtime in services only.
+/// Docker omits the runtime of container tasks.
 fn to_api(state: &State, task: &Task) -> Option<swarm_types::Task> {
     let mut api_task = state.api_task(task)?;
-    api_task.spec.runtime.clear();
+    if api_task.spec.network_attachment_spec.is_none() {
+        api_task.spec.runtime.clear();
+    }
     Some(api_task)
 }
 
@@ -76,7 +78,15 @@ impl TaskFilter {
             && filters.matches_prefix("id", task.id.as_str())
             && (filters.get("name").is_none() || filters.matches_prefix("name", &task.full_name(spec)))
             && filters.matches_labels("label", &spec.service_labels)
-            && filters.matches_exactly("runtime", "container")
+            && matches_runtime(filters, &spec.template)
             && (!self.up_to_date || is_up_to_date(state, task))
+    }
+}
+
+/// Clients expect a service and a container spec in each task, so attachments appear only on request.
+fn matches_runtime(filters: &Filters, template: &TaskSpec) -> bool {
+    match template.network_attachment_spec {
+        Some(_) => filters.get("runtime").is_some_and(|runtimes| runtimes.contains(&template.runtime)),
+        None => filters.matches_exactly("runtime", "container"),
     }
 }
