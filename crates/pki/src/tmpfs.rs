@@ -16,7 +16,7 @@ pub fn ensure_mounted(dir: &Path) -> io::Result<bool> {
     }
     // No `MS_NOEXEC`: configs often contain scripts.
     let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-    let mounted = |options: &str| mount(Some("swarm-files"), dir, Some("tmpfs"), flags, Some(options));
+    let mounted = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
     match mounted("mode=0700,noswap") {
         // `noswap` is unavailable before Linux 6.4 and in user namespaces.
         Err(Errno::EINVAL) => mounted("mode=0700")?,
