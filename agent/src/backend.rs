@@ -1,5 +1,9 @@
 //! HTTP/1.1 client for the two local servers: dockerd and the manager's private socket.
 
+mod long_query;
+
+pub(crate) use long_query::LongQuery;
+
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -126,7 +130,19 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let stream = connect(endpoint).await?;
+    handshake(endpoint, connect(endpoint).await?, on_close).await
+}
+
+async fn handshake<B>(
+    endpoint: &Endpoint,
+    stream: Box<dyn ByteStream>,
+    on_close: impl FnOnce() + Send + 'static,
+) -> Result<http1::SendRequest<B>, BackendError>
+where
+    B: Body + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|source| BackendError::broken(endpoint, source))?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
@@ -145,7 +161,12 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let mut sender = open(endpoint, || ()).await?;
+    let mut stream = connect(endpoint).await?;
+    if let Some(query) = request.extensions().get::<LongQuery>().cloned() {
+        let line_start = format!("{} {}", request.method(), request.uri());
+        stream = Box::new(query.write_after(line_start, stream).await.map_err(|source| BackendError::broken(endpoint, source))?);
+    }
+    let mut sender = handshake(endpoint, stream, || ()).await?;
     sender.send_request(request).await.map_err(|source| BackendError::broken(endpoint, source))
 }
 

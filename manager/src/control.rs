@@ -10,10 +10,12 @@ use crate::{
 };
 use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
+use hyper::server::conn::http1;
+use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::CertStore;
 use swarm_protocol::{ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths};
-use swarm_types::{ClusterId, NodeId, RemoteManager};
+use swarm_types::{ClusterId, NodeId, RemoteManager, limits};
 use tokio::{
     net::UnixListener,
     sync::{Notify, watch},
@@ -146,4 +148,19 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     let listener = UnixListener::bind(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
     Ok(listener)
+}
+
+/// Accepts connections until the future is dropped. `axum::serve` has lower limits for request heads than the agent's socket.
+pub async fn serve(mut listener: UnixListener, router: Router) {
+    let mut server = http1::Builder::new();
+    server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX).max_headers(limits::REQUEST_HEADERS_MAX);
+    loop {
+        let (stream, _) = axum::serve::Listener::accept(&mut listener).await;
+        let connection = server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.clone()));
+        tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::trace!(%error, "a connection to the private socket broke");
+            }
+        });
+    }
 }

@@ -229,12 +229,7 @@ async fn start(
     let loops = Loops::default();
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let local = control::router(control).merge(docker_api);
-    let serve_local = async move {
-        if let Err(error) = axum::serve(socket, local).await {
-            tracing::error!(%error, "the private socket cannot be served");
-        }
-    };
-    let local = loops.spawn("private socket", serve_local);
+    let local = loops.spawn("private socket", control::serve(socket, local));
     let planner = loops.spawn("planner", planner_loop::run(store.clone()));
     let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {

@@ -71,11 +71,12 @@ impl Gateway {
     /// Returns `None` if the manager does not respond.
     async fn cluster_events(&self, target: &Target) -> Result<Option<Response<Incoming>>, ApiError> {
         let version = target.version.unwrap_or(NEWEST).to_string();
-        let request = Request::get(target.uri("")?)
+        let mut request = Request::builder()
             .header(header::HOST, "localhost")
             .header(headers::API_VERSION, HeaderValue::try_from(version).expect("digits and a dot are a header value"))
             .body(Empty::<Bytes>::new())
             .expect("the parts are valid");
+        target.manager_uri()?.apply(&mut request);
         match backend::send(self.manager.endpoint(), request).await {
             Ok(mut response) => {
                 proxy::strip_hop_by_hop(response.headers_mut(), false);

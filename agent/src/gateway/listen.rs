@@ -1,7 +1,11 @@
 //! Accepts API connections on Unix sockets and on TCP, with or without TLS. Never replaces the socket of a running agent.
 
-use super::Gateway;
+use super::{
+    Gateway,
+    request_reader::{ResponseProgress, normalize_requests},
+};
 use crate::backend::Endpoint;
+use http::{Method, Request, StatusCode};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::unistd::{Gid, Group, Uid};
@@ -13,9 +17,11 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use swarm_types::limits::{REQUEST_HEAD_BYTES_MAX, REQUEST_HEADERS_MAX};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
+    sync::watch,
     time::{sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
@@ -154,10 +160,23 @@ async fn serve_tcp(stream: tokio::net::TcpStream, tls: Option<Arc<ServerConfig>>
 }
 
 async fn serve_stream(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, gateway: Gateway, stop: CancellationToken) {
-    let service = service_fn(|request| async { Ok::<_, std::convert::Infallible>(gateway.handle(request).await) });
+    let (responses_tx, responses_rx) = watch::channel(ResponseProgress::default());
+    let stop = stop.child_token();
+    let (input, output) = tokio::io::split(stream);
+    let stream = tokio::io::join(normalize_requests(input, responses_rx, stop.clone()), output);
+    let service = service_fn(|request: Request<_>| async {
+        let is_connect = request.method() == Method::CONNECT;
+        let response = gateway.handle(request).await;
+        let is_upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS || (is_connect && response.status().is_success());
+        responses_tx.send_modify(|responses| *responses = ResponseProgress { count: responses.count + 1, is_upgraded });
+        Ok::<_, std::convert::Infallible>(response)
+    });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(REQUEST_HEAD_BYTES_MAX)
+        .max_headers(REQUEST_HEADERS_MAX)
+        .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = std::pin::pin!(connection);

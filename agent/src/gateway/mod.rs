@@ -20,6 +20,7 @@ mod networks;
 mod proxy;
 mod prune;
 mod reply;
+mod request_reader;
 pub mod route;
 mod status;
 mod target;
@@ -36,7 +37,7 @@ use crate::{
     membership::{ManagerView, Membership},
     network::Networks,
 };
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use manager_client::ManagerClient;
 use reply::Body;
@@ -47,7 +48,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 use swarm_protocol::{ManagerPhase, headers};
-use target::Target;
+use target::{BackendUri, Target};
 use tokio_util::task::TaskTracker;
 use version::NEWEST;
 
@@ -92,7 +93,14 @@ impl Gateway {
     }
 
     async fn dispatch(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let target = Target::of(request.uri())?;
+        let target = match Target::of(&request, version::OLDEST) {
+            Ok(target) => target,
+            // Only these requests wait for a probe, so that cluster requests work while the engine hangs.
+            Err(_) => {
+                let engine = self.engine.info().await.unwrap_or_else(|_| self.engine.last_info());
+                Target::of(&request, engine.oldest.min(version::OLDEST))?
+            }
+        };
         match route(request.method(), &target.path) {
             Route::Ping => Ok(self.ping(request.method() == Method::HEAD).await),
             Route::Info => self.info(request, &target).await,
@@ -127,7 +135,7 @@ impl Gateway {
         let version = target.version.unwrap_or(NEWEST).to_string();
         let version = HeaderValue::try_from(version).expect("digits and a dot are a header value");
         request.headers_mut().insert(headers::API_VERSION, version);
-        let uri = target.uri("")?;
+        let uri = target.manager_uri()?;
         let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
         let mut response = forwarded.map_err(|error| {
             tracing::warn!(error = %chain(&error), "the local manager does not respond");
@@ -161,7 +169,7 @@ impl Gateway {
     }
 
     /// Clamps the version prefix to the engine's range.
-    async fn engine_uri(&self, target: &Target) -> Result<Uri, ApiError> {
+    async fn engine_uri(&self, target: &Target) -> Result<BackendUri, ApiError> {
         let prefix = match target.version {
             None => String::new(),
             Some(requested) => {
@@ -169,7 +177,7 @@ impl Gateway {
                 format!("/v{}", version::clamp(requested, info.oldest, info.newest))
             }
         };
-        target.uri(&prefix)
+        target.engine_uri(&prefix)
     }
 
     fn engine_failure(&self, error: &BackendError) -> ApiError {

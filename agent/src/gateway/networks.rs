@@ -203,13 +203,13 @@ impl Gateway {
 
     pub(super) async fn fetch_from_engine(&self, method: Method, target: &Target, bytes: Bytes) -> Result<BufferedResponse, ApiError> {
         let endpoint = self.engine.endpoint();
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
-            .uri(self.engine_uri(target).await?)
             .header(header::HOST, "docker")
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(bytes))
             .expect("the parts are valid");
+        self.engine_uri(target).await?.apply(&mut request);
         let call = async { backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX).await };
         let response = call.await.map_err(|error| self.engine_failure(&error))?;
         self.engine.detect_replacement(&response.headers);
@@ -246,14 +246,14 @@ impl Gateway {
 
     async fn fetch_from_manager(&self, method: Method, target: &Target, bytes: Bytes) -> Option<BufferedResponse> {
         let version = target.version.unwrap_or(NEWEST).to_string();
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
-            .uri(target.uri("").ok()?)
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, "application/json")
             .header(headers::API_VERSION, HeaderValue::try_from(version).expect("digits and a dot are a header value"))
             .body(Full::new(bytes))
             .expect("the parts are valid");
+        target.manager_uri().ok()?.apply(&mut request);
         let endpoint = self.manager.endpoint();
         let call = async { backend::collect(endpoint, backend::send(endpoint, request).await?, RESPONSE_BYTES_MAX).await };
         match call.await {

@@ -3,9 +3,11 @@
 use super::{
     manager_client::ManagerClient,
     reply::{self, Body},
+    route::is_raw_stream,
+    target::BackendUri,
 };
 use crate::backend::{self, BackendError, Endpoint};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt as _;
 use hyper::{
     body::Incoming,
@@ -29,9 +31,16 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
 pub(crate) async fn forward(
     endpoint: &Endpoint,
     mut request: Request<Incoming>,
-    uri: Uri,
+    uri: BackendUri,
     upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
+    // `request_reader` made this request a `CONNECT`. The backend gets an upgrade, and the client gets the `200` that it expects.
+    let is_implicit_upgrade = request.method() == Method::CONNECT && is_raw_stream(request.uri().path());
+    if is_implicit_upgrade {
+        *request.method_mut() = Method::POST;
+        request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("tcp"));
+    }
     let client = wants_upgrade(request.headers()).then(|| upgrade::on(&mut request));
     prepare_request(&mut request, uri, client.is_some());
     let mut response = backend::send(endpoint, request).await?;
@@ -40,6 +49,17 @@ pub(crate) async fn forward(
         if let Some(client) = client {
             upgrades.spawn(join(client, server));
         }
+        if !is_implicit_upgrade {
+            return Ok(response.map(|_| reply::empty()));
+        }
+        *response.status_mut() = StatusCode::OK;
+        response.extensions_mut().clear();
+    }
+    if is_implicit_upgrade && response.status().is_success() {
+        // A detached exec has an empty response, and its client must not reuse the connection.
+        strip_hop_by_hop(response.headers_mut(), false);
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         return Ok(response.map(|_| reply::empty()));
     }
     strip_hop_by_hop(response.headers_mut(), false);
@@ -50,10 +70,10 @@ pub(crate) async fn forward(
 pub(super) async fn forward_pooled(
     manager_client: &ManagerClient,
     mut request: Request<Incoming>,
-    uri: Uri,
+    uri: BackendUri,
     upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
-    if wants_upgrade(request.headers()) || request.method() == http::Method::CONNECT {
+    if wants_upgrade(request.headers()) || request.method() == Method::CONNECT {
         return forward(manager_client.endpoint(), request, uri, upgrades).await;
     }
     prepare_request(&mut request, uri, false);
@@ -62,10 +82,10 @@ pub(super) async fn forward_pooled(
     Ok(response.map(|body| body.boxed_unsync()))
 }
 
-fn prepare_request(request: &mut Request<Incoming>, uri: Uri, is_upgrade: bool) {
+fn prepare_request(request: &mut Request<Incoming>, uri: BackendUri, is_upgrade: bool) {
     strip_hop_by_hop(request.headers_mut(), is_upgrade);
     request.headers_mut().entry(header::HOST).or_insert(HeaderValue::from_static("docker"));
-    *request.uri_mut() = uri;
+    uri.apply(request);
     *request.version_mut() = Version::HTTP_11;
 }
 

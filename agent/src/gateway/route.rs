@@ -67,6 +67,11 @@ fn is_network(path: &str) -> bool {
     path.strip_prefix("/networks/").is_some_and(|id| !id.is_empty())
 }
 
+/// Whether dockerd turns the connection of a `POST` into a raw stream even without an `Upgrade` header. Ignores a version prefix.
+pub(super) fn is_raw_stream(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..], [.., "containers", _, "attach"] | [.., "exec", _, "start"])
+}
+
 /// Returns the id of `/networks/{id}/{action}`.
 pub(super) fn network_of<'a>(path: &'a str, action: &str) -> Option<&'a str> {
     let id = path.strip_prefix("/networks/")?.strip_suffix(action)?.strip_suffix('/')?;

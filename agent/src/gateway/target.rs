@@ -4,8 +4,37 @@
 //! backend. Otherwise `/swarm%2Finit` would match no route here and reach dockerd's own swarm mode.
 
 use super::{status::ApiError, version};
-use http::{StatusCode, Uri};
+use crate::backend::LongQuery;
+use http::{HeaderValue, Request, StatusCode, Uri};
+use swarm_protocol::headers;
 use swarm_types::ApiVersion;
+
+/// A `Uri` holds 64 KiB, including the path.
+pub(super) const URI_QUERY_BYTES_MAX: usize = 32 << 10;
+
+/// The URI of a request to a backend. A long query travels beside the URI.
+pub(super) enum BackendUri {
+    Short(Uri),
+    LongForEngine(Uri, LongQuery),
+    LongForManager(Uri, HeaderValue),
+}
+
+impl BackendUri {
+    pub(super) fn apply<B>(self, request: &mut Request<B>) {
+        request.headers_mut().remove(headers::LONG_QUERY);
+        *request.uri_mut() = match self {
+            Self::Short(uri) => uri,
+            Self::LongForEngine(uri, query) => {
+                request.extensions_mut().insert(query);
+                uri
+            }
+            Self::LongForManager(uri, query) => {
+                request.headers_mut().insert(headers::LONG_QUERY, query);
+                uri
+            }
+        };
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
@@ -17,10 +46,12 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn of(uri: &Uri) -> Result<Self, ApiError> {
+    pub(super) fn of<B>(request: &Request<B>, oldest: ApiVersion) -> Result<Self, ApiError> {
+        let uri = request.uri();
         let decoded = decoded(uri.path(), false).and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)?;
-        let versioned = version::split(&decoded)?;
-        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let versioned = version::split(&decoded, oldest)?;
+        let long_query = request.headers().get(headers::LONG_QUERY).and_then(|query| query.to_str().ok());
+        let query = uri.query().or(long_query).map(|query| format!("?{query}")).unwrap_or_default();
         Ok(Self { version: versioned.version, path: versioned.path.to_owned(), query })
     }
 
@@ -33,11 +64,25 @@ impl Target {
         Self { query: query.into(), ..self.clone() }
     }
 
-    /// Returns the URI for the backend, with `prefix` before the path.
-    pub(super) fn uri(&self, prefix: &str) -> Result<Uri, ApiError> {
+    /// `prefix` precedes the path.
+    pub(super) fn engine_uri(&self, prefix: &str) -> Result<BackendUri, ApiError> {
+        if self.query.len() <= URI_QUERY_BYTES_MAX {
+            return self.uri(prefix, &self.query).map(BackendUri::Short);
+        }
+        Ok(BackendUri::LongForEngine(self.uri(prefix, "")?, LongQuery(self.query.clone())))
+    }
+
+    pub(super) fn manager_uri(&self) -> Result<BackendUri, ApiError> {
+        if self.query.len() <= URI_QUERY_BYTES_MAX {
+            return self.uri("", &self.query).map(BackendUri::Short);
+        }
+        Ok(BackendUri::LongForManager(self.uri("", "")?, self.query[1..].parse().map_err(|_| invalid())?))
+    }
+
+    fn uri(&self, prefix: &str, query: &str) -> Result<Uri, ApiError> {
         // RFC 3986 allows these characters in a path.
         let path = encoded(&self.path, |byte| byte.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&byte));
-        format!("{prefix}{path}{}", self.query).parse().map_err(|_| invalid())
+        format!("{prefix}{path}{query}").parse().map_err(|_| invalid())
     }
 }
 
@@ -81,8 +126,8 @@ mod tests {
     use super::*;
 
     fn read(uri: &str) -> Result<(Option<String>, String, String), StatusCode> {
-        let target = Target::of(&uri.parse().expect("a URI")).map_err(|failure| failure.status)?;
-        let sent = target.uri("").expect("a URI").to_string();
+        let target = Target::of(&Request::get(uri).body(()).expect("a URI"), version::OLDEST).map_err(|failure| failure.status)?;
+        let sent = target.uri("", &target.query).expect("a URI").to_string();
         Ok((target.version.map(|version| version.to_string()), target.path, sent))
     }
 

@@ -2,6 +2,7 @@
 
 use swarm_types::ApiVersion;
 
+/// The gateway accepts this version with every engine, and older ones if the engine does.
 pub const OLDEST: ApiVersion = ApiVersion::OLDEST;
 /// The version of the Engine API specification that this product follows.
 pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 56 };
@@ -10,8 +11,8 @@ pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 56 };
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnsupportedVersion {
     /// Also covers a malformed version.
-    #[error("client version {0} is too old. Minimum supported API version is {OLDEST}, please upgrade your client to a newer version")]
-    TooOld(String),
+    #[error("client version {0} is too old. Minimum supported API version is {1}, please upgrade your client to a newer version")]
+    TooOld(String, ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {NEWEST}")]
     TooNew(String),
 }
@@ -24,14 +25,14 @@ pub struct VersionedPath<'a> {
 }
 
 /// Strips the prefix `/vN.M`, if there is one.
-pub fn split(path: &str) -> Result<VersionedPath<'_>, UnsupportedVersion> {
+pub fn split(path: &str, oldest: ApiVersion) -> Result<VersionedPath<'_>, UnsupportedVersion> {
     let Some((text, rest)) = prefix(path) else {
         return Ok(VersionedPath { version: None, path });
     };
     match ApiVersion::parse_lenient(text) {
         Some(version) if version > NEWEST => Err(UnsupportedVersion::TooNew(text.to_owned())),
-        Some(version) if version >= OLDEST => Ok(VersionedPath { version: Some(version), path: rest }),
-        _ => Err(UnsupportedVersion::TooOld(text.to_owned())),
+        Some(version) if version >= oldest => Ok(VersionedPath { version: Some(version), path: rest }),
+        _ => Err(UnsupportedVersion::TooOld(text.to_owned(), oldest)),
     }
 }
 
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     fn text(path: &str) -> String {
-        match split(path) {
+        match split(path, OLDEST) {
             Ok(VersionedPath { version: Some(version), path }) => format!("{version} {path}"),
             Ok(VersionedPath { version: None, path }) => format!("- {path}"),
             Err(error) => error.to_string(),

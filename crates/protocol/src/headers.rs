@@ -2,6 +2,8 @@
 
 /// Request: the Engine API version of the client. The agent strips the version from the path.
 pub const API_VERSION: &str = "x-swarm-api-version";
+/// Request: an encoded query that is too long for a URI in hyper.
+pub const LONG_QUERY: &str = "x-swarm-query";
 /// Error response: an [`ErrorCode`](crate::ErrorCode).
 pub const ERROR_CODE: &str = "x-swarm-error-code";
 /// Error response of a follower: the address of the leader.

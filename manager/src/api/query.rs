@@ -1,13 +1,9 @@
 //! Parses query parameters like dockerd.
 
-use axum::extract::Query as AxumQuery;
-use http::Uri;
 use swarm_types::Version;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    #[error("invalid query: {0}")]
-    Malformed(String),
     #[error("invalid {kind} version '{text}': strconv.ParseUint: parsing {text:?}: {reason}")]
     Version { kind: &'static str, text: String, reason: &'static str },
     #[error("invalid value for {name}: {text:?}: expected seconds since the Unix epoch")]
@@ -23,9 +19,8 @@ pub enum QueryError {
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
-    pub(super) fn parse(uri: &Uri) -> Result<Self, QueryError> {
-        let pairs = AxumQuery::<Vec<(String, String)>>::try_from_uri(uri);
-        pairs.map(|AxumQuery(pairs)| Self(pairs)).map_err(|e| QueryError::Malformed(e.body_text()))
+    pub(super) fn parse(text: &str) -> Self {
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
     /// Returns the first value of a parameter, or an empty string.
@@ -68,7 +63,7 @@ mod tests {
     use super::*;
 
     fn query(text: &str) -> Query {
-        Query::parse(&format!("/x?{text}").parse().unwrap()).unwrap()
+        Query::parse(text)
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) struct ApiRequest {
 impl ApiRequest {
     pub(super) async fn read(request: Request<Body>, target: String, path_version: Option<ApiVersion>) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
-        let query = Query::parse(&parts.uri)?;
+        let query = Query::parse(parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)));
         let header_version = ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
         let body = read_bounded(body).await?;

@@ -147,6 +147,10 @@ impl Server {
             .initial_connection_window_size(connection_window_bytes)
             .max_pending_accept_reset_streams(matches!(peer, Peer::Manager(_)).then_some(CANCELLED_CALLS_MAX))
             .max_concurrent_streams(streams_max);
+        if matches!(peer, Peer::Manager(_)) {
+            // Managers forward API requests with the client's query and headers.
+            http2.max_header_list_size(swarm_types::limits::REQUEST_HEAD_BYTES_MAX as u32);
+        }
         // Not `Router::layer`, which copies every route for each connection.
         let router = self.router.clone();
         let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {

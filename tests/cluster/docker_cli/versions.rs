@@ -44,9 +44,11 @@ pub(crate) fn cluster_calls_in_every_version(setup: &Setup) -> Result<()> {
 }
 
 pub(crate) fn unsupported_versions_are_rejected(setup: &Setup) -> Result<()> {
-    let old = "is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version";
+    let engine = setup.cluster.host(1).docker_api(&Request::get("/version"))?.json()?;
+    let oldest = engine["MinAPIVersion"].as_str().context("no minimum version")?.min("1.24");
+    let old = &*format!("is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version");
     let new = "is too new. Maximum supported API version is 1.56";
-    for (version, rest) in [("1.23", old), ("1.0", old), ("0.9", old), ("1.57", new), ("1.99", new), ("2.0", new)] {
+    for (version, rest) in [("1.11", old), ("1.0", old), ("0.9", old), ("1.57", new), ("1.99", new), ("2.0", new)] {
         for path in ["info", "nodes", "containers/json"] {
             let response = setup.cluster.api(1, &Request::get(&format!("/v{version}/{path}")))?;
             expect_api_error(&response, 400, &format!("client version {version} {rest}"))?;
