@@ -3,7 +3,9 @@
 use super::{
     Gateway, NEWEST, Target, proxy,
     reply::{self, Body},
+    rewrite::edit_events,
     status::ApiError,
+    task_containers,
 };
 use crate::{backend, error_chain::chain, membership::ManagerView};
 use bytes::{Bytes, BytesMut};
@@ -59,7 +61,8 @@ impl Gateway {
             sent: SentEvents::new(since_of(&target.query).unwrap_or(now)),
             engine_closed: engine_closed.clone(),
         };
-        let engine = lines(engine).chain(stream::poll_fn(move |_| {
+        let engine = lines(engine).map(|lines| lines.map(|lines| edit_events(&lines, task_containers::edit_event)));
+        let engine = engine.chain(stream::poll_fn(move |_| {
             engine_closed.cancel();
             Poll::Ready(None)
         }));

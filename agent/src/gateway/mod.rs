@@ -9,9 +9,11 @@
 //! - Every response has the headers that Docker clients evaluate.
 
 mod body;
+mod container_filter;
 mod containers;
 mod engine;
 mod events;
+mod filters;
 mod info;
 pub mod listen;
 mod local;
@@ -21,9 +23,11 @@ mod proxy;
 mod prune;
 mod reply;
 mod request_reader;
+mod rewrite;
 pub mod route;
 mod status;
 mod target;
+mod task_containers;
 mod tls;
 pub mod version;
 
@@ -112,6 +116,9 @@ impl Gateway {
             Route::NetworkConnect => self.connect_container(request, &target).await,
             Route::NetworkDisconnect => self.disconnect_container(request, &target).await,
             Route::ContainerCreate => self.create_container(request, &target).await,
+            Route::Containers => self.list_containers(&target).await,
+            Route::Container => self.inspect_container(&target).await,
+            Route::DiskUsage => self.disk_usage(&target).await,
             Route::Init => self.init(request).await,
             Route::Join => self.join(request).await,
             Route::Restore => self.restore(request, &target.query).await,

@@ -5,52 +5,20 @@
 
 use super::{
     Gateway, Target,
+    filters::Filters,
     networks::{BACKING_NETWORK_LABEL, is_backing_network, is_predefined, read_list, relay},
     reply::{self, Body},
     status::ApiError,
-    target::{percent_encoded, query_pairs},
 };
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::time::SystemTime;
 use swarm_types::Timestamp;
 
 const UNMATCHABLE_LABEL: &str = "com.docker.swarm.network=";
 
-/// Keeps the client's format: `{"key":{"value":true}}` or the older `{"key":["value"]}`. The engine rejects a mixture.
-#[derive(Debug, Clone)]
-struct Filters(Map<String, Value>);
-
 impl Filters {
-    /// Returns `None` for invalid JSON.
-    fn of(query: &str) -> Option<Self> {
-        let given = query_pairs(query).into_iter().find(|(key, value)| key == "filters" && !value.is_empty());
-        let Some((_, text)) = given else { return Some(Self(Map::new())) };
-        serde_json::from_str::<Option<Map<String, Value>>>(&text).ok().map(|filters| Self(filters.unwrap_or_default()))
-    }
-
-    /// Returns a query with one more filter value.
-    fn query_with(&self, key: &str, word: &str) -> String {
-        let Self(mut filters) = self.clone();
-        let is_listed = filters.values().any(Value::is_array);
-        let values = filters.entry(key).or_insert(Value::Null);
-        match values {
-            Value::Array(list) => list.push(word.into()),
-            Value::Object(map) => drop(map.insert(word.to_owned(), true.into())),
-            other => *other = if is_listed { json!([word]) } else { json!({ word: true }) },
-        }
-        format!("?filters={}", percent_encoded(&Value::Object(filters).to_string()))
-    }
-
-    fn words(&self, key: &str) -> Vec<&str> {
-        match self.0.get(key) {
-            Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
-            Some(Value::Object(map)) => map.keys().map(String::as_str).collect(),
-            _ => Vec::new(),
-        }
-    }
-
     /// Parses `until`: a duration before now, a timestamp, or seconds since the Unix epoch.
     fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
         let Some(word) = self.words("until").first().copied() else { return Ok(None) };
@@ -134,6 +102,7 @@ fn deleted(body: &Bytes) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gateway::target::{percent_encoded, query_pairs};
 
     fn filters(text: &str) -> Filters {
         Filters::of(&format!("?filters={}", percent_encoded(text))).expect("filters")

@@ -15,6 +15,10 @@ pub enum Route {
     NetworkConnect,
     NetworkDisconnect,
     ContainerCreate,
+    Containers,
+    /// Inspects one container.
+    Container,
+    DiskUsage,
     Init,
     Join,
     Restore,
@@ -53,6 +57,9 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/networks/prune" if *method == Method::POST => Route::NetworksPrune,
         path if is_network(path) && matches!(*method, Method::GET | Method::DELETE) => Route::Network,
         "/containers/create" if *method == Method::POST => Route::ContainerCreate,
+        "/containers/json" if *method == Method::GET => Route::Containers,
+        "/system/df" if *method == Method::GET => Route::DiskUsage,
+        path if path.starts_with("/containers/") && path.ends_with("/json") && *method == Method::GET => Route::Container,
         path if network_of(path, "connect").is_some() && *method == Method::POST => Route::NetworkConnect,
         path if network_of(path, "disconnect").is_some() && *method == Method::POST => Route::NetworkDisconnect,
         path => {
@@ -102,7 +109,7 @@ mod tests {
         assert_eq!((post("/networks/a/disconnect"), get("/networks/a/connect")), (Route::NetworkDisconnect, Route::Network));
         assert_eq!((post("/networks/a/b/connect"), post("/networks/connect")), (Route::NetworkConnect, Route::Engine));
         assert_eq!((post("/containers/create"), get("/containers/create")), (Route::ContainerCreate, Route::Engine));
-        for path in ["/version", "/nodesx", "/containers/nodes/json", "/images/swarm/json", "/events/x", "/grpc", "/session", "/", ""] {
+        for path in ["/version", "/nodesx", "/containers/nodes/top", "/images/swarm/json", "/events/x", "/grpc", "/session", "/", ""] {
             assert_eq!(get(path), Route::Engine, "{path}");
         }
     }

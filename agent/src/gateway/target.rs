@@ -97,6 +97,12 @@ pub(super) fn query_pairs(query: &str) -> Vec<(String, String)> {
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(key, value)| (text(key), text(value))).collect()
 }
 
+/// Returns `query` with one parameter added or replaced.
+pub(super) fn with_parameter(query: &str, name: &str, value: &str) -> String {
+    let others = query.trim_start_matches('?').split('&').filter(|pair| query_pairs(pair).iter().any(|(key, _)| key != name));
+    others.fold(format!("?{name}={}", percent_encoded(value)), |query, pair| query + "&" + pair)
+}
+
 /// Encodes a value for a query.
 pub(super) fn percent_encoded(text: &str) -> String {
     encoded(text, |byte| byte.is_ascii_alphanumeric())

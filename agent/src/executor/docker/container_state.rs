@@ -8,14 +8,14 @@ use bollard::models::{
 use std::collections::BTreeMap;
 use swarm_types::{PortConfig, PublishMode, TaskId};
 
-pub(super) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
+pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
 pub(super) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
 
 /// The number of networks that a container needs before it starts. Set only if it exceeds one.
-pub(super) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
+pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
 
 /// The host ports that the agent publishes for a container. The engine does not know them.
-pub(super) const LABEL_PORTS: &str = "com.docker.swarm.ports";
+pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 
 /// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
 pub(super) fn ports_text(ports: &[PortConfig]) -> String {
@@ -25,6 +25,11 @@ pub(super) fn ports_text(ports: &[PortConfig]) -> String {
 
 fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = PortConfig> {
     let text = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_PORTS)).map_or("", String::as_str);
+    parse_ports(text)
+}
+
+/// Parses the value of [`LABEL_PORTS`].
+pub(crate) fn parse_ports(text: &str) -> impl Iterator<Item = PortConfig> {
     text.split(',').filter_map(|port| {
         let (published_port, rest) = port.split_once(':')?;
         let (target_port, protocol) = rest.split_once('/')?;

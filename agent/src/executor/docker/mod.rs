@@ -16,6 +16,7 @@ mod logs;
 mod networks;
 
 pub use client::InvalidEngineAddress;
+pub(crate) use container_state::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
@@ -32,7 +33,7 @@ use bollard::{
     },
 };
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
-use container_state::{LABEL_NODE_ID, LABEL_TASK_ID};
+use container_state::LABEL_NODE_ID;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
     collections::{BTreeSet, HashMap},

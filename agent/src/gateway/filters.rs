@@ -1,0 +1,47 @@
+//! Reads and changes the `filters` parameter of a request to the engine.
+
+use super::target::{percent_encoded, query_pairs, with_parameter};
+use serde_json::{Map, Value, json};
+
+/// Keeps the client's format: `{"key":{"value":true}}` or the older `{"key":["value"]}`. The engine rejects a mixture.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Filters(Map<String, Value>);
+
+impl Filters {
+    /// Returns `None` for invalid JSON.
+    pub(super) fn of(query: &str) -> Option<Self> {
+        let given = query_pairs(query).into_iter().find(|(key, value)| key == "filters" && !value.is_empty());
+        let Some((_, text)) = given else { return Some(Self(Map::new())) };
+        serde_json::from_str::<Option<Map<String, Value>>>(&text).ok().map(|filters| Self(filters.unwrap_or_default()))
+    }
+
+    /// Returns a query with one more filter value.
+    pub(super) fn query_with(&self, key: &str, word: &str) -> String {
+        let Self(mut filters) = self.clone();
+        let is_listed = filters.values().any(Value::is_array);
+        let values = filters.entry(key).or_insert(Value::Null);
+        match values {
+            Value::Array(list) => list.push(word.into()),
+            Value::Object(map) => drop(map.insert(word.to_owned(), true.into())),
+            other => *other = if is_listed { json!([word]) } else { json!({ word: true }) },
+        }
+        format!("?filters={}", percent_encoded(&Value::Object(filters).to_string()))
+    }
+
+    pub(super) fn words(&self, key: &str) -> Vec<&str> {
+        match self.0.get(key) {
+            Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
+            Some(Value::Object(map)) => map.keys().map(String::as_str).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &str) {
+        self.0.remove(key);
+    }
+
+    /// Returns `query` with these filters instead of its own.
+    pub(super) fn replace_in(&self, query: &str) -> String {
+        with_parameter(query, "filters", &json!(self.0).to_string())
+    }
+}

@@ -1,0 +1,78 @@
+//! Shows the container of a task as Docker Swarm does. Hides the agent's mounts and labels, and adds the ports that the agent publishes.
+
+use crate::{
+    executor::docker::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports},
+    network::RESOLV_CONF,
+};
+use serde_json::{Value, json};
+use swarm_types::PortConfig;
+
+const ANY_ADDRESS: &str = "0.0.0.0";
+
+pub(super) fn is_task(summary: &Value) -> bool {
+    summary["Labels"][LABEL_TASK_ID].is_string()
+}
+
+/// Edits one entry of a container list.
+pub(super) fn edit_summary(summary: &mut Value) {
+    let task = summary["Labels"][LABEL_TASK_ID].clone();
+    hide_agent_mounts(summary, &task);
+    let published = take_agent_labels(summary.get_mut("Labels"));
+    let is_running = summary["State"] == "running" || summary["State"] == "paused";
+    let Some(ports) = summary.get_mut("Ports").filter(|_| is_running && !published.is_empty()) else { return };
+    let mut listed = ports.as_array().cloned().unwrap_or_default();
+    for PortConfig { target_port, published_port, protocol, .. } in published {
+        listed.retain(|port| *port != json!({"PrivatePort": target_port, "Type": protocol}));
+        listed.push(json!({"IP": ANY_ADDRESS, "PrivatePort": target_port, "PublicPort": published_port, "Type": protocol}));
+    }
+    *ports = listed.into();
+}
+
+pub(super) fn edit_inspection(container: &mut Value) {
+    let task = container["Config"]["Labels"][LABEL_TASK_ID].clone();
+    hide_agent_mounts(container, &task);
+    if let Some(host) = container.get_mut("HostConfig") {
+        hide_agent_mounts(host, &task);
+        if let Some(host) = host.as_object_mut() {
+            host.retain(|name, value| name != "Mounts" || *value != json!([]));
+        }
+    }
+    for port in take_agent_labels(container.pointer_mut("/Config/Labels")) {
+        add_binding(container.pointer_mut("/HostConfig/PortBindings"), &port, "");
+        if container["State"]["Running"] == true {
+            add_binding(container.pointer_mut("/NetworkSettings/Ports"), &port, ANY_ADDRESS);
+        }
+    }
+}
+
+pub(super) fn edit_event(event: &mut Value) {
+    take_agent_labels(event.pointer_mut("/Actor/Attributes"));
+}
+
+/// Returns the ports that the agent publishes.
+fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
+    let Some(labels) = labels.and_then(Value::as_object_mut).filter(|labels| labels.contains_key(LABEL_TASK_ID)) else { return Vec::new() };
+    labels.remove(LABEL_NETWORKS);
+    parse_ports(labels.remove(LABEL_PORTS).unwrap_or_default().as_str().unwrap_or_default()).collect()
+}
+
+/// Backup tools would copy the secrets with the other mounts. The state directory is not compared, because agents can share an engine.
+fn hide_agent_mounts(parent: &mut Value, task: &Value) {
+    let Some(mounts) = parent.get_mut("Mounts").and_then(Value::as_array_mut) else { return };
+    mounts.retain(|mount| match mount["Source"].as_str().unwrap_or_default().split('/').collect::<Vec<_>>()[..] {
+        [.., "files", directory, _] if *task == directory => false,
+        [.., "resolvers", name] if name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') => {
+            mount["Destination"] != RESOLV_CONF && mount["Target"] != RESOLV_CONF
+        }
+        _ => true,
+    });
+}
+
+fn add_binding(port_map: Option<&mut Value>, port: &PortConfig, address: &str) {
+    let Some(port_map) = port_map.filter(|map| map.is_object() || map.is_null()) else { return };
+    let binding = json!({"HostIp": address, "HostPort": port.published_port.to_string()});
+    match &mut port_map[format!("{}/{}", port.target_port, port.protocol)] {
+        Value::Array(bindings) => bindings.push(binding),
+        unbound => *unbound = json!([binding]),
+    }
+}
