@@ -154,7 +154,7 @@ fn without_credentials(cluster: &Cluster) -> Result<()> {
     cluster.until("a task that reports the reason", TIMEOUT, || {
         let tasks = cluster.tasks("denied")?;
         let err = tasks.first().and_then(|task| text_at(task, "/Status/Err")).unwrap_or_default();
-        ensure!(err == format!("No such image: {image}"), "{err:?}");
+        ensure!(err.starts_with(&format!("No such image: {image} (pull failed: ")) && err.contains("no basic auth credentials"), "{err:?}");
         Ok(())
     })?;
     remove(cluster, &["denied"])

@@ -1,7 +1,7 @@
 //! Derives a container's configuration from its task: resolves networks, expands templates and validates mounts. Performs no I/O.
 
 use super::TaskFile;
-use crate::network::assign_host_ports;
+use crate::network::{OPTION_TASK, assign_host_ports};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -210,7 +210,7 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
             encrypted: network.encrypted,
             address,
             ipv6,
-            driver_opts: assigned.driver_opts.clone(),
+            driver_opts: assigned.driver_opts.clone().into_iter().chain([(OPTION_TASK.to_owned(), task.id.to_string())]).collect(),
         };
         // The engine takes the default route from the first network that offers one.
         attachments.insert(if network.ingress { 0 } else { attachments.len() }, attachment);

@@ -143,8 +143,12 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
-        Box::pin(async move { self.connect().map(|mut state| state.images_need_credentials &= config.registry_auth.is_none()) })
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let mut state = self.connect()?;
+            state.images_need_credentials &= config.registry_auth.is_none();
+            Ok(state.images_need_credentials.then(|| "unauthorized".to_owned()))
+        })
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
@@ -204,6 +208,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Remove, task).await?;
+            state.lost_files.remove(&task);
             if state.containers.remove(&task).is_some() {
                 state.finish(Operation::Remove, task, ContainerEventKind::Removed);
             }
@@ -219,8 +224,14 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         Box::pin(async move { self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task)) })
     }
 
-    fn remove_files(&self, _task: TaskId) -> ExecutorFuture<'_, ()> {
-        Box::pin(async { Ok(()) })
+    fn remove_files(&self, task: TaskId) -> ExecutorFuture<'_, ()> {
+        Box::pin(async move {
+            let mut state = self.state();
+            if matches!(state.containers.get(&task), Some(Phase::Exited(_))) {
+                state.lost_files.insert(task);
+            }
+            Ok(())
+        })
     }
 
     fn remove_stale_files<'a>(&'a self, _tasks: &'a BTreeSet<TaskId>) -> ExecutorFuture<'a, ()> {

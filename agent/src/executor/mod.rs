@@ -38,8 +38,9 @@ pub trait Executor: Send + Sync + 'static {
         false
     }
 
-    /// Pulls the image if necessary. A failed pull is not an error; `create` reports a missing image. Dropping the future cancels the pull.
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()>;
+    /// Pulls the image if necessary. Returns the reason of a failed pull, which matters only if `create` finds no image. Dropping the
+    /// future cancels the pull.
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>>;
 
     /// Creates the container, or adopts the one that has the task's label.
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;

@@ -103,6 +103,10 @@ impl std::fmt::Debug for Attachments {
 }
 
 impl Attachments {
+    pub(super) fn config(&self) -> watch::Ref<'_, NetworkConfig> {
+        self.config.borrow()
+    }
+
     pub(super) fn new(
         state: Arc<Mutex<DriverState>>,
         link: watch::Receiver<ManagerLink>,

@@ -1,8 +1,11 @@
 //! The network configuration that the worker receives from the managers and publishes to the network loops.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 use swarm_protocol::{AgentView, Generation, NetworkView};
-use swarm_types::{NodeId, TaskId};
+use swarm_types::{NetworkId, NodeId, TaskId, TaskState};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum NetworkConfig {
@@ -20,6 +23,8 @@ pub struct MemberConfig {
     /// The generation of the cluster state that `view` derives from.
     pub generation: Generation,
     pub view: NetworkView,
+    /// The networks of desired tasks, and of exited ones. A client may start their containers again, which name the networks by id.
+    pub task_networks: BTreeSet<NetworkId>,
     /// The DNS servers of the tasks whose spec sets any.
     pub name_servers: BTreeMap<TaskId, Vec<IpAddr>>,
 }
@@ -42,7 +47,11 @@ impl MemberConfig {
             let servers: Vec<IpAddr> = dns.nameservers.iter().filter_map(|server| server.parse().ok()).collect();
             (!servers.is_empty()).then_some((task.id, servers))
         });
-        Self { node, generation: view.generation, view: view.networks.clone(), name_servers: name_servers.collect() }
+        let startable = view.tasks.values().filter(|task| {
+            task.desired_state <= TaskState::Complete || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
+        });
+        let task_networks = startable.flat_map(|task| &task.attachments).map(|attachment| attachment.network).collect();
+        Self { node, task_networks, generation: view.generation, view: view.networks.clone(), name_servers: name_servers.collect() }
     }
 
     /// Applies an update that changed no task.

@@ -199,9 +199,9 @@ fn needed_networks(config: &NetworkConfig) -> Option<BTreeSet<NetworkId>> {
     match config {
         NetworkConfig::Unknown => None,
         NetworkConfig::NoCluster => Some(BTreeSet::new()),
-        NetworkConfig::Member(MemberConfig { node, view, .. }) => {
+        NetworkConfig::Member(MemberConfig { node, view, task_networks, .. }) => {
             let needed = view.tables.iter().filter(|(_, table)| table.endpoints.values().any(|endpoint| endpoint.node == *node));
-            Some(needed.map(|(id, _)| *id).collect())
+            Some(needed.map(|(id, _)| id).chain(task_networks).copied().collect())
         }
     }
 }
@@ -315,6 +315,7 @@ mod tests {
 
         // The agent restarts as a member that needs no network, and then leaves.
         let member = MemberConfig {
+            task_networks: BTreeSet::new(),
             node: NodeId::from_random([2; 16]),
             generation: Generation::of(1),
             view: NetworkView::default(),

@@ -9,6 +9,8 @@ pub(crate) const OPTION_NETWORK: &str = "swarm.network";
 pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
 /// Endpoint option of a task: its IPv6 address in CIDR notation, if the network has IPv6.
 pub(crate) const OPTION_ADDRESS_IPV6: &str = "swarm.address.ipv6";
+/// Endpoint option of a task: its id.
+pub(crate) const OPTION_TASK: &str = "swarm.task";
 
 /// Endpoint option of a standalone container: its [`AttachRequest`] as JSON.
 pub(crate) const OPTION_CONTAINER: &str = "swarm.container";

@@ -71,6 +71,9 @@ struct LoopState {
     jitter_seed: u64,
     change_count: u64,
     image: ImageState,
+    pull_failure: Option<String>,
+    /// Whether this actor has written or removed the files of its exited container. `None` before either.
+    has_restart_files: Option<bool>,
 }
 
 #[derive(PartialEq)]
@@ -84,7 +87,14 @@ impl Actor {
     pub(super) async fn run(mut self) {
         let change_count = self.directives.borrow().change_count;
         let seed = self.id.as_str().bytes().fold(0_u64, |sum, b| sum.wrapping_mul(36).wrapping_add(b.into()));
-        let mut progress = LoopState { backoff: ENGINE_BACKOFF, jitter_seed: seed, change_count, image: ImageState::Unknown };
+        let mut progress = LoopState {
+            backoff: ENGINE_BACKOFF,
+            jitter_seed: seed,
+            change_count,
+            image: ImageState::Unknown,
+            pull_failure: None,
+            has_restart_files: None,
+        };
         loop {
             let directive = self.directives.borrow_and_update().clone();
             if directive.halt || self.directives.has_changed().is_err() {
@@ -105,7 +115,10 @@ impl Actor {
                 port_held: self.port_is_held(),
             };
             match step(&self.record, &input) {
-                Action::Wait => self.wait_for_change().await,
+                Action::Wait => {
+                    self.sync_restart_files(&mut progress).await;
+                    self.wait_for_change().await;
+                }
                 Action::Forget => {
                     self.remove_files().await;
                     self.report(Report::Forgotten(self.id)).await;
@@ -168,7 +181,7 @@ impl Actor {
             biased;
             () = cancelled => Ok(()),
             ensured = self.context.executor.ensure_image(&config) => {
-                ensured.map_err(StepError::classify)?;
+                progress.pull_failure = ensured.map_err(StepError::classify)?;
                 progress.image = ImageState::EnsuredWith(config.registry_auth);
                 Ok(())
             }
@@ -183,6 +196,10 @@ impl Actor {
             ExecutorError::NoImage(text) if self.credentials_may_help(progress) => {
                 let what = format!("{text} (waiting for a manager, which may have credentials for its registry)");
                 StepError::classify(ExecutorError::Transient { what, source: None })
+            }
+            ExecutorError::NoImage(text) => {
+                let reason = progress.pull_failure.as_ref().map(|reason| format!(" (pull failed: {reason})")).unwrap_or_default();
+                StepError::Final { message: None, text: format!("{text}{reason}") }
             }
             error => StepError::classify(error),
         })?;
@@ -211,11 +228,7 @@ impl Actor {
 
     /// Restores the files that a reboot removed. Existing files are kept, so that a start needs no manager.
     async fn ensure_files(&mut self) -> Result<(), StepError> {
-        let spec = self.template.as_ref().and_then(|(_, shared)| shared.template.container_spec.as_ref());
-        let needs_files = spec.is_some_and(|spec| {
-            spec.secrets.iter().any(|secret| secret.file.is_some()) || spec.configs.iter().any(|config| config.file.is_some())
-        });
-        if !needs_files || self.context.executor.has_files(self.id).await.map_err(StepError::classify)? {
+        if !self.needs_files() || self.context.executor.has_files(self.id).await.map_err(StepError::classify)? {
             return Ok(());
         }
         let config = self.container_config()?;
@@ -316,9 +329,36 @@ impl Actor {
         })
     }
 
-    /// The container of a terminal task stays for its logs, but never runs again.
+    fn needs_files(&self) -> bool {
+        let spec = self.template.as_ref().and_then(|(_, shared)| shared.template.container_spec.as_ref());
+        spec.is_some_and(|spec| {
+            spec.secrets.iter().any(|secret| secret.file.is_some()) || spec.configs.iter().any(|config| config.file.is_some())
+        })
+    }
+
+    /// Whether another client may have stopped the container, and needs its files to start it again.
+    fn needs_restart_files(&self) -> bool {
+        matches!(self.record.status.state, TaskState::Complete | TaskState::Failed) && self.needs_files()
+    }
+
+    /// Keeps the files of an exited container exactly as long as this node holds their payloads for other tasks.
+    async fn sync_restart_files(&mut self, progress: &mut LoopState) {
+        if !self.needs_restart_files() || !self.context.payloads.borrow_and_update().complete {
+            return;
+        }
+        let files = self.container_config().and_then(|config| self.files(&config)).ok();
+        if progress.has_restart_files.replace(files.is_some()) == Some(files.is_some()) {
+            return;
+        }
+        let Some(files) = files else { return self.remove_files().await };
+        if let Err(error) = self.context.executor.write_files(self.id, &files).await {
+            tracing::warn!(task = %self.id, error = %crate::error_chain::chain(&error), "could not write the files of an ended task");
+            progress.has_restart_files = None;
+        }
+    }
+
     async fn remove_files_if_terminal(&self) {
-        if self.record.status.state.is_terminal() {
+        if self.record.status.state.is_terminal() && !self.needs_restart_files() {
             self.remove_files().await;
         }
     }
@@ -336,7 +376,9 @@ impl Actor {
     }
 
     async fn wait_for_change(&mut self) {
+        let follows_payloads = self.needs_restart_files();
         tokio::select! {
+            _ = self.context.payloads.changed(), if follows_payloads => {}
             _ = self.directives.changed() => {}
             _ = self.context.held_ports.changed() => {}
         }

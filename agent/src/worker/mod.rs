@@ -2,7 +2,7 @@
 //!
 //! The `reconciler` owns the assignment and the task records. One `actor` per task performs the actions that the pure function `step`
 //! returns. The `watcher` follows the engine. Invariants:
-//! - A container is started once for its task and never again. A restarted agent adopts running containers, even after a crash.
+//! - The worker starts a container once and never again. A restarted agent adopts running containers, even after a crash.
 //! - Observed states only go forward, even if the agent lost its records.
 //! - The container of an unknown task is removed only after this process has received a full assignment.
 //! - An unreachable engine changes no task's state. The worker checks every container when the engine returns.

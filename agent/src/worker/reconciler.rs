@@ -5,7 +5,7 @@ use super::{
     actor::{Actor, ActorContext, Directive, Report, Template},
     record::{HostPort, TaskRecord},
     record_store::RecordStore,
-    step::{Observation, TaskGoal},
+    step::{Observation, TaskGoal, must_stay_stopped},
     watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
@@ -422,7 +422,7 @@ impl Reconciler {
             let matches_record = match entry.record.status.state {
                 TaskState::Running => container.running && !container.unhealthy,
                 TaskState::Starting => false, // A health event may have been lost.
-                state if state.is_terminal() => !container.running,
+                state if must_stay_stopped(state) => !container.running,
                 _ => true,
             };
             if !matches_record {

@@ -77,8 +77,7 @@ pub(crate) enum Action {
     Forget,
 }
 
-/// States only go forward. A container is created or started only for a desired task that has never run. The container of a terminal task
-/// is stopped, even if another client started it.
+/// States only go forward. A container is created or started only for a desired task that has never run.
 pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     if *input.observed == Observation::Stale {
         return Action::Inspect;
@@ -90,7 +89,8 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         return match input.observed {
             // Avoids an inspection of every historic task at each agent start.
             Observation::Unknown => Action::Wait,
-            observed => stop_if_running(observed, Action::Wait, Action::Wait),
+            observed if must_stay_stopped(record.status.state) => stop_if_running(observed, Action::Wait, Action::Wait),
+            _ => Action::Wait,
         };
     }
     if input.goal == TaskGoal::Stopped {
@@ -104,6 +104,12 @@ pub(crate) fn step(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         TaskState::Running => keep_running(record, input),
         _ => Action::Transition(Transition::to(TaskState::Accepted, "accepted")),
     }
+}
+
+/// The managers set these states while the container may still run. In the other terminal states the agent saw the container end. If it
+/// runs again, another client started it, and it may run until its task is removed, as in Docker.
+pub(crate) fn must_stay_stopped(state: TaskState) -> bool {
+    matches!(state, TaskState::Rejected | TaskState::Orphaned)
 }
 
 /// Stops a running container. Otherwise returns `stopped`, or `missing` if there is no container.

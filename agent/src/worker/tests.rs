@@ -366,14 +366,21 @@ async fn a_task_that_the_managers_recorded_as_terminal_is_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_container_of_a_terminal_task_is_stopped() {
+async fn a_restarted_container_runs_until_its_task_is_removed() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
     fixture.reaches(task(1).id, TaskState::Running).await;
     fixture.engine.exit(task(1).id, 1, String::new());
     fixture.reaches(task(1).id, TaskState::Failed).await;
     fixture.engine.change(task(1).id, Some(running()), ContainerEventKind::Started);
-    fixture.until("it is stopped", |engine| matches!(engine.phase(task(1).id), Some(Phase::Exited(_)))).await;
+    for keep_records in [true, false, true] {
+        fixture.assign(&[AssignedTask { recorded_state: TaskState::Failed, ..desired(TaskState::Shutdown, &task(1)) }]).await;
+        fixture.settle().await;
+        assert_eq!(fixture.engine.phase(task(1).id), Some(running()));
+        fixture.restart(keep_records).await;
+    }
+    fixture.assign(&[]).await;
+    fixture.until("the container is removed", |engine| engine.state().containers.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,18 +18,21 @@ pub(crate) fn a_missing_image_rejects_the_task(setup: &Setup) -> Result<()> {
     let output = cluster.swarm(1, &["service", "create", "--detach", "--name", "missing", "--restart-delay", "1s", MISSING])?;
     ensure!(output.stderr.contains(&format!("image {MISSING} could not be accessed on a registry")), "{output}");
     let id = output.ok()?;
-    let error = format!("No such image: {MISSING}");
+    let error = format!("No such image: {MISSING} (pull failed: ");
     cluster.until("a rejected task", LONG_TIMEOUT, || {
         let tasks = cluster.tasks("missing")?;
         let rejected = tasks.iter().find(|task| task["Status"]["State"] == "rejected");
         let rejected = rejected.with_context(|| format!("{tasks:?}"))?;
-        ensure!(rejected["Status"]["Err"] == error.as_str() && rejected["DesiredState"] == "shutdown", "{rejected}");
+        ensure!(
+            text_at(rejected, "/Status/Err").is_some_and(|err| err.starts_with(&error)) && rejected["DesiredState"] == "shutdown",
+            "{rejected}"
+        );
         // The task is retried.
         ensure!(tasks.len() > 1, "{tasks:?}");
         Ok(())
     })?;
     let shown = cluster.swarm(1, &["service", "ps", "--no-trunc", "missing"])?.ok()?;
-    ensure!(shown.contains("Rejected") && shown.contains(&format!("\"{error}\"")), "{shown}");
+    ensure!(shown.contains("Rejected") && shown.contains(&error), "{shown}");
     let shown = cluster.swarm(1, &["service", "ls", "--filter", "name=missing", "--format", "{{.ID}} {{.Replicas}}"])?.ok()?;
     ensure!(shown == format!("{} 0/1", &id[..12]), "{shown}");
 

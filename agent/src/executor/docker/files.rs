@@ -41,6 +41,18 @@ impl TaskFiles {
         self.with_lock("the files of secrets and configs cannot be written", writing).await
     }
 
+    /// Writes the files of a task unless they exist, because a container may be mounting them.
+    pub(super) async fn restore(&self, task: TaskId, files: &[TaskFile]) -> Result<(), ExecutorError> {
+        let adopting = move |root: &Path, written: &mut BTreeSet<TaskId>| {
+            written.insert(task);
+            root.join(task.as_str()).try_exists()
+        };
+        if !self.with_lock("could not check the files of a task", adopting).await? {
+            self.write(task, files).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn has(&self, task: TaskId) -> Result<bool, ExecutorError> {
         let checking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
         self.with_lock("could not check the files of a task", checking).await

@@ -91,20 +91,19 @@ pub(super) struct ImagePuller {
 }
 
 impl ImagePuller {
-    /// Pulls the image if necessary. Returns only engine errors. A failed pull is logged, and the creation of the container then reports a
-    /// missing image.
-    pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
+    /// Pulls the image if necessary, and returns the reason of a failed pull. Only engine errors are errors.
+    pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<Option<String>, ExecutorError> {
         let image = familiar_reference(&config.spec.image);
         if is_image_id(&image) {
-            return Ok(()); // An image id cannot be pulled.
+            return Ok(None); // An image id cannot be pulled.
         }
         let engine = client.engine().await?;
         let has_copy = has_copy(client, &engine, &image).await?;
         if has_copy && (image.contains('@') || config.prefer_offline_image) {
-            return Ok(());
+            return Ok(None);
         }
         let error = match self.pull(client, &engine, (image.clone(), config.registry_auth.clone()), has_copy).await {
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(None),
             Err(PullError::EngineLost(error)) => {
                 let what = "the container engine disconnected during the image pull";
                 return Err(ExecutorError::Transient { what: what.into(), source: Some(Box::new(error)) });
@@ -117,7 +116,7 @@ impl ImagePuller {
         } else {
             tracing::warn!(%task, %image, %error, "image cannot be pulled");
         }
-        Ok(())
+        Ok(Some(error.to_string()))
     }
 
     async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {

@@ -235,7 +235,7 @@ impl Executor for DockerExecutor {
         self.live_restore.load(Ordering::Relaxed)
     }
 
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>> {
         Box::pin(self.images.ensure(&self.client, config))
     }
 
@@ -292,7 +292,7 @@ impl Executor for DockerExecutor {
     fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             match &self.files {
-                Some(directory) => directory.write(task, files).await.map(drop),
+                Some(directory) => directory.restore(task, files).await,
                 None => Ok(()),
             }
         })

@@ -43,8 +43,13 @@ impl FakeManagers {
         let mut table = NetworkTable::new(node_network());
         table.endpoints.extend(allocated.iter().map(|entry| (*entry.0, Arc::new(endpoint(entry)))));
         let view = NetworkView { tables: BTreeMap::from([(network(), Arc::new(table))]), ..NetworkView::default() };
-        let member =
-            MemberConfig { node: NodeId::from_random([1; 16]), generation: Generation::of(1), view, name_servers: BTreeMap::new() };
+        let member = MemberConfig {
+            task_networks: [].into(),
+            node: NodeId::from_random([1; 16]),
+            generation: Generation::of(1),
+            view,
+            name_servers: BTreeMap::new(),
+        };
         self.config.send_replace(NetworkConfig::Member(member));
     }
 

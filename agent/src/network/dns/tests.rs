@@ -68,6 +68,7 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
 fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfig {
     let tables = tables.into_iter().map(|table| (table.network.id, Arc::new(table))).collect();
     MemberConfig {
+        task_networks: [].into(),
         node: node(1),
         generation: Generation::of(1),
         view: NetworkView { tables, ..NetworkView::default() },

@@ -7,12 +7,12 @@ use super::{
     protocol::{CreateEndpoint, CreateEndpointResponse, CreateNetwork, Interface, InterfaceName, JoinResponse, StaticRoute},
 };
 use crate::network::{
-    OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK,
+    OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
     dataplane_loop::{LinkSpec, Request},
     driver::state::{Attachment, Endpoint},
     routes::Route,
 };
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::IpAddr, sync::Arc};
 use swarm_dataplane::task_mac;
 use swarm_types::NetworkId;
@@ -35,6 +35,9 @@ impl Driver {
     /// Records an endpoint. A task's addresses come from the endpoint options, a standalone container's from the managers.
     pub(super) async fn create_endpoint(&self, call: &CreateEndpoint) -> Result<CreateEndpointResponse, DriverError> {
         let network = self.state().network(&call.network_id).ok_or_else(|| DriverError::NoNetwork(call.network_id.clone()))?;
+        if let Some(address) = self.reused_address(call, network) {
+            return Err(DriverError::AddressReused(address));
+        }
         let (attachment, _attach_guard) = match call.option(OPTION_CONTAINER) {
             Some(request) => self.attachments.attach(network, request).await.map(|(attachment, guard)| (Some(attachment), Some(guard)))?,
             None => (None, None),
@@ -45,6 +48,16 @@ impl Driver {
             self.attachments.request_report();
         }
         created
+    }
+
+    /// A client may start the container of an ended task. That container must not take the link of the address's new holder.
+    fn reused_address(&self, call: &CreateEndpoint, network: NetworkId) -> Option<IpAddr> {
+        let task = call.option(OPTION_TASK)?;
+        let config = self.attachments.config();
+        let endpoints = &config.member()?.view.tables.get(&network)?.endpoints;
+        let others = || endpoints.values().filter(|endpoint| endpoint.task.as_str() != task);
+        let addresses = [OPTION_ADDRESS, OPTION_ADDRESS_IPV6].into_iter().filter_map(|name| call.option(name)?.parse::<IpNet>().ok());
+        addresses.map(|address| address.addr()).find(|address| others().any(|endpoint| endpoint.addresses.contains(address)))
     }
 
     fn record_endpoint(

@@ -53,6 +53,8 @@ pub(in crate::network) enum DriverError {
     NoNetwork(String),
     #[error("the swarm has not given this container an address")]
     NoAddress,
+    #[error("address already in use: the task of this container has ended, and another task has the address {0}")]
+    AddressReused(std::net::IpAddr),
     #[error(transparent)]
     Attach(#[from] AttachError),
     #[error("invalid hardware address {0:?}")]

@@ -146,12 +146,14 @@ fn a_forgotten_task_leaves_nothing() {
 }
 
 #[test]
-fn a_terminal_task_is_ignored_unless_its_container_runs() {
-    for state in [TaskState::Complete, TaskState::Failed, TaskState::Rejected, TaskState::Orphaned] {
+fn a_terminal_task_is_stopped_only_if_the_managers_ended_it() {
+    use TaskState::{Complete, Failed, Orphaned, Rejected, Shutdown};
+    let ended_here = [Complete, Shutdown, Failed].map(|state| (state, Action::Wait));
+    for (state, if_running) in ended_here.into_iter().chain([(Rejected, Action::Stop), (Orphaned, Action::Stop)]) {
         assert_eq!(next(state, TaskGoal::Running, &Observation::Unknown), Action::Wait);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Stale), Action::Inspect);
         assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), Action::Wait);
-        assert_eq!(next(state, TaskGoal::Running, &running(Health::Unchecked)), Action::Stop);
+        assert_eq!(next(state, TaskGoal::Running, &running(Health::Unchecked)), if_running);
     }
 }
 

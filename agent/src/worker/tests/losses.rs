@@ -42,7 +42,7 @@ async fn a_missing_image_without_credentials_is_final_after_a_full_assignment() 
     let mut fixture = Fixture::new().await;
     fixture.engine.state().images_need_credentials = true;
     fixture.assign(&[task(1)]).await;
-    assert_eq!(fixture.reaches(task(1).id, TaskState::Rejected).await.err, "No such image: busybox");
+    assert_eq!(fixture.reaches(task(1).id, TaskState::Rejected).await.err, "No such image: busybox (pull failed: unauthorized)");
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,6 +65,21 @@ async fn the_files_of_a_prepared_container_are_restored_after_a_reboot() {
             fixture.assign_with(&[with_secret], payloads).await;
         }
         fixture.reaches(task(1).id, TaskState::Running).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exited_container_has_its_files_while_the_node_holds_the_secret() {
+    let mut fixture = Fixture::new().await;
+    let tasks = [AssignedTask { spec: spec_with_secret().id, ..task(1) }];
+    let payloads = PayloadDelta { secrets: vec![secret()], ..PayloadDelta::default() };
+    fixture.assign_with(&tasks, payloads.clone()).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.engine.exit(task(1).id, 143, String::new());
+    for holds_secret in [true, false, true] {
+        fixture.assign_with(&tasks, if holds_secret { payloads.clone() } else { PayloadDelta::default() }).await;
+        fixture.settle().await;
+        assert_eq!(fixture.engine.state().lost_files.is_empty(), holds_secret);
     }
 }
 
