@@ -15,6 +15,9 @@ ip iproute2
 busybox busybox-static
 curl curl
 openssl openssl
+node nodejs
+npm npm
+skopeo skopeo
 cfssl golang-cfssl
 ps procps
 cgroupfs-mount cgroupfs-mount

@@ -35,6 +35,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("secrets and configs", |setup| setup.compare(include_str!("conformance/cases/payloads.txt"))),
                 ("networks", |setup| setup.compare(include_str!("conformance/cases/networks.txt"))),
                 ("tasks", |setup| setup.compare(include_str!("conformance/cases/tasks.txt"))),
+                ("task containers", |setup| setup.compare(include_str!("conformance/cases/task_containers.txt"))),
                 ("logs", |setup| setup.compare(include_str!("conformance/cases/logs.txt"))),
                 ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
                 ("events", |setup| setup.compare(include_str!("conformance/cases/events.txt"))),

@@ -9,9 +9,9 @@ use swarm_testkit::{Cluster, run_with_timeout};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 
 /// The version that the test was written with.
-const PACKAGE: &str = "docker==7.1.0";
+pub(crate) const PACKAGE: &str = "docker==7.1.0";
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/docker_py/drive.py");
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(240);
+pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(240);
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
@@ -23,7 +23,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 }
 
 fn a_program_drives_a_cluster() -> Result<()> {
-    let python = ensure_venv()?;
+    let python = ensure_venv("docker-py", &[PACKAGE])?;
     let cluster = Cluster::up(2)?;
     let [first, second] = [1, 2].map(|number| (cluster.agent(number).url(), cluster.host(number).ip().to_string()));
     let mut command = cluster.host(1).command(&python);
@@ -34,18 +34,18 @@ fn a_program_drives_a_cluster() -> Result<()> {
     Ok(())
 }
 
-/// Returns the interpreter of a virtual environment with docker-py. Later runs reuse it.
-fn ensure_venv() -> Result<PathBuf> {
-    let directory = swarm_tests::cache_dir()?.join("docker-py");
+/// Returns the interpreter of a virtual environment with these packages. Later runs reuse it.
+pub(crate) fn ensure_venv(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let directory = swarm_tests::cache_dir()?.join(name);
     let python = directory.join("bin/python");
-    let mark = directory.join(PACKAGE);
+    let mark = directory.join(packages.join(","));
     if !mark.exists() {
         // scripts/setup.sh installs the venv module for Debian's own Python.
         let mut make = Command::new("/usr/bin/python3");
         make.args(["-m", "venv", "--clear"]).arg(&directory);
         run_with_timeout(make, INSTALL_TIMEOUT, None)?.ok().context("run scripts/setup.sh")?;
         let mut install = Command::new(&python);
-        install.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", PACKAGE]);
+        install.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]).args(packages);
         run_with_timeout(install, INSTALL_TIMEOUT, None)?.ok()?;
         std::fs::write(&mark, "")?;
     }

@@ -5,6 +5,7 @@ mod agents;
 mod autolock_and_ca;
 mod backup;
 mod bad_input;
+mod clients;
 mod clocks;
 mod conformance;
 mod docker_cli;
@@ -69,6 +70,7 @@ fn main() -> ExitCode {
         jobs::scenarios,
         newer_engine::scenarios,
         docker_py::scenarios,
+        clients::scenarios,
         secrets_and_configs::scenarios,
         stacks::scenarios,
         golden::scenarios,

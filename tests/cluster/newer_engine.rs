@@ -23,6 +23,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(90);
 const CHECKS: &[Check<Cluster>] = &[
     ("tasks of both engines reach each other on two networks, by address and name", tasks_reach_each_other),
     ("the mesh reaches tasks of either engine, which see the client", the_mesh_reaches_both_engines),
+    ("the agent shows the containers of either engine as tasks", containers_are_tasks),
     ("nothing is left on either engine", nothing_is_left),
 ];
 
@@ -107,6 +108,19 @@ fn the_mesh_reaches_both_engines(cluster: &Cluster) -> Result<()> {
             let response = cluster.testbed().http_get_from_outside((host.ip(), PUBLISHED_PORT), "/cgi-bin/client")?;
             let observed = String::from_utf8_lossy(&response.body).into_owned();
             ensure!(response.status == 200 && observed.contains(&outside), "by {} a task saw {observed}", host.name());
+        }
+    }
+    Ok(())
+}
+
+fn containers_are_tasks(cluster: &Cluster) -> Result<()> {
+    for number in [1, 2] {
+        let names = |filter| cluster.docker(number, &["ps", "--all", "--filter", filter, "--format", "{{.Names}}"])?.ok();
+        let (tasks, others) = (names("is-task=true")?, names("is-task=false")?);
+        ensure!(tasks.contains("web.") && !others.contains("web."), "tasks: {tasks}; others: {others}");
+        for path in ["/containers/json", "/system/df?verbose=1"] {
+            let shown = cluster.api(number, &Request::get(path))?.ok()?;
+            ensure!(shown.contains("com.docker.swarm.task") && !shown.contains("com.docker.swarm.networks"), "{shown}");
         }
     }
     Ok(())

@@ -137,6 +137,17 @@ async fn bytes_sent_right_behind_an_upgrade_request_are_not_lost() {
 }
 
 #[tokio::test]
+async fn a_client_that_stops_sending_gets_its_response() {
+    let fixture = Fixture::new().await;
+    let _engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");
+    let mut raw = RawConnection::connect(&fixture.socket).await;
+    raw.send("GET /info HTTP/1.1\r\nHost: d\r\n\r\n").await;
+    raw.end_sending().await;
+    assert_eq!(raw.head().await.status, 200);
+    assert!(raw.read_all().await.ends_with(b"}"));
+}
+
+#[tokio::test]
 async fn streams_flow_at_once_and_end_with_their_client() {
     let fixture = Fixture::new().await;
     let engine = fixture.start_engine("Docker/20.10.24 (linux)", "1.41", "1.12");

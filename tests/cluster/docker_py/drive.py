@@ -129,6 +129,12 @@ def services(first, secret, config):
     assert listed.attrs["ServiceStatus"]["RunningTasks"] == 2, listed.attrs
     assert first.services.get("web", insert_defaults=True).id == service.id
 
+    standalone = first.containers.run(WEB_1, network="net", detach=True)
+    assert {task["ServiceID"] for task in first.api.tasks()} == {service.id}
+    assert first.containers.list(all=True, filters={"is-task": False}) == [standalone]
+    standalone.remove(force=True)
+    until("no attachment", lambda: not first.api.tasks({"runtime": "attachment"}))
+
     before = {task["ID"] for task in running(service)}
     assert service.scale(3)
     until("three tasks", lambda: len(running(service)) == 3)

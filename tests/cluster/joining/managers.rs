@@ -47,6 +47,9 @@ pub(crate) fn every_manager_serves_every_request(setup: &Setup) -> Result<()> {
         let next = MANAGERS[(index + 1) % MANAGERS.len()];
         let name = format!("by{number}");
         let id = create_service(cluster, number, &service_spec(&name, SLEEP, 1))?;
+        // dockerode repeats the body of a write in its query, which a follower must forward.
+        let long = Request::new("POST", "/configs/none/update").query("padding", &"x".repeat(100_000)).query("version", "1");
+        expect_api_error(&cluster.api(number, &long.json(&serde_json::json!({})))?, 404, "config none not found")?;
         // Every manager returns the new service at once.
         for other in MANAGERS {
             let service = cluster.api(other, &Request::get(&format!("/services/{id}")))?.json()?;
