@@ -1,5 +1,7 @@
-//! Moves tasks off drained nodes with the parallelism and order of the service's updates. A drain therefore takes down no more replicas
-//! than an update does.
+//! Moves tasks off drained nodes.
+//!
+//! A service with an update policy moves with the parallelism and order of that policy. For any other service all successors start at
+//! once, and each old task stops when its successor runs. A task that is the only writer of its storage stops first instead.
 
 use super::{
     restart::{inherited_history, restart, should_restart, stopping_predecessor},
@@ -9,11 +11,12 @@ use super::{
 use crate::{
     defaults::PROGRESS_DEADLINE,
     predicates::{is_desired, is_draining, is_live, is_unschedulable},
+    service_status::replicas,
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Predecessor, Task};
-use swarm_types::{TaskState, Timestamp};
+use swarm_state::{Predecessor, Service, Task};
+use swarm_types::{Mount, MountType, TaskState, Timestamp};
 
 /// Returns the slots with tasks on drained nodes. They are reconciled together, because each finished move allows the next one.
 pub(crate) fn slots_to_move(pass: &ServicePass<'_, '_>) -> BTreeSet<SlotKey> {
@@ -59,7 +62,7 @@ fn start_move(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, others:
     if service.rollout.is_some() && pass.is_outdated(task) {
         return; // The running update replaces the task, or ends first.
     }
-    let UpdateSettings { parallelism, start_first, .. } = UpdateSettings::of(&service);
+    let UpdateSettings { parallelism, start_first, .. } = drain_settings(&service);
     if moving_slot_count(pass) >= parallelism {
         return; // The end of another move triggers the next attempt.
     }
@@ -74,6 +77,27 @@ fn start_move(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, others:
         new.drain_deadline = Some(until);
         (new.restarts, new.failures) = (restarts, failures);
     });
+}
+
+fn drain_settings(service: &Service) -> UpdateSettings {
+    let settings = UpdateSettings::of(service);
+    if service.current.spec.update_config.is_some() || has_single_writer_storage(service) {
+        return settings;
+    }
+    UpdateSettings { parallelism: usize::MAX, start_first: true, ..settings }
+}
+
+/// Whether a slot has a writable mount that it shares with no other slot. The mount may be a network file system, on which two tasks of a
+/// database would corrupt the data.
+fn has_single_writer_storage(service: &Service) -> bool {
+    let is_storage = |mount: &&Mount| matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only;
+    let mounts = service.current.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    mounts.filter(is_storage).any(|mount| {
+        let driver = mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
+        let mut locations = driver.flat_map(|driver| driver.options.values()).chain([&mount.source]);
+        // A template such as `{{.Task.Slot}}` gives each slot its own location.
+        locations.any(|location| location.contains("{{") || replicas(service) == 1 && !location.is_empty())
+    })
 }
 
 /// Keeps a task whose node is no longer drained, unless its successor already runs.

@@ -47,7 +47,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             continue;
         }
         if ended && early {
-            record_failure(pass, &service, task.id, &early_exit_reason(task.id), settings);
+            record_failure(pass, &service, task.id, &early_exit_reason(task), settings);
         } else if is_overdue(task, settings, pass.planning) && !is_excluded(pass, key) {
             record_failure(pass, &service, task.id, &overdue_reason(task, settings), settings);
         }
@@ -59,9 +59,10 @@ fn is_excluded(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     pass.is_global && eligibility(pass, key) != NodeEligibility::Eligible
 }
 
-/// The text is Docker's.
-fn early_exit_reason(task: TaskId) -> String {
-    format!("due to failure or early termination of task {task}")
+/// The text up to the colon is Docker's.
+fn early_exit_reason(task: &Task) -> String {
+    let cause = if task.status.err.is_empty() { format!("it is {}", task.status.state) } else { task.status.err.clone() };
+    format!("due to failure or early termination of task {}: {cause}", task.id)
 }
 
 fn is_overdue(task: &Task, settings: UpdateSettings, planning: &PlanningPass<'_>) -> bool {
@@ -292,7 +293,7 @@ fn inspect_slot(pass: &ServicePass<'_, '_>, key: SlotKey, service: &Service, set
     let own = |task: &&Arc<Task>| is_current(task) && service.rollout.as_ref().is_some_and(|rollout| task.created_at >= rollout.started);
     if let Some(failed) = tasks.last().filter(|t| slot.unstarted && !is_desired(t)).filter(own) {
         slot.unstarted = false;
-        slot.stuck = Some(early_exit_reason(failed.id));
+        slot.stuck = Some(early_exit_reason(failed));
     }
     Some(slot)
 }
@@ -330,6 +331,10 @@ fn stop_superseded_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey, start_fir
     let runs = |t: &Arc<Task>| is_desired(t) && t.status.state == TaskState::Running;
     if is_starting && kept.status.state != TaskState::Running && (start_first || tasks.iter().any(runs)) {
         return;
+    }
+    // A cancelled drain can leave a waiting successor beside a running task. A handover makes that slot respect the parallelism.
+    if let Some(old) = tasks.iter().find(|t| runs(t)).filter(|_| kept.status.state != TaskState::Running) {
+        return pass.edit(key, kept.id, |task| task.predecessor = Some(Predecessor { task: old.id, until: Timestamp::default() }));
     }
     for task in tasks.iter().filter(|t| is_desired(t) && t.id != kept.id) {
         pass.stop(key, task.id, true);

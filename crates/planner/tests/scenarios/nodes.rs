@@ -1,11 +1,52 @@
 //! Tests how tasks react when nodes are drained, lost, removed or changed.
 
 use crate::world::{GIB, World, constrain, reserve_memory};
-use swarm_types::{Availability, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig, UpdateOrder};
+use swarm_types::{Availability, Mount, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig, UpdateOrder};
+
+#[test]
+fn without_a_policy_all_successors_start_at_once_and_each_releases_its_predecessor() {
+    let mut world = World::with_nodes(2).service("web", 4).settled();
+    world.drain("n1");
+    assert_eq!(world.step(), "supersede web.1\ncreate web.1 on n2\nsupersede web.3\ncreate web.3 on n2\n");
+    assert_eq!(world.step(), "");
+    world.report("web.3", TaskState::Running);
+    assert_eq!(world.step(), "stop web.3 on n1\n");
+    world.report("web.1", TaskState::Running);
+    assert_eq!(world.step(), "stop web.1 on n1\n", "no task waits for the stop grace period of another");
+}
+
+#[test]
+fn a_drain_starts_as_many_successors_as_fit() {
+    let mut world = World::with_nodes(2).service_with("web", 6, reserve_memory(2 * GIB)).settled();
+    world.drain("n1");
+    world.settle();
+    assert_eq!(world.spread("web"), [0, 4]);
+}
+
+#[test]
+fn a_drain_never_gives_the_storage_of_a_slot_a_second_writer() {
+    for (replicas, source, read_only, verb) in [
+        (1, "data", false, "prepare"),
+        (2, "data-{{.Task.Slot}}", false, "prepare"),
+        (2, "data", false, "create"),
+        (1, "data", true, "create"),
+        (1, "", false, "create"),
+    ] {
+        let mount = Mount { source: source.into(), target: "/data".into(), read_only, ..Mount::default() };
+        let add_mount = |spec: &mut ServiceSpec| spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
+        let mut world = World::with_nodes(2).service_with("db", replicas, add_mount).settled();
+        world.drain("n1");
+        assert_eq!(world.step(), format!("supersede db.1\n{verb} db.1 on n2\n"), "{replicas} {source} {read_only}");
+    }
+}
+
+fn stop_first(spec: &mut ServiceSpec) {
+    spec.update_config = Some(UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
+}
 
 #[test]
 fn draining_prepares_a_replacement_before_the_old_task_stops() {
-    let mut world = World::with_nodes(3).service("web", 3).settled();
+    let mut world = World::with_nodes(3).service_with("web", 3, stop_first).settled();
     world.drain("n2");
     assert_eq!(world.step(), "supersede web.2\nprepare web.2 on n1\n");
     assert_eq!(world.step(), "");
@@ -40,7 +81,7 @@ fn draining_goes_by_the_order_and_the_parallelism_of_updates() {
 
 #[test]
 fn a_drained_node_is_emptied_even_if_there_is_no_other() {
-    for edit in [|_: &mut ServiceSpec| {}, start_first] {
+    for edit in [|_: &mut ServiceSpec| {}, stop_first, start_first] {
         let mut world = World::with_nodes(1).service_with("web", 3, edit).settled();
         world.drain("n1");
         world.settle();
@@ -54,7 +95,7 @@ fn a_drained_node_is_emptied_even_if_there_is_no_other() {
 
 #[test]
 fn a_drained_task_stops_at_the_deadline_if_its_successor_never_runs() {
-    for edit in [|_: &mut ServiceSpec| {}, start_first] {
+    for edit in [|_: &mut ServiceSpec| {}, stop_first, start_first] {
         let mut world = World::with_nodes(2).service_with("web", 1, edit).settled();
         world.drain("n1");
         for _ in 0..59 {
@@ -79,14 +120,14 @@ fn a_reactivated_node_keeps_its_remaining_tasks() {
     world.drain("n1");
     world.step();
     world.activate("n1");
-    assert_eq!(world.step(), "keep web.1\nstop web.1 on n2\n");
+    assert_eq!(world.step(), "keep web.1\nstop web.1 on n2\nkeep web.3\nstop web.3 on n2\n");
     world.settle();
     assert_eq!(world.spread("web"), [2, 2]);
 }
 
 #[test]
 fn a_task_that_does_not_stop_holds_its_successor_for_a_minute_only() {
-    let mut world = World::with_nodes(2).service("web", 1).settled();
+    let mut world = World::with_nodes(2).service_with("web", 1, stop_first).settled();
     world.node_state("n1", NodeState::Disconnected);
     world.drain("n1");
     assert_eq!(world.step(), "supersede web.1\nprepare web.1 on n2\n");
@@ -103,6 +144,7 @@ fn a_task_that_does_not_stop_holds_its_successor_for_a_minute_only() {
 fn a_long_stop_grace_is_waited_for() {
     let mut world = World::with_nodes(2)
         .service_with("db", 1, |spec| {
+            stop_first(spec);
             spec.task_template.container_spec.get_or_insert_default().stop_grace_period = Some(300_000_000_000);
         })
         .settled();

@@ -384,11 +384,12 @@ proptest! {
     fn updates_and_drains_together_respect_the_parallelism(
         parallelism in 1_u64..4,
         start_first: bool,
+        has_policy in prop::bool::weighted(0.6),
         steps in prop::collection::vec(routine_step(), 1..80),
     ) {
         let order = Some(if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst });
         let world = World::with_nodes(4).service_with("web", 8, |spec| {
-            spec.update_config = Some(UpdateConfig { parallelism, order, ..UpdateConfig::default() });
+            spec.update_config = has_policy.then(|| UpdateConfig { parallelism, order, ..UpdateConfig::default() });
         });
         let mut chaos = Chaos { world: world.settled(), shrunk: BTreeSet::new(), nodes: 4, services: 1 };
         let (mut images, mut log) = (1, String::new());
@@ -425,7 +426,8 @@ proptest! {
             excused.retain(|slot| slots.contains(slot) && !runs.contains(slot));
             let down = slots.iter().filter(|slot| !runs.contains(slot) && !excused.contains(slot)).count() as u64;
             known = slots;
-            let allowed = if start_first { 0 } else { parallelism };
+            // Without a policy only an update takes a slot down.
+            let allowed = if !has_policy { u64::from(images > 1) } else if start_first { 0 } else { parallelism };
             prop_assert!(down <= allowed, "{down} slots are down on purpose:\n{}{log}", chaos.world.tasks("web"));
         }
         // Every drained node ends up empty.

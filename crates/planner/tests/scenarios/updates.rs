@@ -105,7 +105,10 @@ fn start_first_keeps_the_old_task_when_the_new_one_fails() {
     let task = world.newest("web.1").id;
     world.report("web.1", TaskState::Rejected);
     let text = world.step();
-    assert!(text.ends_with(&format!("service web: update paused due to failure or early termination of task {task}\n")), "{text}");
+    assert!(
+        text.ends_with(&format!("service web: update paused due to failure or early termination of task {task}: it is rejected\n")),
+        "{text}"
+    );
     assert_eq!(world.running("web"), 2);
     // A manual rollback keeps the old task.
     world.rollback("web");
@@ -193,7 +196,7 @@ fn too_many_failures_pause_the_update_by_default() {
     world.report("web.1", TaskState::Rejected);
     world.run_agents();
     let text = world.step();
-    let message = format!("update paused due to failure or early termination of task {task}");
+    let message = format!("update paused due to failure or early termination of task {task}: it is rejected");
     assert_eq!(text, format!("stop web.1 on n1\nprepare web.1 on n1\nservice web: {message}\n"));
     world.settle_for(20);
     assert_eq!(world.update_status("web"), format!("paused: {message}"));
@@ -297,7 +300,7 @@ fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
     world.report("web.1", TaskState::Failed);
     world.run_agents();
     let text = world.step();
-    let message = format!("update rolled back due to failure or early termination of task {task}");
+    let message = format!("update rolled back due to failure or early termination of task {task}: it is failed");
     assert_eq!(text, format!("keep web.1\nstop web.1 on n1\nservice web: {message}\n"));
     assert_eq!(world.running("web"), 3, "the pull failed, so nothing was stopped");
     assert_eq!(world.get("web").previous, None);
@@ -355,8 +358,9 @@ fn no_rollback_goes_to_a_spec_whose_secret_or_config_is_gone() {
         let failed = world.newest("web.1").id;
         world.report("web.1", TaskState::Failed);
         world.settle_for(12);
-        let paused =
-            format!("paused: update paused due to failure or early termination of task {failed}; it cannot be rolled back without");
+        let paused = format!(
+            "paused: update paused due to failure or early termination of task {failed}: it is failed; it cannot be rolled back without"
+        );
         let expected = match gone.len() {
             0 => "rollback_completed: rollback completed".to_owned(),
             1 => format!("{paused} secret a"),
