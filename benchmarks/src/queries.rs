@@ -38,3 +38,9 @@ pub(crate) fn wait_for_no_containers(cluster: &Cluster, timeout: Duration) -> Re
         Ok(())
     })
 }
+
+pub(crate) fn node_id(api: impl Fn(&Request) -> Result<Response>, hostname: &str) -> Result<Value> {
+    let nodes = api(&Request::get("/nodes"))?.json()?;
+    let found = nodes.as_array().and_then(|n| n.iter().find(|n| n["Description"]["Hostname"] == hostname));
+    Ok(found.context("the host is not a node")?["ID"].clone())
+}

@@ -2,8 +2,8 @@
 
 use crate::benchmark::{Benchmark, Options, ratio_to_docker, seconds};
 use crate::{docker_swarm, queries, report::Measurement};
-use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use anyhow::{Result, ensure};
+use serde_json::json;
 use std::{
     thread,
     time::{Duration, Instant},
@@ -47,7 +47,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 /// Fails a host and returns how long each swarm takes to run all tasks elsewhere.
 fn fail_host(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl Fn(&Cluster, u8) -> Result<()>) -> Result<Vec<Duration>> {
     let hostname = cluster.host(number).hostname().to_owned();
-    let lost = sides.iter().map(|api| node_of(*api, &hostname)).collect::<Result<Vec<_>>>()?;
+    let lost = sides.iter().map(|api| queries::node_id(*api, &hostname)).collect::<Result<Vec<_>>>()?;
     let started_at = Instant::now();
     take_away(cluster, number)?;
     let mut took: Vec<Option<Duration>> = vec![None; sides.len()];
@@ -62,12 +62,6 @@ fn fail_host(cluster: &Cluster, sides: &[Api<'_>], number: u8, take_away: impl F
         thread::sleep(POLL_INTERVAL);
     }
     Ok(took.into_iter().flatten().collect())
-}
-
-fn node_of(api: Api<'_>, hostname: &str) -> Result<Value> {
-    let nodes = api(&Request::get("/nodes"))?.json()?;
-    let found = nodes.as_array().and_then(|n| n.iter().find(|n| n["Description"]["Hostname"] == hostname));
-    Ok(found.context("the host is not a node")?["ID"].clone())
 }
 
 fn line(label: &str, took: &[Duration], target: Duration) -> Measurement {

@@ -2,6 +2,7 @@
 
 mod backup;
 mod create;
+mod drain;
 mod failover;
 mod hollow;
 mod host_gone;
@@ -30,6 +31,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     place::BENCHMARK,
     create::BENCHMARK,
     update::BENCHMARK,
+    drain::BENCHMARK,
     stack::BENCHMARK,
     network::BENCHMARK,
     start::BENCHMARK,
