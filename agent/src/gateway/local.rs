@@ -18,6 +18,7 @@ const BACKUP_BYTES_MAX: usize = (16_usize << 20).saturating_mul(1024);
 impl Gateway {
     pub(super) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let params = body::read_json(request.into_body()).await?;
+        self.reject_engine_in_swarm_mode().await?;
         let node_id = self.membership.init(params, None).await?;
         Ok(reply::json(StatusCode::OK, &node_id))
     }
@@ -31,6 +32,7 @@ impl Gateway {
             fields[&*name] = value.into();
         }
         let params: InitRequest = body::decode(fields.to_string().as_bytes())?;
+        self.reject_engine_in_swarm_mode().await?;
         Ok(reply::json(StatusCode::OK, &self.membership.init(params, Some(backup)).await?))
     }
 
@@ -41,6 +43,7 @@ impl Gateway {
 
     pub(super) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let params = body::read_json(request.into_body()).await?;
+        self.reject_engine_in_swarm_mode().await?;
         self.membership.join(params).await?;
         Ok(reply::ok())
     }

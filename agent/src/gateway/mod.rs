@@ -12,6 +12,7 @@ mod body;
 mod container_filter;
 mod containers;
 mod engine;
+mod engine_swarm;
 mod events;
 mod filters;
 mod info;

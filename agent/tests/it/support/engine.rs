@@ -188,4 +188,4 @@ fn hijack(mut request: Request<Incoming>) -> Response<Body> {
 const INFO: &str = r#"{"ID":"X","Name":"engine-host","NCPU":2,"MemTotal":1073741824,"OSType":"linux","Architecture":"x86_64",
 "ServerVersion":"20.10.24","Driver":"overlay2","Labels":["zone=a"],
 "Plugins":{"Volume":["local"],"Network":["bridge","host"],"Authorization":null,"Log":["json-file"]},
-"Swarm":{"LocalNodeState":"active","NodeID":"of-the-engine"}}"#;
+"Swarm":{"LocalNodeState":"inactive","NodeID":"of-the-engine"}}"#;
