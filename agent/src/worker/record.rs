@@ -1,6 +1,6 @@
 //! The persistent record of one task: its status, and the data needed to stop its container without the template.
 
-use crate::executor::{Container, ContainerId, Phase, container_config};
+use crate::executor::{Container, ContainerId, Health, Phase, container_config};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use swarm_protocol::{AssignedTask, SharedSpec};
@@ -99,11 +99,12 @@ impl TaskRecord {
 
     fn update_container_status(&mut self, observed: Option<&Container>) {
         let Some(id) = &self.container else { return };
-        let mut status = ContainerStatus { container_id: id.as_str().to_owned(), pid: 0, exit_code: 0 };
+        let mut status = ContainerStatus { container_id: id.as_str().to_owned(), ..ContainerStatus::default() };
         self.status.port_status = PortStatus::default();
         match observed.map(|container| &container.phase) {
             Some(Phase::Running(running)) => {
                 status.pid = running.pid;
+                status.healthy = running.health == Health::Healthy;
                 self.status.port_status.ports = running.ports.clone();
             }
             Some(Phase::Exited(ended)) => status.exit_code = ended.exit_code,

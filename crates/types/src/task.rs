@@ -141,6 +141,9 @@ pub struct ContainerStatus {
     pub pid: i64,
     #[serde(rename = "ExitCode")]
     pub exit_code: i64,
+    /// Whether the running container has passed a health check, from its spec or its image. Docker does not have this field.
+    #[serde(rename = "Healthy", skip_serializing_if = "is_default")]
+    pub healthy: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_types::{ContainerStatus, PortProtocol, TaskStatus, Timestamp};
 
 fn record(state: TaskState) -> TaskRecord {
-    let container_status = ContainerStatus { container_id: "c0ffee".into(), pid: 7, exit_code: 0 };
+    let container_status = ContainerStatus { container_id: "c0ffee".into(), pid: 7, ..ContainerStatus::default() };
     TaskRecord {
         status: TaskStatus { state, container_status: (state == TaskState::Running).then_some(container_status), ..TaskStatus::default() },
         container: None,
