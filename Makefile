@@ -34,6 +34,10 @@ demo-down: ## Remove everything that `make demo` started
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
 
+.PHONY: reference
+reference: ## Write docs/reference.md from the flags
+	@cargo run --quiet --locked --package swarm-cli -- reference >docs/reference.md
+
 check: ## Check format, lints, dependencies, import cycles and names; needs cargo-deny
 	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses
 

@@ -4,6 +4,8 @@ use crate::command_line::values;
 use crate::error::{CliError, CliResult};
 use crate::lenient_json;
 use crate::output::warn;
+use crate::suggestion::did_you_mean;
+use crate::wording::reword_error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
@@ -108,7 +110,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> CliResult<T> {
-        decode(&self.client.get(path).send().await?.bytes().await?)
+        decode(&self.send(self.client.get(path), path).await?.bytes().await?)
     }
 
     /// Like [`Api::get`], with registry credentials.
@@ -118,7 +120,7 @@ impl Api {
 
     /// Returns the raw response body.
     pub(crate) async fn get_text(&self, path: &str) -> CliResult<String> {
-        Ok(self.client.get(path).send().await?.text().await?)
+        Ok(self.send(self.client.get(path), path).await?.text().await?)
     }
 
     /// Streams the response body.
@@ -169,7 +171,34 @@ impl Api {
     }
 
     pub(crate) async fn delete(&self, path: &str) -> CliResult {
-        Ok(self.client.delete(path).finish().await?)
+        Ok(self.send(self.client.delete(path), path).await?.bytes().await.map(drop)?)
+    }
+
+    /// Sends a request. If `path` names a service or a node that does not exist, the error suggests similar names.
+    async fn send(&self, request: RequestBuilder, path: &str) -> CliResult<swarm_client::Response> {
+        let object = path.split('?').next().and_then(|path| path.rsplit_once('/'));
+        match (request.send().await, object) {
+            (Err(error), Some((collection @ ("/services" | "/nodes"), name))) if error.is_not_found() => {
+                let suggestion = self.suggest_name(&[collection], name).await;
+                Err(CliError::new(format!("{}{suggestion}", CliError::from(error))))
+            }
+            (response, _) => Ok(response?),
+        }
+    }
+
+    /// Suggests names from `collections`, such as `/services`. A failed request only omits suggestions, because the caller has its own error.
+    pub(crate) async fn suggest_name(&self, collections: &[&str], typed: &str) -> String {
+        let mut objects = Vec::new();
+        for collection in collections {
+            objects.extend(self.client.get(collection).fetch::<Vec<serde_json::Value>>().await.unwrap_or_default());
+        }
+        let names = objects.iter().flat_map(|object| [&object["Spec"]["Name"], &object["Description"]["Hostname"]]);
+        did_you_mean("", typed, names.filter_map(serde_json::Value::as_str))
+    }
+
+    /// Whether the daemon may serve cluster objects. Unlike [`Api::swarm_info`], this works while dockerd is down.
+    pub(crate) async fn is_manager(&self) -> CliResult<bool> {
+        Ok(self.client.ping().await?.swarm == "active/manager")
     }
 
     /// Returns the `Swarm` section of `/info`.
@@ -214,6 +243,6 @@ fn with_body(request: RequestBuilder, body: Option<&impl Serialize>) -> RequestB
 
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
-        Self::new(error.to_string())
+        Self::new(reword_error(&error.to_string()))
     }
 }

@@ -4,14 +4,16 @@ use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
 use crate::command_line::{self, Invocation};
 use crate::error::{CliError, CliResult};
+use crate::inspect_any::{self, InspectArgs};
 use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
-use crate::output::{help_width, print, print_line, warn};
+use crate::output::{help_width, print, print_line, print_to_stderr};
 use crate::payload::{self, ConfigCommand, SecretCommand};
 use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
 use crate::system::{self, CompletionArgs, EventsArgs, FormatArgs, ManArgs, SystemCommand};
+use crate::volume::{self, VolumeCommand};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
 /// A Docker Swarm compatible orchestrator.
@@ -50,7 +52,13 @@ enum RootCommand {
     /// Manage networks
     #[command(subcommand, override_usage = "COMMAND")]
     Network(NetworkCommand),
-    /// Manage the connection to the daemon
+    /// Manage the volumes of this host
+    #[command(subcommand, override_usage = "COMMAND")]
+    Volume(VolumeCommand),
+    /// Return low-level information on objects of any type
+    #[command(override_usage = "[OPTIONS] NAME|ID [NAME|ID...]")]
+    Inspect(InspectArgs),
+    /// Manage this host
     #[command(subcommand, override_usage = "COMMAND")]
     System(SystemCommand),
     #[command(flatten)]
@@ -79,6 +87,9 @@ enum RootCommand {
     /// Write the manual pages of all commands into a directory
     #[command(hide = true, override_usage = "DIRECTORY")]
     Man(ManArgs),
+    /// Print the reference of all commands as Markdown
+    #[command(hide = true, override_usage = "")]
+    Reference,
     /// Help about the command
     #[command(hide = true, override_usage = "[COMMAND]")]
     Help(HelpArgs),
@@ -123,7 +134,7 @@ pub(crate) fn run(mut words: Vec<String>) -> CliResult {
     }
     if command_line::is_group(found.command) {
         // A group without a subcommand prints its help to standard error, so that scripts do not read it as output.
-        warn(help.trim_end());
+        print_to_stderr(anstyle::Style::new(), help.trim_end());
         return Ok(());
     }
     let invocation = Invocation::new(&found.path, found.command, leaf, help);
@@ -145,6 +156,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
         RootCommand::Help(args) => return help(&args.command),
         RootCommand::Completion(args) => return system::completion(&args, invocation, &mut tree()),
         RootCommand::Man(args) => return system::man(&args, invocation, tree()),
+        RootCommand::Reference => return print(&system::render_reference(&tree())),
         command => command,
     };
     // Commands are I/O-bound, and a thread pool takes longer to start than most commands take to run.
@@ -162,11 +174,13 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Secret(command) => payload::run_secret(command, invocation, &cli).await,
             RootCommand::Config(command) => payload::run_config(command, invocation, &cli).await,
             RootCommand::Network(command) => network::run(command, invocation, &cli).await,
+            RootCommand::Volume(command) => volume::run(command, invocation, &cli).await,
+            RootCommand::Inspect(args) => inspect_any::inspect(&args, invocation, &cli).await,
             RootCommand::System(command) => system::run(command, invocation, &cli).await,
             RootCommand::Version(args) => system::version(&args, invocation, &cli).await,
             RootCommand::Info(args) => system::info(&args, invocation, &cli).await,
             RootCommand::Events(args) => system::events(&args, invocation, &cli).await,
-            RootCommand::Help(_) | RootCommand::Completion(_) | RootCommand::Man(_) => Ok(()),
+            RootCommand::Help(_) | RootCommand::Completion(_) | RootCommand::Man(_) | RootCommand::Reference => Ok(()),
         }
     });
     // A pending read of standard input cannot be cancelled, so the shutdown must not wait for it.

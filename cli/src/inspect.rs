@@ -52,6 +52,20 @@ fn render(template: &Template, kind: ObjectKind, json: &str) -> CliResult<String
     })
 }
 
+/// Renders an object whose Go type is unknown. The second attempt imitates the type: `Id` is also `ID`, and an omitted field is empty.
+fn render_untyped(template: &Template, text: &str) -> CliResult<String> {
+    let raw = json::parse(text).map_err(|e| CliError::new(e.to_string()))?;
+    if let Ok(rendered) = template.clone().missing_key(MissingKey::Error).render(&raw) {
+        return Ok(rendered);
+    }
+    let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).map_err(|e| CliError::new(e.to_string()))?;
+    if let Some(id) = fields.get("Id").cloned() {
+        fields.insert("ID".to_owned(), id);
+    }
+    let object = swarm_template::Value::from(&serde_json::Value::Object(fields));
+    template.render(&object).map_err(|error| CliError::new(format!("template parsing error: {error}")))
+}
+
 /// Collects the objects and the errors of one `inspect` command.
 pub(crate) struct InspectOutput {
     template: Option<Box<Template>>,
@@ -70,13 +84,16 @@ impl InspectOutput {
     }
 
     /// Adds the JSON of an object, or the error from fetching it.
-    pub(crate) fn add(&mut self, kind: ObjectKind, json: CliResult<String>) {
+    pub(crate) fn add(&mut self, kind: impl Into<Option<ObjectKind>>, json: CliResult<String>) {
         let shown = json.and_then(|json| {
             let Some(template) = &self.template else {
                 self.objects.push(json);
                 return Ok(());
             };
-            self.rendered.push_str(&render(template, kind, &json)?);
+            self.rendered.push_str(&match kind.into() {
+                Some(kind) => render(template, kind, &json)?,
+                None => render_untyped(template, &json)?,
+            });
             self.rendered.push('\n');
             Ok(())
         });

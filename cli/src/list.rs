@@ -1,7 +1,7 @@
 //! Flags, format selection and cell formatting that the list commands share.
 
 use crate::error::{CliError, CliResult};
-use crate::output::print;
+use crate::output::{print, print_table};
 use swarm_template::{Formats, Header, Row, render_rows};
 
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -54,8 +54,9 @@ pub(crate) fn print_rows(
     header: &Header,
     rows: impl IntoIterator<Item = Row>,
 ) -> CliResult {
-    let text = render_rows(formats.resolve(format, quiet), header, rows).map_err(|e| CliError::new(e.to_string()))?;
-    print(&text)
+    let format = formats.resolve(format, quiet);
+    let text = render_rows(format, header, rows).map_err(|e| CliError::new(e.to_string()))?;
+    if format.starts_with("table") { print_table(&text) } else { print(&text) }
 }
 
 /// Converts the first letter to upper case and the rest to lower case.

@@ -5,11 +5,13 @@
 
 mod backup;
 mod cli;
+mod color;
 mod command;
 mod command_line;
 mod error;
 mod image;
 mod inspect;
+mod inspect_any;
 mod json_patch;
 mod lenient_json;
 mod list;
@@ -18,13 +20,17 @@ mod node;
 mod output;
 mod payload;
 mod prompt;
+mod prune;
 mod query;
 mod service;
 mod stack;
+mod suggestion;
 mod swarm_cmd;
 mod system;
 mod task_table;
 mod times;
+mod volume;
+mod wording;
 
 use error::CliError;
 use std::process::ExitCode;
@@ -39,7 +45,7 @@ fn main() -> ExitCode {
         Err(failure) => {
             let text = failure.to_string();
             if !text.is_empty() {
-                output::warn(&text);
+                output::print_error(&text);
             }
             ExitCode::from(failure.code())
         }

@@ -1,6 +1,9 @@
 //! Writes to standard output and standard error, and measures the terminal.
 
+use crate::color;
 use crate::error::CliResult;
+use anstream::{AutoStream, ColorChoice};
+use anstyle::Style;
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use tokio::io::{Interest, unix::AsyncFd};
@@ -25,11 +28,38 @@ pub(crate) fn print_line(text: &str) -> CliResult {
     print(&format!("{text}\n"))
 }
 
-/// Prints a line to standard error.
+/// Like [`print`], with colored states.
+pub(crate) fn print_table(table: &str) -> CliResult {
+    if !stdout_has_colors() {
+        return print(table);
+    }
+    print_raw(&color::style_table(table).into_iter().map(|(style, cell)| color::paint(style, &escape_control(cell))).collect::<String>())
+}
+
+/// True on a terminal with colors. `NO_COLOR` and `CLICOLOR_FORCE` override the detection.
+pub(crate) fn stdout_has_colors() -> bool {
+    AutoStream::choice(&std::io::stdout()) != ColorChoice::Never
+}
+
+/// Prints a warning to standard error.
 pub(crate) fn warn(text: &str) {
-    let text = if std::io::stderr().is_terminal() { escape_control(text) } else { text.into() };
+    print_to_stderr(color::WARNING, text);
+}
+
+/// Prints an error to standard error. Only its first line has a color, because usage, advice or a log follows.
+pub(crate) fn print_error(text: &str) {
+    for (part, style) in text.splitn(2, '\n').zip([color::ERROR, Style::new()]) {
+        print_to_stderr(style, part);
+    }
+}
+
+/// Prints `text` and a line end.
+pub(crate) fn print_to_stderr(style: Style, text: &str) {
+    let stderr = std::io::stderr();
+    let text = if stderr.is_terminal() { escape_control(text) } else { text.into() };
+    let style = if AutoStream::choice(&stderr) == ColorChoice::Never { Style::new() } else { style };
     // A failed write to standard error cannot be reported anywhere.
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(stderr.lock(), "{}", color::paint(style, &text));
 }
 
 /// Escapes all control characters but line ends and tabs.

@@ -1,5 +1,7 @@
-//! Reads secrets from the terminal.
+//! Reads secrets and confirmations from the terminal.
 
+use crate::error::CliResult;
+use crate::output::{print, warn};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{self, Write};
 
@@ -15,4 +17,14 @@ pub(crate) fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Resu
     tcsetattr(&stdin, OptionalActions::Now, &shown)?;
     writeln!(output)?;
     result.map(|_| line)
+}
+
+/// Prompts on standard input. Only `y` confirms; end of input declines.
+pub(crate) fn confirm(prompt: &str) -> CliResult<bool> {
+    print(&format!("{prompt} [y/N] "))?;
+    let mut input = String::new();
+    if io::stdin().read_line(&mut input)? == 0 {
+        warn("");
+    }
+    Ok(input.trim().eq_ignore_ascii_case("y"))
 }

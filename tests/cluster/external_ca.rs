@@ -112,7 +112,7 @@ fn an_unreachable_ca_is_rejected(cluster: &Cluster) -> Result<()> {
     let message = "Error response from daemon: rpc error: code = InvalidArgument desc = there must be at least one valid, reachable \
                 external CA corresponding to the current CA certificate";
     let nowhere = format!("protocol=cfssl,url=https://{}:{PORT}/sign", cluster.host(1).ip());
-    expect_stderr(&cluster.swarm(1, &["update", "--external-ca", &nowhere])?, 1, message)?;
+    expect_stderr(&cluster.swarm(1, &["update", "--external-ca", &nowhere])?, 1, &swarm_tests::text::in_swarm_cli(message))?;
     expect_stderr(&cluster.docker(1, &["swarm", "update", "--external-ca", &nowhere])?, 1, message)
 }
 

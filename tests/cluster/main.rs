@@ -31,6 +31,7 @@ mod secrets_and_configs;
 mod services_container;
 mod services_lifecycle;
 mod stacks;
+mod swarm_cli;
 mod task_failures;
 mod updates;
 mod upgrade;
@@ -58,6 +59,7 @@ fn main() -> ExitCode {
         task_failures::scenarios,
         nodes::scenarios,
         docker_cli::scenarios,
+        swarm_cli::scenarios,
         clocks::scenarios,
         encrypted::scenarios,
         ipv6::scenarios,

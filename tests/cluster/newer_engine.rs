@@ -25,6 +25,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the mesh reaches tasks of either engine, which see the client", the_mesh_reaches_both_engines),
     ("the agent shows the containers of either engine as tasks", containers_are_tasks),
     ("nothing is left on either engine", nothing_is_left),
+    ("volumes, disk usage and pruning", |cluster| crate::swarm_cli::host_commands(cluster, 2)),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

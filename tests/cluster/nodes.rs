@@ -291,7 +291,7 @@ fn tasks_of_nodes(cluster: &Cluster) -> Result<()> {
 }
 
 fn refused_removals(cluster: &Cluster) -> Result<()> {
-    let refused = |reason: &str| format!("Error response from daemon: rpc error: code = FailedPrecondition desc = {reason}");
+    let refused = |reason: &str| format!("Error response from daemon: {reason}");
     let id = node_id_of(cluster, 3)?;
     let reason = format!("node {id} is not down and can't be removed");
     expect_stderr(&swarm(cluster, "node rm h3")?, 1, &refused(&reason))?;

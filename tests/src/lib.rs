@@ -47,6 +47,16 @@ pub mod text {
          few managers are online. Make sure more than half of the managers are online.";
     /// An update with a stale version.
     pub const OUT_OF_SEQUENCE: &str = "rpc error: code = Unknown desc = update out of sequence";
+
+    /// Returns a message of the API as `swarm` prints it.
+    #[must_use]
+    pub fn in_swarm_cli(message: &str) -> String {
+        let message = message.replace("\"docker swarm ", "\"swarm ").replace("\"docker info", "\"swarm info");
+        match (message.split_once("rpc error: "), message.split_once(" desc = ")) {
+            (Some((before, _)), Some((_, after))) => format!("{before}{after}"),
+            _ => message,
+        }
+    }
 }
 
 /// Checks that a command succeeded with exactly this standard output, ignoring trailing white space, and no standard error.
@@ -65,8 +75,10 @@ pub fn expect_stderr(output: &Output, code: i32, expected: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a command failed with exactly this error from the daemon.
+/// Checks that a command failed with exactly this error from the daemon. `expected` is the API's text, which `swarm` must reword.
 pub fn expect_daemon_error(output: &Output, expected: &str) -> Result<()> {
+    let is_swarm = output.command.starts_with(&format!("{} ", bin_dir()?.join("swarm").display()));
+    let expected = if is_swarm { text::in_swarm_cli(expected) } else { expected.to_owned() };
     expect_stderr(output, 1, &format!("Error response from daemon: {expected}"))
 }
 

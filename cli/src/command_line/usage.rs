@@ -2,6 +2,7 @@
 
 use crate::command_line::{is_group, locate};
 use crate::error::{CliError, CliResult};
+use crate::suggestion::did_you_mean;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -88,15 +89,15 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
     let arg = given(ContextKind::InvalidArg);
     let value = given(ContextKind::InvalidValue);
     match error.kind() {
-        ErrorKind::InvalidSubcommand => unknown_command(&invocation, &given(ContextKind::InvalidSubcommand)),
+        ErrorKind::InvalidSubcommand => unknown_command(&invocation, found.command, &given(ContextKind::InvalidSubcommand)),
         ErrorKind::UnknownArgument if !arg.starts_with('-') => {
             if found.command.has_subcommands() {
-                unknown_command(&invocation, &arg)
+                unknown_command(&invocation, found.command, &arg)
             } else {
                 invocation.wrong_args("accepts no arguments")
             }
         }
-        ErrorKind::UnknownArgument => invocation.flag_error(&unknown_flag(&arg, &words[found.start..])),
+        ErrorKind::UnknownArgument => invocation.flag_error(&unknown_flag(found.command, &arg, &words[found.start..])),
         ErrorKind::InvalidValue | ErrorKind::WrongNumberOfValues | ErrorKind::TooFewValues if value.is_empty() => {
             invocation.flag_error(&missing_value(find_arg(found.command, &arg), &arg, words))
         }
@@ -113,18 +114,21 @@ pub(crate) fn translate_error(root: &Command, words: &[String], error: &clap::Er
     }
 }
 
-fn unknown_command(group: &Invocation, word: &str) -> CliError {
+fn unknown_command(group: &Invocation, command: &Command, word: &str) -> CliError {
+    let visible = command.get_subcommands().filter(|sub| !sub.is_hide_set());
+    let suggestion = did_you_mean(&format!("{} ", group.path), word, visible.flat_map(|sub| sub.get_all_aliases().chain([sub.get_name()])));
     let program = group.path.split(' ').next().unwrap_or_default();
     let usage = if group.path == program { String::new() } else { format!("Usage:  {}\n\n", group.usage) };
     CliError::new(format!(
-        "{program}: unknown command: {path} {word}\n\n{usage}Run '{path} --help' for more information",
+        "{program}: unknown command: {path} {word}{suggestion}\n\n{usage}Run '{path} --help' for more information",
         path = group.path
     ))
 }
 
-fn unknown_flag(arg: &str, words: &[String]) -> String {
+fn unknown_flag(command: &Command, arg: &str, words: &[String]) -> String {
     if let Some(long) = arg.strip_prefix("--") {
-        return format!("unknown flag: --{}", long.split('=').next().unwrap_or(long));
+        let name = long.split('=').next().unwrap_or(long);
+        return format!("unknown flag: --{name}{}", did_you_mean("--", name, command.get_arguments().filter_map(Arg::get_long)));
     }
     let letter = arg.chars().nth(1).unwrap_or('-');
     // clap reports only the letter. Docker also prints the rest of the word.

@@ -12,12 +12,13 @@ use crate::command_line::values;
 use crate::error::CliResult;
 use crate::inspect::{InspectFormat, InspectOutput};
 use crate::list::INSPECT_FORMAT_HELP;
+use crate::prune::PruneFlags;
 use crate::query::escape;
 use connect::{ConnectArgs, DisconnectArgs};
 use create::CreateArgs;
 use diagnose::DiagnoseArgs;
 use ls::LsArgs;
-use remove::{PruneArgs, RmArgs};
+use remove::RmArgs;
 use swarm_template::ObjectKind;
 
 #[derive(clap::Subcommand, Debug)]
@@ -45,7 +46,7 @@ pub(crate) enum NetworkCommand {
     Diagnose(DiagnoseArgs),
     /// Remove all unused networks
     #[command(override_usage = "[OPTIONS]")]
-    Prune(PruneArgs),
+    Prune(PruneFlags),
 }
 
 #[derive(clap::Args, Debug)]

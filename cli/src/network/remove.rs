@@ -3,14 +3,14 @@
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_line, warn};
-use crate::query::{Filters, check_filter, escape};
-use std::io::{BufRead as _, Write as _};
+use crate::output::print_line;
+use crate::prompt::confirm;
+use crate::prune::{PruneFlags, PruneTarget, prune_objects};
+use crate::query::escape;
 use swarm_types::Network;
 
 const INGRESS_WARNING: &str =
     "WARNING! Without the routing-mesh network no service can publish ports on all nodes.\nAre you sure you want to continue?";
-const PRUNE_WARNING: &str = "WARNING! This will remove all unused custom networks.\nAre you sure you want to continue?";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
@@ -19,18 +19,6 @@ pub(crate) struct RmArgs {
     force: Option<bool>,
     #[arg(hide = true)]
     networks: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct PruneArgs {
-    /// Do not prompt for confirmation
-    #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
-    force: Option<bool>,
-    /// Provide filter values (e.g. "until=<timestamp>")
-    #[arg(long, value_name = "filter", value_parser = check_filter)]
-    filter: Vec<String>,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 /// Removes networks. Removing the ingress network requires confirmation.
@@ -65,37 +53,7 @@ async fn remove(name_or_id: &str, force: bool, cli: &Cli) -> CliResult<bool> {
     Ok(true)
 }
 
-/// Removes unused networks after confirmation.
-pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    #[derive(serde::Deserialize)]
-    struct PruneResponse {
-        #[serde(rename = "NetworksDeleted", default)]
-        deleted: Option<Vec<String>>,
-    }
-    invocation.no_args(&args.args)?;
-    if !args.force.unwrap_or_default() && !confirm(PRUNE_WARNING)? {
-        return Err("network prune has been cancelled".into());
-    }
-    let path = Filters::parse(&args.filter).url("/networks/prune", &[]);
-    let pruned: PruneResponse = cli.api.post(&path, &serde_json::json!({})).await?;
-    let deleted = pruned.deleted.unwrap_or_default();
-    if deleted.is_empty() {
-        return Ok(());
-    }
-    print_line("Deleted Networks:")?;
-    for name in &deleted {
-        print_line(name)?;
-    }
-    print_line("")
-}
-
-/// Prompts on standard input. Only `y` confirms; end of input declines.
-fn confirm(prompt: &str) -> CliResult<bool> {
-    print(&format!("{prompt} [y/N] "))?;
-    std::io::stdout().flush()?;
-    let mut input = String::new();
-    if std::io::stdin().lock().read_line(&mut input)? == 0 {
-        warn("");
-    }
-    Ok(input.trim().eq_ignore_ascii_case("y"))
+pub(super) async fn prune(flags: &PruneFlags, invocation: &Invocation, cli: &Cli) -> CliResult {
+    flags.confirm("all unused custom networks.", invocation)?;
+    prune_objects(PruneTarget::Networks, flags, cli).await.map(drop)
 }

@@ -1,5 +1,6 @@
 //! The `node` commands.
 
+mod drain;
 mod ls;
 mod pretty;
 mod role;

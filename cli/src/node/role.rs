@@ -22,7 +22,7 @@ pub(super) async fn set_role(nodes: &[String], role: Role, cli: &Cli) -> CliResu
         })?;
         if role == Role::Manager && node.status.state == NodeState::Down {
             warn(&format!(
-                "Node {name} is down and becomes a manager when it returns. `docker info` on that host names the cause, such as a wrong clock."
+                "Node {name} is down and becomes a manager when it returns. `swarm info` on that host names the cause, such as a wrong clock."
             ));
         }
     }

@@ -1,7 +1,7 @@
 //! `node update`: changes the availability, role and labels of a node.
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
+use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::query::escape;
@@ -24,6 +24,9 @@ pub(crate) struct UpdateArgs {
     /// Remove a node label if exists
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
+    /// Wait until a drained node runs no task
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    wait: Option<bool>,
     #[arg(hide = true)]
     nodes: Vec<String>,
 }
@@ -56,8 +59,13 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     let name = invocation.one_arg(&args.nodes)?;
     let mut node = read_node(name, cli).await?;
     merge(args, &mut node.spec)?;
+    let wait = args.wait.unwrap_or_default();
+    if wait && !node.spec.get("Availability").and_then(Value::as_str).is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
+        return Err("--wait requires --availability drain".into());
+    }
     write_node(&node, cli).await?;
-    print_line(name)
+    print_line(name)?;
+    if wait { super::drain::wait_until_empty(node.id, name, cli).await } else { Ok(()) }
 }
 
 fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> CliResult {
@@ -90,7 +98,7 @@ mod tests {
     use serde_json::json;
 
     fn args() -> UpdateArgs {
-        UpdateArgs { role: None, availability: None, label_add: Vec::new(), label_rm: Vec::new(), nodes: Vec::new() }
+        UpdateArgs { role: None, availability: None, label_add: Vec::new(), label_rm: Vec::new(), wait: None, nodes: Vec::new() }
     }
 
     fn merged(args: &UpdateArgs, spec: Value) -> Result<Value, String> {

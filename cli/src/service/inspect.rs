@@ -59,6 +59,6 @@ async fn read(name_or_id: &str, cli: &Cli) -> CliResult<String> {
     let path = format!("/services/{}?insertDefaults=true", escape(name_or_id));
     match cli.api.find_text(&path).await? {
         Some(json) => Ok(json),
-        None => Err(CliError::new(format!("no such service: {name_or_id}"))),
+        None => Err(CliError::new(format!("no such service: {name_or_id}{}", cli.api.suggest_name(&["/services"], name_or_id).await))),
     }
 }

@@ -1,6 +1,7 @@
 //! Renders `service inspect --pretty`.
 
 use crate::list::ago;
+use crate::wording::reword_update_message;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use swarm_template::{duration, human};
@@ -101,7 +102,7 @@ fn update_status(out: &mut LineWriter, status: &UpdateStatus, now: Timestamp) {
     if let Some(completed) = status.completed_at.filter(|_| status.state == UpdateState::Completed) {
         out.line(&format!(" Completed:\t{}", ago(completed, now)));
     }
-    out.line(&format!(" Message:\t{}", status.message));
+    out.line(&format!(" Message:\t{}", reword_update_message(&status.message)));
 }
 
 fn placement(out: &mut LineWriter, task: &TaskSpec) {

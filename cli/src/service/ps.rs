@@ -27,7 +27,10 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
                 filters.add("service", &id);
                 found = true;
             }
-            None => missing.push(CliError::new(format!("no such service: {name_or_id}"))),
+            None => {
+                let suggestion = cli.api.suggest_name(&["/services"], name_or_id).await;
+                missing.push(CliError::new(format!("no such service: {name_or_id}{suggestion}")));
+            }
         }
     }
     if found {

@@ -45,7 +45,9 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
     }
     let info = cli.api.swarm_info().await?;
     if info.local_node_state != LocalNodeState::Active || !info.control_available {
-        return Err("this node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again".into());
+        return Err(
+            "this node is not a swarm manager. Use \"swarm init\" or \"swarm join\" to connect this node to swarm and try again".into()
+        );
     }
     let deployed = deployed_services(name, cli).await?;
     if args.prune.unwrap_or_default() {

@@ -6,6 +6,7 @@ use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
 use crate::lenient_json;
 use crate::output::{print, warn};
+use crate::wording::reword_error;
 use serde_json::Value as Json;
 use std::fmt::Write as _;
 use swarm_template::{Inspector, ObjectKind, Struct, Value, human};
@@ -238,7 +239,7 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
     }
     let _ = writeln!(out, "  NodeID: {}", info.node_id);
     if !info.error.is_empty() {
-        let _ = writeln!(out, "  Error: {}", info.error);
+        let _ = writeln!(out, "  Error: {}", reword_error(&info.error));
     }
     let _ = writeln!(out, "  Is Manager: {}", info.control_available);
     let works = info.control_available && info.error.is_empty() && info.local_node_state != LocalNodeState::Error;

@@ -1,14 +1,18 @@
 //! The `system` commands, `version`, `completion` and `man`.
 
+mod df;
 mod dial_stdio;
 mod events;
 mod generated;
 mod info;
+mod prune;
+mod reference;
 mod version;
 
 pub(crate) use events::{EventsArgs, events};
 pub(crate) use generated::{CompletionArgs, ManArgs, completion, man};
 pub(crate) use info::info;
+pub(crate) use reference::render_reference;
 pub(crate) use version::version;
 
 use crate::cli::Cli;
@@ -28,6 +32,12 @@ pub(crate) enum SystemCommand {
     /// Display system-wide information
     #[command(override_usage = "[OPTIONS]")]
     Info(FormatArgs),
+    /// Show the disk usage of this host's engine
+    #[command(override_usage = "[OPTIONS]")]
+    Df(df::DfArgs),
+    /// Remove unused data
+    #[command(override_usage = "[OPTIONS]")]
+    Prune(prune::PruneArgs),
 }
 
 #[derive(clap::Args, Debug)]
@@ -50,6 +60,8 @@ pub(crate) async fn run(command: SystemCommand, invocation: &Invocation, cli: &C
             invocation.no_args(&args.args)?;
             dial_stdio::dial_stdio(cli).await
         }
+        SystemCommand::Df(args) => df::df(&args, invocation, cli).await,
+        SystemCommand::Prune(args) => prune::prune(&args, invocation, cli).await,
         SystemCommand::Events(args) => events(&args, invocation, cli).await,
         SystemCommand::Info(args) => info(&args, invocation, cli).await,
     }

@@ -62,8 +62,8 @@ fn usage_errors_match_docker() {
     ] {
         assert_eq!(daemon.run(line), CliOutput::failed(1, &usage(text, path, rest)), "{line}");
     }
-    let unknown = "swarm: unknown command: swarm volume\n\nRun 'swarm --help' for more information";
-    assert_eq!(daemon.run("volume ls"), CliOutput::failed(1, unknown));
+    let unknown = "swarm: unknown command: swarm image\n\nRun 'swarm --help' for more information";
+    assert_eq!(daemon.run("image ls"), CliOutput::failed(1, unknown));
     assert_eq!(daemon.run("--foo"), CliOutput::failed(125, &usage("unknown flag: --foo", "swarm", " [OPTIONS] COMMAND [ARG...]")));
     assert_eq!(daemon.run("service ls --format '{{.X'").code, 1);
     assert_eq!(daemon.run("service inspect --format '{{.X' web").code, 64);
@@ -107,7 +107,13 @@ fn without_a_daemon_there_is_one_clear_error() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_swarm"));
     command.env_clear().env("DOCKER_CONFIG", dir.path()).args(["-H", "unix:///nowhere.sock", "service", "ls"]);
     let run = CliOutput::from_process(&command.output().expect("the CLI starts"));
-    assert_eq!(run, CliOutput::failed(1, "Cannot connect to the Docker daemon at unix:///nowhere.sock. Is the docker daemon running?"));
+    assert_eq!(
+        run,
+        CliOutput::failed(
+            1,
+            "Cannot connect to swarm-agent at unix:///nowhere.sock. Is swarm-agent running? Check `systemctl status swarm-agent`."
+        )
+    );
 }
 
 #[test]

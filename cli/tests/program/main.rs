@@ -3,6 +3,8 @@
 mod backup;
 mod command_line;
 mod commands;
+mod messages;
 mod stacks;
 mod streams;
 mod support;
+mod waiting;

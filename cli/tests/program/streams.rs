@@ -53,7 +53,7 @@ fn create_waits_for_convergence() {
         daemon.run("service create --no-resolve-image img").out,
         format!(
             "{service}\noverall progress: 0 out of 1 tasks\noverall progress: 1 out of 1 tasks\n\
-             verify: Waiting 1 seconds to verify that tasks are stable...\nverify: Service {service} converged\n"
+             verify: Service {service} converged\n"
         )
     );
     assert_eq!(daemon.run("service create --no-resolve-image -q img"), CliOutput::ok(&format!("{service}\n")));

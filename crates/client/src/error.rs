@@ -1,4 +1,4 @@
-//! Errors of requests and connections. The messages match Docker's.
+//! Errors of requests and connections. The messages follow Docker's, but name the agent.
 
 use std::io;
 use std::sync::Arc;
@@ -66,13 +66,13 @@ impl ClientError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectError {
     /// No daemon listens at the address, or connecting timed out.
-    #[error("Cannot connect to the Docker daemon at {endpoint}. Is the docker daemon running?")]
+    #[error("Cannot connect to swarm-agent at {endpoint}. Is swarm-agent running? Check `systemctl status swarm-agent`.")]
     Unreachable {
         endpoint: String,
         #[source]
         source: Arc<io::Error>,
     },
-    #[error("permission denied while trying to connect to the Docker daemon socket at {endpoint}: {source}")]
+    #[error("permission denied while trying to connect to swarm-agent at {endpoint}: {source}")]
     Permission {
         endpoint: String,
         #[source]

@@ -26,7 +26,7 @@ pub(crate) fn cluster_requests_fail_outside_a_swarm(setup: &Setup) -> Result<()>
         let output = cluster.swarm(1, command)?;
         let printed = output.stderr.trim_end();
         // Commands with several targets print the target first, as Docker's do.
-        ensure!(output.code() == Some(1) && printed.ends_with(text::NO_SWARM), "{output}");
+        ensure!(output.code() == Some(1) && printed.ends_with(&text::in_swarm_cli(text::NO_SWARM)), "{output}");
     }
     for args in [&["leave"][..], &["leave", "--force"]] {
         expect_daemon_error(&cluster.swarm(1, args)?, text::NOT_IN_SWARM)?;

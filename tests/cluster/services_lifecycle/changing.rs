@@ -150,7 +150,7 @@ pub(crate) fn update_that_fails(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name stops --replicas 3 --restart-delay 1s {WEB_1}"))?;
     let before = texts_at(&cluster.wait_running("stops", 3, TIMEOUT)?, "/ID");
     let line = "service update --no-resolve-image --image swarm-test/nowhere:1 stops";
-    let reason = "service update paused: update paused due to failure or early termination of task ";
+    let reason = "service update paused: update paused due to failure or early termination of a task: ";
     expect_failure(cluster, line, 1, reason)?;
     let expected = json!({"/UpdateStatus/State": "paused"});
     expect_fields(&service(cluster, "stops")?, &expected)?;

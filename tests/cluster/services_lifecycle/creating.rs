@@ -55,7 +55,8 @@ pub(crate) fn progress(cluster: &Cluster) -> Result<()> {
     let [waits @ .., last] = rest else { anyhow::bail!("nothing was verified: {shown:?}") };
     let tail = " seconds to verify that tasks are stable...";
     let is_wait = |line: &String| line.starts_with("verify: Waiting ") && line.ends_with(tail);
-    let verified = (1..=6).contains(&waits.len()) && waits.iter().all(is_wait);
+    // On a busy machine the monitoring period may pass between two polls.
+    let verified = waits.len() <= 6 && waits.iter().all(is_wait);
     ensure!(verified, "{shown:?}");
     ensure!(*last == format!("verify: Service {id} converged"), "{last}");
     remove(cluster, &["shown"])

@@ -176,7 +176,7 @@ pub(crate) fn names(cluster: &Cluster) -> Result<()> {
         swarm_stdout(cluster, &format!("service ps {word}"))?;
     }
     let line = format!("service create --detach --no-resolve-image --name known {SLEEP}");
-    let taken = "Error response from daemon: rpc error: code = AlreadyExists desc = name conflicts \
+    let taken = "Error response from daemon: name conflicts \
                  with an existing object: service known already exists";
     expect_stderr(&swarm(cluster, &line)?, 1, taken)?;
     // A service without a name gets a generated one.

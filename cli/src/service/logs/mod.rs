@@ -104,9 +104,30 @@ pub(super) async fn logs(flags: &LogsFlags, target: &str, cli: &Cli) -> CliResul
     decoder.finish()
 }
 
+/// Returns the last `lines` lines of both streams of a task.
+pub(super) async fn read_tail(task: &Task, lines: usize, cli: &Cli) -> CliResult<String> {
+    let mut chunks = cli.api.get_stream(&format!("/tasks/{}/logs?stdout=1&stderr=1&tail={lines}", task.id)).await?;
+    let (mut decoder, mut text) = (FrameDecoder::default(), Vec::new());
+    while let Some(chunk) = chunks.next().await {
+        if has_tty(&task.spec) {
+            text.extend_from_slice(&chunk?);
+            continue;
+        }
+        decoder.extend(&chunk?);
+        while let Some(frame) = decoder.next()? {
+            text.extend_from_slice(frame.text);
+        }
+    }
+    decoder.finish()?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+fn has_tty(template: &TaskSpec) -> bool {
+    template.container_spec.as_ref().is_some_and(|container| container.tty)
+}
+
 async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
     let unreadable = |error: serde_json::Error| CliError::new(format!("Error reading JSON: {error}"));
-    let has_tty = |template: &TaskSpec| template.container_spec.as_ref().is_some_and(|container| container.tty);
     let path = format!("/services/{}", escape(word));
     if let Some(text) = cli.api.find_text(&path).await? {
         let service: Service = lenient_json::from_slice(text.as_bytes()).map_err(unreadable)?;
@@ -116,7 +137,7 @@ async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
     }
     let path = format!("/tasks/{}", escape(word));
     let Some(text) = cli.api.find_text(&path).await? else {
-        return Err(CliError::new(format!("no such task or service: {word}")));
+        return Err(CliError::new(format!("no such task or service: {word}{}", cli.api.suggest_name(&["/services"], word).await)));
     };
     let task: Task = lenient_json::from_slice(text.as_bytes()).map_err(unreadable)?;
     Ok(LogTarget { path: format!("{path}/logs"), slot_width: task.slot.to_string().len(), has_tty: has_tty(&task.spec) })

@@ -1,6 +1,7 @@
 //! Decodes Docker's multiplexed log stream and the attributes of its lines.
 
 use crate::error::{CliError, CliResult};
+use crate::wording::reword_error;
 use std::collections::BTreeMap;
 
 /// A frame header holds the stream number, three zero bytes and the payload length.
@@ -45,7 +46,7 @@ impl FrameDecoder {
         let length = u32::from_be_bytes(length) as usize;
         let Some(text) = rest.get(..length) else { return Ok(None) };
         if stream == DAEMON_ERROR_STREAM {
-            return Err(CliError::new(format!("error from daemon in stream: {}", String::from_utf8_lossy(text).trim_end())));
+            return Err(CliError::new(format!("error from daemon in stream: {}", reword_error(String::from_utf8_lossy(text).trim_end()))));
         }
         self.read += HEADER_BYTES + length;
         Ok(Some(Frame { stream, text }))

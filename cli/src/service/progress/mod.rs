@@ -1,8 +1,9 @@
 //! Waits for a service to converge and displays its progress.
 //!
 //! `tracker` turns API responses and the elapsed time into progress messages, and decides when to stop. `screen` renders the messages.
-//! `wait` polls the API and is the only part with I/O or a clock.
+//! `failures` detects tasks that keep failing. `wait` polls the API and is the only part with I/O or a clock.
 
+mod failures;
 mod job;
 mod message;
 mod screen;
@@ -12,4 +13,4 @@ mod wait;
 
 pub(crate) use message::ProgressMessage;
 pub(crate) use screen::Screen;
-pub(crate) use wait::{wait, wait_for_all};
+pub(crate) use wait::{POLL_INTERVAL, wait, wait_for_all};

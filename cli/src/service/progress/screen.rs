@@ -1,9 +1,11 @@
 //! Renders progress: in place on a terminal, otherwise as one line per change.
 
 use super::message::ProgressMessage;
-use crate::output::escape_control;
+use crate::color;
+use crate::output::{escape_control, stdout_has_colors, terminal_width};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use swarm_template::ellipsis;
 
 /// Bars appear only on terminals wider than this.
 const BARS_WIDTH_MIN: usize = 110;
@@ -15,22 +17,50 @@ const BAR: usize = 50;
 pub(crate) enum Screen {
     Terminal {
         width: usize,
+        has_colors: bool,
         /// Ids of the lines that can still be redrawn, from the top.
         lines: Vec<String>,
     },
     Plain {
-        /// The last text printed for each id.
+        /// The last text printed for each id. The empty id holds the footer.
         last: BTreeMap<String, String>,
     },
 }
 
 impl Screen {
+    pub(crate) fn for_stdout() -> Self {
+        terminal_width().map_or_else(Self::plain, |width| Self::Terminal { width, has_colors: stdout_has_colors(), lines: Vec::new() })
+    }
+
     pub(crate) fn terminal(width: usize) -> Self {
-        Self::Terminal { width, lines: Vec::new() }
+        Self::Terminal { width, has_colors: false, lines: Vec::new() }
     }
 
     pub(crate) fn plain() -> Self {
         Self::Plain { last: BTreeMap::new() }
+    }
+
+    /// Draws the messages, and `footer` below them. On a terminal the cursor stays above the footer, so that the next call replaces it.
+    pub(super) fn draw_with_footer(&mut self, messages: &[ProgressMessage], footer: &str) -> String {
+        let mut text: String = messages.iter().map(|message| self.draw(message)).collect();
+        match self {
+            Self::Terminal { width, has_colors, .. } => {
+                text.insert_str(0, "\r\x1b[J");
+                for (index, line) in footer.lines().enumerate() {
+                    let line = ellipsis(&escape_control(&line.replace('\t', " ")), *width);
+                    let _ = writeln!(text, "{}", if *has_colors && index == 0 { color::paint(color::ERROR, &line) } else { line });
+                }
+                if !footer.is_empty() {
+                    let _ = write!(text, "\x1b[{}A", footer.lines().count());
+                }
+            }
+            Self::Plain { last } => {
+                if !footer.is_empty() && last.insert(String::new(), footer.to_owned()).as_deref() != Some(footer) {
+                    let _ = writeln!(text, "{footer}");
+                }
+            }
+        }
+        text
     }
 
     pub(crate) fn draw(&mut self, message: &ProgressMessage) -> String {
@@ -40,7 +70,7 @@ impl Screen {
                 lines.clear();
                 format!("{}\n", escape_control(text))
             }
-            (Self::Terminal { width, lines }, ProgressMessage::Line { id, text, bar }) => {
+            (Self::Terminal { width, has_colors, lines }, ProgressMessage::Line { id, text, bar }) => {
                 let mut drawn = String::new();
                 let index = lines.iter().position(|line| line == id).unwrap_or_else(|| {
                     lines.push(id.clone());
@@ -48,10 +78,12 @@ impl Screen {
                     lines.len() - 1
                 });
                 let up = lines.len() - index;
+                let style = if *has_colors && bar.is_some() { color::state_style(text) } else { anstyle::Style::new() };
                 let bar = bar.filter(|_| *width > BARS_WIDTH_MIN).map(|(now, all)| self::bar(now, all));
                 let bar = bar.unwrap_or_default();
                 // A wrapped line would make the next redraw hit the wrong row.
                 let fitting: String = escape_control(&format!("{id}: {text} {bar}")).chars().take(*width).collect();
+                let fitting = color::paint(style, &fitting);
                 let _ = write!(drawn, "\x1b[{up}A\x1b[2K\r{fitting}\r\x1b[{up}B");
                 drawn
             }
@@ -93,6 +125,14 @@ mod tests {
         assert_eq!(screen.draw(&line("a", "1 out of 1", None)), "\x1b[2A\x1b[2K\ra: 1 out of 1 \r\x1b[2B");
         assert_eq!(screen.draw(&ProgressMessage::Text("done".into())), "done\n");
         assert_eq!(screen.draw(&line("a", "x", None)), "\n\x1b[1A\x1b[2K\ra: x \r\x1b[1B");
+    }
+
+    #[test]
+    fn a_footer_is_replaced_on_a_terminal_and_printed_once_elsewhere() {
+        let footer = "exit 3\n\x1b[2J is cut";
+        assert_eq!(Screen::terminal(10).draw_with_footer(&[], footer), "\r\x1b[Jexit 3\n\\u{1b}[2J…\n\x1b[2A");
+        let mut plain = Screen::plain();
+        assert_eq!(["a", "a", "", "b"].map(|footer| plain.draw_with_footer(&[], footer)), ["a\n", "", "", "b\n"]);
     }
 
     #[test]

@@ -24,6 +24,10 @@ pub(super) fn is_running(task: &Task) -> bool {
     !is_past_running(task.desired_state) && task.status.state == TaskState::Running
 }
 
+pub(super) fn is_healthy(task: &Task) -> bool {
+    task.status.container_status.as_ref().is_some_and(|container| container.healthy)
+}
+
 /// Returns the position of a state on the bar, or zero for states that are ignored.
 fn step(state: TaskState) -> u64 {
     match state {
@@ -82,6 +86,7 @@ pub(super) fn line(id: &str, task: &Task) -> Option<ProgressMessage> {
         return None;
     }
     let bar = Some((step(state), STEPS));
+    let state = if is_healthy(task) { "healthy" } else { state.as_str() };
     Some(ProgressMessage::Line { id: id.to_owned(), text: format!("{state:STATE_WIDTH$}"), bar })
 }
 

@@ -1,11 +1,12 @@
 //! Decides whether a service has converged, and which progress messages to display.
 
-use super::slots::{BARS_MAX, is_running, line, representatives};
-use super::{job, message::ProgressMessage};
+use super::slots::{BARS_MAX, is_healthy, is_running, line, representatives};
+use super::{failures::is_updating, job, message::ProgressMessage};
 use crate::error::CliError;
+use crate::wording::reword_update_message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_types::{Service, Task, TaskState, UpdateState};
+use swarm_types::{Service, Task, TaskState, Timestamp, UpdateState};
 
 /// Default time for which all tasks must keep running before the service counts as converged.
 const MONITOR: Duration = Duration::from_secs(5);
@@ -25,6 +26,8 @@ pub(crate) enum PollOutcome {
 pub(crate) struct Tracker {
     converged_at: Option<Duration>,
     monitor: Option<Duration>,
+    /// The leader's time of the change that the command waits for. It replaces the client's clock, which may be wrong.
+    changed_at: Option<Timestamp>,
     rolling_back: bool,
     /// Printed at the end of a rollback.
     rollback_message: Option<String>,
@@ -44,48 +47,64 @@ impl Tracker {
 
     /// Checks whether the update has finished or the monitoring period has elapsed.
     pub(crate) fn observe_service(&mut self, name: &str, service: &Service, now: Duration, out: &mut Vec<ProgressMessage>) -> PollOutcome {
+        self.changed_at.get_or_insert(service.updated_at);
         let given = service.spec.update_config.as_ref().and_then(|config| config.monitor);
         if let Some(nanos) = given.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0) {
             self.monitor = Some(Duration::from_nanos(nanos));
         }
         if let Some(status) = &service.update_status {
+            let message = reword_update_message(&status.message);
             match status.state {
                 UpdateState::Updating => self.rolling_back = false,
                 UpdateState::Completed if !self.has_converged() => return PollOutcome::Finished,
                 UpdateState::Completed => {}
                 UpdateState::Paused => {
-                    return PollOutcome::Failed(CliError::new(format!("service update paused: {}", status.message)));
+                    return PollOutcome::Failed(CliError::new(format!("service update paused: {message}")));
                 }
                 UpdateState::RollbackStarted => {
                     if !self.rolling_back && !status.message.is_empty() {
-                        out.push(ProgressMessage::line("rollback", &status.message));
+                        out.push(ProgressMessage::line("rollback", message));
                     }
                     self.rolling_back = true;
                 }
                 UpdateState::RollbackPaused => {
-                    return PollOutcome::Failed(CliError::new(format!("service rollback paused: {}", status.message)));
+                    return PollOutcome::Failed(CliError::new(format!("service rollback paused: {message}")));
                 }
                 UpdateState::RollbackCompleted => {
                     if !self.has_converged() {
-                        self.rollback_message = Some(status.message.clone());
+                        self.rollback_message = Some(message);
                     }
                     self.rolling_back = true;
                 }
             }
         }
         if self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor()) {
-            out.push(ProgressMessage::line("verify", format!("Service {name} converged")));
-            if let Some(words) = self.rollback_message.take() {
-                out.push(ProgressMessage::Text(format!("rollback: {words}")));
-            }
-            return PollOutcome::Finished;
+            return self.report_convergence(name, out);
         }
         PollOutcome::Pending
+    }
+
+    fn report_convergence(&mut self, name: &str, out: &mut Vec<ProgressMessage>) -> PollOutcome {
+        out.push(ProgressMessage::line("verify", format!("Service {name} converged")));
+        if let Some(words) = self.rollback_message.take() {
+            out.push(ProgressMessage::Text(format!("rollback: {words}")));
+        }
+        PollOutcome::Finished
+    }
+
+    /// Whether every task has passed its health check or has run for the monitoring period. A running update may still be rolled back, so
+    /// its tasks do not count as stable.
+    fn are_tasks_stable(&self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, now: Duration) -> bool {
+        let leader_now = self.changed_at.unwrap_or_default().after(now);
+        let is_stable = |task: &Task| is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor();
+        let is_live = |task: &&Task| !task.status.state.is_terminal() && task.node_id.is_none_or(|node| active.contains(node.as_str()));
+        !is_updating(service) && tasks.iter().filter(is_live).all(|task| task.desired_state == TaskState::Running && is_stable(task))
     }
 
     /// Checks the tasks of the current spec version. `active` holds the nodes that are not down.
     pub(crate) fn observe_tasks(
         &mut self,
+        name: &str,
         service: &Service,
         tasks: &[Task],
         active: &BTreeSet<String>,
@@ -102,7 +121,12 @@ impl Tracker {
             let replicas = mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1);
             self.replicated(replicas, tasks, active, out)
         };
-        if converged {
+        if converged && self.are_tasks_stable(service, tasks, active, now) {
+            // The first poll may precede the planner's reaction to the change, so a second poll must confirm it.
+            if self.converged_at.replace(now).is_some() {
+                return self.report_convergence(name, out);
+            }
+        } else if converged {
             let since = *self.converged_at.get_or_insert(now);
             if let Some(remaining) = self.monitor().checked_sub(now.saturating_sub(since)) {
                 let seconds = (remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0)).max(1);
@@ -249,7 +273,7 @@ mod tests {
             let mut out = Vec::new();
             let mut step = tracker.observe_service("web", &service, now, &mut out);
             if step == PollOutcome::Pending {
-                step = tracker.observe_tasks(&service, &tasks(response), &active, now, &mut out);
+                step = tracker.observe_tasks("web", &service, &tasks(response), &active, now, &mut out);
             }
             text.extend(out.iter().map(|message| screen.draw(message)));
             match step {
@@ -340,7 +364,7 @@ mod tests {
 
     #[test]
     fn zero_replicas_converge_immediately() {
-        assert_eq!(run(&replicated(0), &[("", json!(null))]), format!("overall progress: 0 out of 0 tasks\n{VERIFIED}"));
+        assert_eq!(run(&replicated(0), &[("", json!(null))]), "overall progress: 0 out of 0 tasks\nverify: Service web converged\ndone\n");
     }
 
     #[test]

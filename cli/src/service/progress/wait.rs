@@ -1,29 +1,39 @@
 //! Polls the API until a service has converged.
 
+use super::failures::{FailureCounter, describe_failure};
 use super::message::ProgressMessage;
 use super::screen::Screen;
 use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_raw, terminal_width};
+use crate::output::{print, print_raw};
 use crate::query::{Filters, escape};
+use crate::service::logs::read_tail;
+use crate::wording::task_in_update_message;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use swarm_types::{Node, NodeState, Service, Task};
+use swarm_types::{Node, NodeState, Service, Task, TaskId};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The wait ends when one slot has failed this often.
+const FAILURES_MAX: u64 = 3;
+/// Services that start together often fail until their database runs. With the default restart delay this allows about a minute.
+const GROUP_FAILURES_MAX: u64 = 12;
+const LOG_LINES: usize = 10;
+const LOG_TIMEOUT: Duration = Duration::from_secs(20);
+const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update --task-history-limit 5` to see exit codes and logs.";
 
 enum WaitOutcome {
     Converged,
     Interrupted,
 }
 
-/// Waits until the service has converged, and displays progress unless `quiet`. Fails if the update is paused.
+/// Waits until the service has converged, and displays progress unless `quiet`. Fails if the update is paused or tasks keep failing.
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, quiet: bool, cli: &Cli) -> CliResult {
-    until_converged(name, quiet, &mut signal(SignalKind::interrupt())?, cli).await.map(drop)
+    ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli).run(quiet, &mut signal(SignalKind::interrupt())?).await.map(drop)
 }
 
 /// Like [`wait`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
@@ -31,8 +41,9 @@ pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &C
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
+    let (start, failures_max) = (Instant::now(), if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX });
     for name in names.iter().map(AsRef::as_ref) {
-        match until_converged(name, quiet, &mut interrupt, cli).await {
+        match ServiceWait::new(name, start, failures_max, cli).run(quiet, &mut interrupt).await {
             Ok(WaitOutcome::Converged) => {}
             Ok(WaitOutcome::Interrupted) => break,
             Err(failure) => failures.push(failure.context(name)),
@@ -41,51 +52,100 @@ pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &C
     CliError::join(failures)
 }
 
-async fn until_converged(name: &str, quiet: bool, interrupt: &mut Signal, cli: &Cli) -> CliResult<WaitOutcome> {
-    let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
-    let mut tracker = Tracker::default();
-    let start = Instant::now();
-    loop {
-        let mut messages = Vec::new();
-        let step = tokio::select! {
-            step = poll(name, &mut tracker, start, &mut messages, cli) => step,
-            _ = interrupt.recv() => return interrupted(name, quiet, &tracker),
-        };
-        if !quiet {
-            let text: String = messages.iter().map(|message| screen.draw(message)).collect();
-            print_raw(&text)?;
+/// The wait for one service.
+struct ServiceWait<'a> {
+    name: &'a str,
+    cli: &'a Cli,
+    /// The start of the wait for all services of the command.
+    start: Instant,
+    failures_max: u64,
+    tracker: Tracker,
+    failures: FailureCounter,
+    /// The task that `failure_report` describes.
+    reported_task: Option<TaskId>,
+    failure_report: String,
+}
+
+impl<'a> ServiceWait<'a> {
+    fn new(name: &'a str, start: Instant, failures_max: u64, cli: &'a Cli) -> Self {
+        let (tracker, failures) = Default::default();
+        Self { name, cli, start, failures_max, tracker, failures, reported_task: None, failure_report: String::new() }
+    }
+
+    async fn run(mut self, quiet: bool, interrupt: &mut Signal) -> CliResult<WaitOutcome> {
+        let mut screen = Screen::for_stdout();
+        let mut draw =
+            |messages: &[ProgressMessage], footer: &str| if quiet { Ok(()) } else { print_raw(&screen.draw_with_footer(messages, footer)) };
+        loop {
+            let mut messages = Vec::new();
+            let step = tokio::select! {
+                step = self.poll(&mut messages) => step,
+                _ = interrupt.recv() => break,
+            };
+            draw(&messages, if matches!(step, Ok(PollOutcome::Pending)) { &self.failure_report } else { "" })?;
+            match step? {
+                PollOutcome::Pending => {}
+                PollOutcome::Finished => return Ok(WaitOutcome::Converged),
+                PollOutcome::Failed(failure) => return Err(CliError::new(format!("{failure}\n{}", self.failure_report).trim_end())),
+            }
+            tokio::select! {
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                _ = interrupt.recv() => break,
+            }
         }
-        match step? {
-            PollOutcome::Pending => {}
-            PollOutcome::Finished => return Ok(WaitOutcome::Converged),
-            PollOutcome::Failed(failure) => return Err(failure),
+        draw(&[], "")?;
+        if !self.tracker.has_converged() && !quiet {
+            print(&format!("Operation continuing in background.\nUse `swarm service ps {}` to check progress.\n", self.name))?;
         }
-        tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            _ = interrupt.recv() => return interrupted(name, quiet, &tracker),
+        Ok(WaitOutcome::Interrupted)
+    }
+
+    async fn poll(&mut self, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
+        let api = &self.cli.api;
+        let service: Service = api.get(&format!("/services/{}", escape(self.name))).await?;
+        // The history may no longer hold the task that stopped an update. The update's message still has the reason.
+        if let Some(id) = service.update_status.as_ref().and_then(|status| task_in_update_message(&status.message))
+            && let Ok(task) = api.get::<Task>(&format!("/tasks/{id}")).await
+        {
+            self.failures.latest = Some(task);
         }
+        let mut outcome = self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
+        if outcome == PollOutcome::Pending {
+            outcome = self.poll_tasks(&service, messages).await?;
+        }
+        if let Some(task) = self.failures.latest.as_ref().filter(|task| self.reported_task != Some(task.id)) {
+            self.failure_report = fetch_failure_report(&service, task, self.cli).await;
+            self.reported_task = Some(task.id);
+        }
+        Ok(outcome)
+    }
+
+    async fn poll_tasks(&mut self, service: &Service, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
+        let (api, now) = (&self.cli.api, self.start.elapsed());
+        let mut filters = Filters::default();
+        filters.add("service", service.id.as_str());
+        filters.add("_up-to-date", "true");
+        let path = filters.url("/tasks", &[]);
+        let (tasks, nodes) = futures_util::future::try_join(api.get::<Vec<Task>>(&path), api.get::<Vec<Node>>("/nodes")).await?;
+        let active: BTreeSet<String> =
+            nodes.into_iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id.to_string()).collect();
+        let outcome = self.tracker.observe_tasks(self.name, service, &tasks, &active, now, messages);
+        let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else { return Ok(outcome) };
+        if self.failures.latest.is_none() {
+            NO_HISTORY.clone_into(&mut self.failure_report);
+        }
+        Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {reason}", service.spec.name))))
     }
 }
 
-async fn poll(name: &str, tracker: &mut Tracker, start: Instant, messages: &mut Vec<ProgressMessage>, cli: &Cli) -> CliResult<PollOutcome> {
-    let service: Service = cli.api.get(&format!("/services/{}", escape(name))).await?;
-    match tracker.observe_service(name, &service, start.elapsed(), messages) {
-        PollOutcome::Pending => {}
-        end => return Ok(end),
-    }
-    let mut filters = Filters::default();
-    filters.add("service", service.id.as_str());
-    filters.add("_up-to-date", "true");
-    let path = filters.url("/tasks", &[]);
-    let (tasks, nodes) = futures_util::future::try_join(cli.api.get::<Vec<Task>>(&path), cli.api.get::<Vec<Node>>("/nodes")).await?;
-    let active: BTreeSet<String> =
-        nodes.into_iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id.to_string()).collect();
-    Ok(tracker.observe_tasks(&service, &tasks, &active, start.elapsed(), messages))
-}
-
-fn interrupted(name: &str, quiet: bool, tracker: &Tracker) -> CliResult<WaitOutcome> {
-    if !tracker.has_converged() && !quiet {
-        print(&format!("Operation continuing in background.\nUse `swarm service ps {name}` to check progress.\n"))?;
-    }
-    Ok(WaitOutcome::Interrupted)
+async fn fetch_failure_report(service: &Service, task: &Task, cli: &Cli) -> String {
+    // The report omits the host name of a removed node.
+    let node = async { cli.api.get::<Node>(&format!("/nodes/{}", task.node_id?)).await.ok() }.await;
+    let log = if task.status.container_status.is_some() {
+        let log = tokio::time::timeout(LOG_TIMEOUT, read_tail(task, LOG_LINES, cli)).await;
+        log.unwrap_or_else(|_| Err("the node does not respond".into())).unwrap_or_else(|error| format!("(could not read the log: {error})"))
+    } else {
+        String::new()
+    };
+    describe_failure(&service.spec.name, task, node.as_ref().map(|node| node.description.hostname.as_str()), &log)
 }

@@ -186,7 +186,10 @@ async fn connect_errors_name_the_endpoint() {
     let error = Client::new(Endpoint::unix(&path)).get("/x").send().await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        format!("Cannot connect to the Docker daemon at unix://{}. Is the docker daemon running?", path.display())
+        format!(
+            "Cannot connect to swarm-agent at unix://{}. Is swarm-agent running? Check `systemctl status swarm-agent`.",
+            path.display()
+        )
     );
     assert!(matches!(error, ClientError::Connect(ConnectError::Unreachable { .. })));
 
@@ -194,7 +197,7 @@ async fn connect_errors_name_the_endpoint() {
     let error = Client::new(Endpoint::parse(&free.to_string(), None).unwrap()).ping().await;
     assert_eq!(
         error.unwrap_err().to_string(),
-        format!("Cannot connect to the Docker daemon at tcp://{free}. Is the docker daemon running?")
+        format!("Cannot connect to swarm-agent at tcp://{free}. Is swarm-agent running? Check `systemctl status swarm-agent`.")
     );
 }
 
@@ -204,7 +207,7 @@ async fn permission_errors_name_the_socket() {
         endpoint: "unix:///s".into(),
         source: std::sync::Arc::new(io::Error::from(io::ErrorKind::PermissionDenied)),
     };
-    assert_eq!(denied.to_string(), "permission denied while trying to connect to the Docker daemon socket at unix:///s: permission denied");
+    assert_eq!(denied.to_string(), "permission denied while trying to connect to swarm-agent at unix:///s: permission denied");
 }
 
 #[tokio::test]

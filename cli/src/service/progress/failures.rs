@@ -1,0 +1,92 @@
+//! Detects that the tasks of a service keep failing, and describes a failed task.
+
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::{NodeId, Service, Task, TaskId, TaskState, UpdateState, Version};
+
+/// The slot of a replicated task, or the node of a global one.
+type SlotKey = (u64, Option<NodeId>);
+
+#[derive(Debug, Default)]
+pub(super) struct FailureCounter {
+    /// The service's version at the first poll. Versions are log indexes, so a task with a lower one failed before this command.
+    baseline: Option<Version>,
+    /// The desired tasks of the previous poll.
+    desired: BTreeMap<TaskId, SlotKey>,
+    failed: BTreeMap<SlotKey, BTreeSet<TaskId>>,
+    /// The failed task to display.
+    pub(super) latest: Option<Task>,
+}
+
+impl FailureCounter {
+    /// Counts the failures among the tasks of the current spec. Returns the reason to stop waiting, if there is one.
+    ///
+    /// A slot may fail `failures_max` times, or as often as a limited restart policy allows. A running update has its own failure action.
+    pub(super) fn observe_tasks(&mut self, service: &Service, tasks: &[Task], failures_max: u64) -> Option<String> {
+        let baseline = *self.baseline.get_or_insert(service.version);
+        let mode = &service.spec.mode;
+        let slot_of = |task: &Task| (task.slot, task.node_id.filter(|_| mode.global.is_some() || mode.global_job.is_some()));
+        let is_failure = |task: &Task| task.version > baseline && has_failed(task);
+        let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
+        let mut deleted = std::mem::take(&mut self.desired);
+        let iteration = service.job_status.map(|status| status.job_iteration);
+        for task in tasks.iter().filter(|task| task.job_iteration == iteration) {
+            let slot = slot_of(task);
+            deleted.remove(&task.id);
+            if is_desired(task) {
+                self.desired.insert(task.id, slot);
+            }
+            if is_failure(task) && self.failed.entry(slot).or_default().insert(task.id) {
+                self.latest = Some(task.clone());
+            }
+            let entry = newest.entry(slot).or_insert(task);
+            *entry = std::cmp::max_by_key(*entry, task, |task| (is_desired(task), task.created_at));
+        }
+        if is_updating(service) {
+            return None;
+        }
+        // With a task history limit of 0 or 1, the planner deletes a failed task before a poll sees it.
+        for (id, slot) in deleted {
+            self.failed.entry(slot).or_default().insert(id);
+        }
+        let attempts = service.spec.task_template.restart_policy.as_ref().and_then(|policy| policy.max_attempts).unwrap_or_default();
+        let (slot, reason) = newest.into_iter().find_map(|(slot, task)| {
+            if is_failure(task) && !is_desired(task) {
+                return Some((slot, "a task ended, and the restart policy allows no further attempt".to_owned()));
+            }
+            let count = self.failed.get(&slot)?.len() as u64;
+            let keeps_failing = count >= failures_max && count > attempts && (task.status.state < TaskState::Running || is_failure(task));
+            keeps_failing.then(|| (slot, format!("a task failed {count} times; the cluster keeps restarting it")))
+        })?;
+        let last_failure = tasks.iter().filter(|task| slot_of(task) == slot && is_failure(task)).max_by_key(|task| task.created_at);
+        self.latest = last_failure.cloned().or(self.latest.take());
+        Some(reason)
+    }
+}
+
+pub(super) fn is_updating(service: &Service) -> bool {
+    service.update_status.as_ref().is_some_and(|status| matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+fn is_desired(task: &Task) -> bool {
+    task.desired_state < TaskState::Shutdown
+}
+
+/// Only the task of a job is meant to complete.
+fn has_failed(task: &Task) -> bool {
+    let state = task.status.state;
+    task.desired_state != TaskState::Remove
+        && (matches!(state, TaskState::Failed | TaskState::Rejected) || state == TaskState::Complete && task.job_iteration.is_none())
+}
+
+/// Returns a line such as `web.1 on h1: exit 3`, followed by the indented `log`.
+pub(super) fn describe_failure(service: &str, task: &Task, hostname: Option<&str>, log: &str) -> String {
+    let code = task.status.container_status.as_ref().map_or(0, |container| container.exit_code);
+    let cause = match (task.status.state, task.status.err.as_str()) {
+        (TaskState::Complete, _) => "exit 0; a program that ends by itself needs --mode replicated-job".to_owned(),
+        (state, "") => state.to_string(),
+        (_, error) => error.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1),
+    };
+    let slot = if task.slot == 0 { String::new() } else { format!(".{}", task.slot) };
+    let node = hostname.map(|hostname| format!(" on {hostname}")).unwrap_or_default();
+    log.lines().fold(format!("{service}{slot}{node}: {cause}"), |text, line| text + "\n  | " + line)
+}

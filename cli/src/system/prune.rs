@@ -1,0 +1,42 @@
+//! `system prune`: removes the unused objects of this host's engine, and on a manager also the unused networks of the cluster.
+
+use crate::cli::Cli;
+use crate::command_line::{Invocation, values};
+use crate::error::CliResult;
+use crate::prune::{PruneFlags, PruneTarget, print_reclaimed, prune_objects};
+use crate::query::Filters;
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct PruneArgs {
+    /// Remove all unused images, not just dangling ones
+    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    all: Option<bool>,
+    /// Prune anonymous volumes
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    volumes: Option<bool>,
+    #[command(flatten)]
+    flags: PruneFlags,
+}
+
+pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let all = args.all.unwrap_or_default();
+    let mut targets = vec![
+        (PruneTarget::Containers, "all stopped containers"),
+        (PruneTarget::Networks, "all unused networks, on a manager also those of the cluster"),
+    ];
+    if args.volumes.unwrap_or_default() {
+        if !Filters::parse(&args.flags.filter).take("until").is_empty() {
+            return Err("the \"until\" filter is not supported with --volumes".into());
+        }
+        targets.push((PruneTarget::select_volumes(false, cli).await?, "all unused anonymous volumes"));
+    }
+    targets.push((PruneTarget::Images { all }, if all { "all images without a container" } else { "all dangling images" }));
+    targets.push((PruneTarget::BuildCache { all }, if all { "the whole build cache" } else { "the unused build cache" }));
+    let list: Vec<&str> = targets.iter().map(|(_, description)| *description).collect();
+    args.flags.confirm(&format!("from this host:\n  - {}\n", list.join("\n  - ")), invocation)?;
+    let mut reclaimed = 0.0;
+    for (target, _) in targets {
+        reclaimed += prune_objects(target, &args.flags, cli).await?;
+    }
+    print_reclaimed(reclaimed)
+}

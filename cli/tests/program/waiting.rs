@@ -1,0 +1,69 @@
+//! Tests when the wait for a service or for a drain ends.
+
+use crate::support::FakeDaemon;
+use crate::support::cluster::{id, node};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+const CHANGED_AT: &str = "2024-01-02T00:00:00Z";
+const SERVICE_VERSION: u32 = 10;
+
+/// `number` is the id and the version. The task is in slot 1.
+fn task(number: u32, state: &str, desired: &str) -> Value {
+    json!({"ID": format!("{number:0>25}"), "Version": {"Index": number}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT, "Spec": {},
+        "ServiceID": id('s'), "Slot": 1, "NodeID": id('x'), "DesiredState": desired, "Status": {"State": state}})
+}
+
+/// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The twentieth
+/// poll fails, so that no test hangs.
+fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static) -> FakeDaemon {
+    let polls = AtomicU32::new(0);
+    let mut node = node('x', "h1", Value::Null);
+    node["Status"]["State"] = node_state.into();
+    node["Spec"]["Availability"] = availability.into();
+    let service = json!({"ID": id('s'), "Version": {"Index": SERVICE_VERSION}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+        "Spec": {"Name": "web", "Mode": {"Replicated": {"Replicas": 1}}, "UpdateConfig": {"Monitor": 3_600_000_000_000_u64}}});
+    FakeDaemon::new(move |request| {
+        let response = match request.route.as_str() {
+            "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 20).map(&tasks)?.into(),
+            "GET /nodes" => json!([node]),
+            route if route.contains(" /nodes/") => node.clone(),
+            _ => service.clone(),
+        };
+        Some((200, response.to_string()))
+    })
+}
+
+#[test]
+fn old_tasks_need_no_verification_and_old_failures_do_not_count() {
+    let daemon = daemon("ready", "active", |poll| {
+        let mut current = task(9, if poll == 0 { "starting" } else { "running" }, "running");
+        current["UpdatedAt"] = "2024-01-01T00:00:00Z".into();
+        (1..5).map(|number| task(number, "failed", "shutdown")).chain([current]).collect()
+    });
+    let run = daemon.run("service scale web=1");
+    assert!(run.out.ends_with("1 out of 1 tasks\nverify: Service web converged\n") && run.code == 0, "{run:?}");
+}
+
+#[test]
+fn three_failures_end_the_wait_even_without_a_task_history() {
+    let rejected = daemon("ready", "active", |poll| vec![task(11 + poll, "rejected", "ready")]);
+    let deleted = daemon("ready", "active", |poll| vec![task(11 + poll, "ready", "ready")]);
+    for (daemon, report) in [(rejected, "web.1 on h1: rejected"), (deleted, "--task-history-limit")] {
+        let run = daemon.run("service scale web=1");
+        assert!(run.code == 1 && run.err.contains("a task failed 3 times") && run.err.contains(report), "{run:?}");
+        assert_eq!(run.out.contains("\nweb.1 on h1: rejected\n"), report.starts_with("web"), "the progress shows a known failure: {run:?}");
+    }
+}
+
+#[test]
+fn the_wait_for_a_drain_fails_if_the_node_cannot_become_empty() {
+    for (state, availability, flags, error) in [
+        ("down", "drain", "", "node h1 is down and cannot confirm that its tasks have stopped\n"),
+        ("ready", "active", "--availability drain", "the availability of node h1 changed to active\n"),
+        ("ready", "active", "", "--wait requires --availability drain\n"),
+    ] {
+        let run = daemon(state, availability, |_| vec![task(1, "running", "shutdown")]).run(&format!("node update --wait {flags} h1"));
+        assert_eq!((run.err.as_str(), run.code), (error, 1));
+    }
+}
