@@ -40,7 +40,6 @@ use swarm_types::{
     Actor, ClusterId, InitRequest, JoinTokens, NetworkCreate, NodeId, Role, Swarm, Timestamp, TlsInfo, Version, validate::check_network,
 };
 use tokio::{
-    net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::{Notify, watch},
 };
@@ -183,7 +182,7 @@ async fn start(
     let roots = identity.stored.roots.clone();
     let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config(Arc::clone(&live), &roots))));
     let tls: LiveTls = Arc::new(RwLock::new(Arc::new(swarm_pki::server_config(Arc::clone(&live), &roots))));
-    let listener = TcpListener::bind(config.listen_addr).await.with_context(|| format!("could not listen on {}", config.listen_addr))?;
+    let listener = server::listen(config.listen_addr).await?;
     let (keys, raft) = open_or_rebuild(&config, &mut member, identity.node_id, &peers, kek.as_ref()).await?;
     if member.finished && !member.forcing {
         raft.suspend();

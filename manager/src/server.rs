@@ -22,6 +22,7 @@ use crate::{
     raft::routes::{self as raft_routes, RaftRoutes},
     store::Store,
 };
+use anyhow::anyhow;
 use axum::{
     Extension, Router,
     extract::Request,
@@ -31,14 +32,23 @@ use axum::{
 };
 use http::StatusCode;
 use request_limits::{RequestLimits, buffer_body, reserve_until_sent};
-use std::sync::Arc;
+use std::{io::ErrorKind, net::SocketAddr, sync::Arc};
 use swarm_pki::{Peer, Permission, PermissionDenied, permits};
 use swarm_protocol::paths;
 use swarm_types::NodeId;
+use tokio::net::TcpListener;
 use tower::ServiceExt;
 
 /// The bodies of these routes are streams of frames. Their handlers limit the frames and the number of streams.
 const STREAM_PATHS: [&str; 2] = [paths::SESSION, paths::LOGS];
+
+/// Binds the port. The error for an occupied port has Docker's wording, which scripts compare.
+pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(address).await.map_err(|error| match error.kind() {
+        ErrorKind::AddrInUse => anyhow!("could not listen on {address}: bind: address already in use"),
+        _ => anyhow!("could not listen on {address}: {error}"),
+    })
+}
 
 /// The modules that serve the routes.
 #[derive(Clone)]

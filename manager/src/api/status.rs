@@ -241,6 +241,7 @@ impl ApiError {
             Self::ServiceExists(_) | Self::PayloadExists { .. } => WireFormat::Rpc(AlreadyExists),
             Self::Network(error) => match error {
                 InvalidNetwork::Predefined(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
+                InvalidNetwork::WithoutIpv4 => WireFormat::Plain(StatusCode::BAD_REQUEST),
                 InvalidNetwork::PredefinedLabel => WireFormat::Rpc(PermissionDenied),
                 InvalidNetwork::IngressDriver => WireFormat::Rpc(Unimplemented),
                 _ => WireFormat::Rpc(InvalidArgument),

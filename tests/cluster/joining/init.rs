@@ -78,7 +78,7 @@ pub(crate) fn a_bad_init_leaves_nothing(setup: &Setup) -> Result<()> {
     let address = (host.ip(), 2377);
     swarm_testkit::until("a listener", TIMEOUT, || host.connect(address, TIMEOUT))?;
     let taken = "Error response from daemon: swarm component could not be started: the manager ended with exit code 1: \
-        could not listen on 0.0.0.0:2377: Address already in use";
+        could not listen on 0.0.0.0:2377: bind: address already in use";
     cluster.swarm(1, &["init"])?.fails_with(taken)?;
     setup.expect_not_in_swarm(cluster.agent(1)).context("after init with the port taken")?;
     host.sh(&format!("kill {pid}"))?.ok()?;

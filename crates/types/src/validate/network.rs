@@ -10,6 +10,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 /// The names that the engine reserves.
 pub const PREDEFINED_NETWORKS: [&str; 4] = ["bridge", "host", "none", "default"];
+/// The option form of `EnableIPv4`.
+const OPTION_ENABLE_IPV4: &str = "com.docker.network.enable_ipv4";
 /// The only supported IPAM driver.
 const IPAM_DEFAULT: &str = "default";
 /// The MTUs that the kernel accepts.
@@ -37,7 +39,7 @@ pub enum InvalidNetwork {
     /// The network driver or the IPAM driver is unknown.
     #[error("error during lookup of plugin {0}")]
     Driver(String),
-    #[error("ipam configuration: a cluster network needs IPv4")]
+    #[error("IPv4 cannot be disabled in a Swarm scoped network")]
     WithoutIpv4,
     #[error("ipam configuration: invalid subnet {0}")]
     Subnet(String),
@@ -108,7 +110,7 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     if !create.driver.is_empty() && create.driver != DRIVER_OVERLAY {
         return Err(InvalidNetwork::Driver(create.driver));
     }
-    if create.enable_ipv4 == Some(false) {
+    if create.enable_ipv4 == Some(false) || create.options.get(OPTION_ENABLE_IPV4).is_some_and(|value| value == "false") {
         return Err(InvalidNetwork::WithoutIpv4);
     }
     let ipam = create.ipam.unwrap_or_default();
@@ -301,7 +303,7 @@ mod tests {
             (|c| (c.ingress, c.driver) = (true, "bridge".into()), "only overlay driver is currently supported for ingress network"),
             (|c| (c.ingress, c.attachable) = (true, true), "ingress network cannot be attachable"),
             (|c| c.ipam = Some(Ipam { driver: "x".into(), ..Ipam::default() }), "error during lookup of plugin x"),
-            (|c| c.enable_ipv4 = Some(false), "ipam configuration: a cluster network needs IPv4"),
+            (|c| c.enable_ipv4 = Some(false), "IPv4 cannot be disabled in a Swarm scoped network"),
         ];
         for (change, text) in cases {
             assert_eq!(create(change).map(|_| ()), Err(text.to_owned()));
