@@ -98,7 +98,13 @@ fn objects(cluster: &Cluster, number: u8) -> Result<Value> {
     let get = |path| cluster.api(number, &Request::get(path))?.json();
     let swarm = get("/swarm")?;
     let swarm = ["ID", "Spec", "JoinTokens", "TLSInfo"].map(|field| swarm[field].clone());
-    Ok(json!([swarm, get("/services")?, get("/secrets")?, get("/networks/front")?, get("/nodes/h4")?["Spec"]]))
+    Ok(json!([
+        swarm,
+        get("/services")?,
+        get("/secrets")?,
+        get("/networks?filters=%7B%22name%22:%5B%22front%22%5D%7D")?,
+        get("/nodes/h4")?["Spec"]
+    ]))
 }
 
 fn another_host_takes_over(cluster: &Cluster) -> Result<()> {

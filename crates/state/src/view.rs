@@ -76,7 +76,7 @@ impl Network {
             enable_ipv6: spec.ipv6_enabled,
             ipam: api::Ipam {
                 driver: spec.ipam_options.driver.name.clone(),
-                options: None,
+                options: Some(spec.ipam_options.driver.options.clone()).filter(|options| !options.is_empty()),
                 config: self.subnets.iter().map(api::Subnet::to_api).collect(),
             },
             internal: spec.internal,

@@ -25,6 +25,7 @@ pub mod diagnosis;
 pub mod limits;
 pub mod mount;
 pub mod network;
+pub mod network_inspection;
 pub mod node;
 pub mod payload;
 pub mod registry_auth;

@@ -14,7 +14,10 @@ use serde::Serialize;
 use std::{net::IpAddr, sync::Arc};
 use swarm_planner::{FreeAddresses, remove_network};
 use swarm_state::{Key, Network, State};
-use swarm_types::{EndpointMode, NetworkCreated, ServiceId, Timestamp};
+use swarm_types::{
+    EndpointMode, NetworkCreated, ServiceId, Timestamp,
+    network_inspection::{AddressUsage, NetworkInspection},
+};
 
 const FILTERS: &[&str] = &["dangling", "driver", "id", "label", "name", "scope", "type"];
 const PRUNE_FILTERS: &[&str] = &["label", "label!", "until"];
@@ -44,7 +47,10 @@ pub(super) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiRe
     require_cluster(state)?;
     // `verbose` is only validated, because only the nodes have the details.
     request.query.strict_flag("verbose")?;
-    json(StatusCode::OK, &resolve_network(state, &request.target)?.to_api())
+    let network = resolve_network(state, &request.target)?;
+    let held = || state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
+    let status = (request.version >= AddressUsage::SINCE).then(|| AddressUsage::count(&network.subnets, &held()));
+    json(StatusCode::OK, &NetworkInspection { network: network.to_api(), status, ..NetworkInspection::default() })
 }
 
 pub(super) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
