@@ -35,6 +35,9 @@ pub struct NodeNetwork {
     /// The driver options as the operator wrote them, including those that are parsed above.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
+    /// The network as the API shows it. `None` after its removal: a node carries the network until its tasks there have stopped.
+    #[serde(default)]
+    pub api: Option<Box<swarm_types::Network>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -183,6 +186,17 @@ pub struct ChangedNetworks {
 }
 
 impl NetworkView {
+    /// Finds a network by id, name or unique id prefix, in this order. Ignores removed networks.
+    #[must_use]
+    pub fn find_table(&self, reference: &str) -> Option<&NetworkTable> {
+        let live = || self.tables.values().map(|table| &**table).filter(|table| table.network.api.is_some());
+        let mut by_prefix = live().filter(|table| table.network.id.as_str().starts_with(reference));
+        live()
+            .find(|table| table.network.id.as_str() == reference)
+            .or_else(|| live().find(|table| table.network.name == reference))
+            .or_else(|| by_prefix.next().filter(|_| by_prefix.next().is_none()))
+    }
+
     /// Returns the first network that `delta` refers to and that is defined neither there nor in the view.
     pub(crate) fn unknown_network(&self, delta: &NetworkDelta, complete: bool) -> Option<NetworkId> {
         let defined: BTreeSet<NetworkId> = delta.parts().flat_map(|part| &part.networks).map(|n| n.id).collect();

@@ -62,7 +62,8 @@ impl ChangedRows {
                 }
             }
             (Key::Network(id), old, new) => {
-                let same = matches!((old, new), (Some(Object::Network(a)), Some(Object::Network(b))) if a.has_same_config(b));
+                let same = matches!((old, new), (Some(Object::Network(a)), Some(Object::Network(b)))
+                    if a.has_same_config(b) && a.is_removed() == b.is_removed());
                 if !same {
                     self.networks.insert(*id);
                 }
@@ -195,6 +196,7 @@ pub(super) fn node_network(network: &Network) -> NodeNetwork {
         attachable: spec.attachable,
         encrypted: options.contains_key(OPTION_ENCRYPTED),
         options: options.clone(),
+        api: (!network.is_removed()).then(|| Box::new(network.to_api())),
     }
 }
 

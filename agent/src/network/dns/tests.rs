@@ -47,6 +47,7 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
         internal: false,
         ingress: false,
         attachable: false,
+        api: None,
         encrypted: false,
         options: BTreeMap::new(),
     };

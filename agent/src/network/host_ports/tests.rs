@@ -29,6 +29,7 @@ fn mesh() -> NetworkTable {
         internal: false,
         ingress: true,
         attachable: false,
+        api: None,
         encrypted: false,
         options: BTreeMap::new(),
     };

@@ -45,6 +45,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
             internal: false,
             ingress: false,
             attachable: false,
+            api: None,
             encrypted: false,
             options: BTreeMap::new(),
         },
