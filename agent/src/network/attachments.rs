@@ -36,6 +36,8 @@ use tokio::{
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an attach waits for the new endpoint to appear in this node's [`NetworkConfig`].
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a stopping container waits for the release of its addresses.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -93,6 +95,8 @@ pub(in crate::network) struct Attachments {
     /// The managers may hold attachments of containers that have stopped.
     needs_report: AtomicBool,
     report_wake: Notify,
+    /// Whether the last report reached the managers. Every report notifies the receivers.
+    is_reported: watch::Sender<bool>,
     servers: NameServers,
 }
 
@@ -120,6 +124,7 @@ impl Attachments {
             attach_lock: RwLock::default(),
             needs_report: AtomicBool::new(false),
             report_wake: Notify::new(),
+            is_reported: watch::Sender::new(false),
             servers,
         };
         attachments.prune_name_servers();
@@ -186,6 +191,17 @@ impl Attachments {
         self.report_wake.notify_one();
     }
 
+    /// Waits until the managers have released the attachments of stopped containers, so that the client's next command can reuse the
+    /// address or remove the network. Does not wait while the managers are unreachable.
+    pub(in crate::network) async fn wait_for_release(&self) {
+        let mut is_reported = self.is_reported.subscribe();
+        let released = is_reported.wait_for(|is_reported| !is_reported || !self.state().has_pending_detaches());
+        if timeout(RELEASE_TIMEOUT, released).await.is_err() {
+            tracing::debug!("the managers have not released the addresses of a stopped container yet");
+            self.is_reported.send_replace(false);
+        }
+    }
+
     /// Reports the attachments whenever a container stops or a new session opens. Runs until dropped.
     pub(super) async fn run(self: Arc<Self>) {
         let mut link = self.link.clone();
@@ -199,6 +215,7 @@ impl Attachments {
                 }
                 _ => true,
             };
+            self.is_reported.send_replace(is_done && now.managers.is_some());
             // A manager may apply a failed report late and release a container that has started since. The next report therefore attaches
             // all containers again.
             session_count = if is_done { now.session_count } else { 0 };

@@ -44,6 +44,6 @@ pub use names::{Prefix, task_mac};
 pub use netns::Netns;
 pub use report::Report;
 pub use tunnel::{PrivateKey, UserspaceTunnel, run_userspace_tunnel};
-pub use veth::TaskAddresses;
+pub use veth::{TaskAddresses, rename_container_link};
 pub use vxlan::MESH_VNI;
 pub use watch::KernelWatch;

@@ -95,7 +95,7 @@ impl Netns {
         Ok(names)
     }
 
-    fn open(path: &Path) -> Result<Self, Error> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let file = File::open(path).map_err(|source| Error::Namespace { action: "open", path: path.into(), source })?;
         Ok(Self { path: path.into(), file: Arc::new(file) })
     }

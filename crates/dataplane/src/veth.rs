@@ -1,6 +1,7 @@
 //! Creates and removes the veth pair between a container and its network. The functions run in the network's namespace.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
 
 use nix::libc;
 
@@ -71,4 +72,16 @@ pub(crate) fn ensure_link_settings(name: &str) -> Result<(), Error> {
 
 pub(crate) fn remove_link(address: Ipv4Addr) -> Result<(), Error> {
     Kernel::with_connection(async |kernel| kernel.delete_link_named(&task_link(address)).await)
+}
+
+/// Enters the container's namespace and renames the device with `mac`, if it is there. Blocks. Linux renames an active device since 6.2.
+pub fn rename_container_link(namespace: &Path, mac: [u8; 6], name: &str) -> Result<(), Error> {
+    Netns::open(namespace)?.enter(|| {
+        Kernel::with_connection(async |kernel| {
+            let links = kernel.links().await?;
+            let Some((old, link)) = links.iter().find(|(old, link)| link.mac == mac && *old != name) else { return Ok(()) };
+            let message = rtnetlink::LinkUnspec::new_with_index(link.index).name(name).build();
+            kernel.handle.link().set(message).execute().await.map_err(Error::netlink(format!("rename {old} to {name}")))
+        })
+    })
 }

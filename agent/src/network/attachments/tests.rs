@@ -169,6 +169,15 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_address_is_free_when_dockerd_has_deleted_the_endpoint() {
+    let fixture = Fixture::new();
+    sleep(RETRY_AFTER).await;
+    assert_eq!(fixture.start_container("e1", "a").await, "10.0.1.2/24");
+    fixture.driver.call("/NetworkDriver.DeleteEndpoint", br#"{"EndpointID": "e1"}"#).await.expect("deletes");
+    assert!(fixture.managers.containers().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_container_has_an_address_as_long_as_it_runs() {
     let fixture = Fixture::new();
     assert_eq!(

@@ -18,6 +18,9 @@ use swarm_dataplane::task_mac;
 use swarm_types::NetworkId;
 use tokio::sync::oneshot;
 
+/// Docker's endpoint option for the name of the interface in the container.
+const OPTION_INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
+
 impl Driver {
     pub(super) async fn create_network(&self, call: CreateNetwork) -> Result<(), DriverError> {
         let named = call.option(OPTION_NETWORK).and_then(|id| NetworkId::parse(id).ok());
@@ -87,7 +90,17 @@ impl Driver {
             Some(text) => Some(text.parse().map_err(|_| DriverError::NoAddress)?),
             None => None,
         };
-        let endpoint = Endpoint { network, address: address.addr(), ipv6: ipv6.map(|net| net.addr()), mac, joined: None, attachment };
+        let interface = call.option(OPTION_INTERFACE_NAME).map(str::to_owned);
+        let endpoint = Endpoint {
+            network,
+            address: address.addr(),
+            ipv6: ipv6.map(|net| net.addr()),
+            mac,
+            interface,
+            sandbox: None,
+            joined: None,
+            attachment,
+        };
         self.state().add_endpoint(&call.endpoint_id, endpoint)?;
         let if_unset =
             |from_engine: Option<&str>, text: String| if from_engine.unwrap_or_default().is_empty() { text } else { String::new() };
@@ -119,8 +132,9 @@ impl Driver {
             }
         };
         let routes = link.routes;
+        let dst_name = self.state().endpoints().get(id).and_then(|endpoint| endpoint.interface.clone());
         Ok(JoinResponse {
-            interface_name: InterfaceName { src_name: link.name, dst_prefix: "eth" },
+            interface_name: InterfaceName { src_name: link.name, dst_prefix: "eth", dst_name },
             // Replies to routing mesh clients must leave through the ingress network. Other containers use dockerd's default gateway.
             gateway: if link.ingress { routes.gateway.to_string() } else { String::new() },
             gateway_ipv6: routes.gateway_ipv6.filter(|_| link.ingress).map(|gateway| gateway.to_string()).unwrap_or_default(),

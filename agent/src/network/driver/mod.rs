@@ -6,6 +6,7 @@
 //! - Containers keep running while the agent is down. dockerd waits up to 15 s for each call and then fails the operation.
 
 mod calls;
+mod interface_name;
 mod protocol;
 pub(in crate::network) mod state;
 
@@ -171,10 +172,18 @@ impl Driver {
             "CreateNetwork" => self.create_network(read::<CreateNetwork>(body)?).await.map(|()| nothing()),
             "DeleteNetwork" => self.delete_network(&read::<DeleteNetwork>(body)?.network_id).map(|()| nothing()),
             "CreateEndpoint" => Ok(serde_json::to_value(self.create_endpoint(&read::<CreateEndpoint>(body)?).await?)?),
-            "Join" => Ok(serde_json::to_value(self.join(&read::<Endpoint>(body)?.endpoint_id).await?)?),
+            "Join" => {
+                let call = read::<Endpoint>(body)?;
+                self.record_sandbox(&call)?;
+                Ok(serde_json::to_value(self.join(&call.endpoint_id).await?)?)
+            }
             "Leave" => self.leave(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| nothing()),
-            "DeleteEndpoint" => self.delete_endpoint(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| nothing()),
-            "EndpointOperInfo" => Ok(json!({"Value": {}})),
+            "DeleteEndpoint" => {
+                self.delete_endpoint(&read::<Endpoint>(body)?.endpoint_id).await?;
+                self.attachments.wait_for_release().await;
+                Ok(nothing())
+            }
+            "EndpointOperInfo" => self.ensure_interface_name(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| json!({"Value": {}})),
             // The routing mesh or dockerd's bridge publishes the ports, and the list of nodes comes from the managers.
             "ProgramExternalConnectivity" | "RevokeExternalConnectivity" | "DiscoverNew" | "DiscoverDelete" => Ok(nothing()),
             _ => Err(DriverError::UnknownCall(name.to_owned())),

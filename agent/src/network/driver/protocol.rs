@@ -75,6 +75,9 @@ pub(super) struct CreateEndpointResponse {
 pub(super) struct Endpoint {
     #[serde(rename = "EndpointID")]
     pub(super) endpoint_id: String,
+    /// The path of the container's network namespace. Only `Join` has it.
+    #[serde(rename = "SandboxKey", default)]
+    pub(super) sandbox_key: Option<std::path::PathBuf>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -108,6 +111,9 @@ pub(super) struct InterfaceName {
     pub(super) src_name: String,
     /// The prefix of the device's name in the container.
     pub(super) dst_prefix: &'static str,
+    /// The device's whole name in the container. Older engines ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dst_name: Option<String>,
 }
 
 #[derive(Debug, Serialize)]

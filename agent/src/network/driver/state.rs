@@ -7,13 +7,16 @@ use crate::network::options::AttachRequest;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     fs::{self, File},
     io::{self, Write as _},
     net::{Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
 use swarm_types::{NetworkId, TaskId};
+
+/// dockerd keeps this many past events. The gateway shows dockerd's own id for a network that was removed earlier.
+const REMOVED_NETWORKS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::network) struct Endpoint {
@@ -22,6 +25,12 @@ pub(in crate::network) struct Endpoint {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::network) ipv6: Option<Ipv6Addr>,
     pub(in crate::network) mac: [u8; 6],
+    /// The requested name of the interface in the container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::network) interface: Option<String>,
+    /// The container's network namespace, if the interface has a requested name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::network) sandbox: Option<PathBuf>,
     /// Sequence number of the endpoint's `Join`; `None` without a link. Among endpoints with one address, the highest owns the link.
     #[serde(default)]
     pub(in crate::network) joined: Option<u64>,
@@ -53,6 +62,9 @@ pub(in crate::network) struct PendingDetach {
 struct NetworksFile {
     /// Maps dockerd's network ids to cluster networks.
     networks: BTreeMap<String, NetworkId>,
+    /// The latest removed networks, oldest first. Exited containers and past events still name them.
+    #[serde(default)]
+    removed: VecDeque<(String, NetworkId)>,
 }
 
 /// Changes at each container start and is written without fsync. It is a separate file so that a power failure cannot corrupt the networks.
@@ -100,10 +112,16 @@ impl DriverState {
     }
 
     pub(in crate::network) fn remove_network(&mut self, id: &str) -> io::Result<()> {
-        match self.durable.networks.remove(id) {
-            Some(_) => save(&self.path, &self.durable, true),
-            None => Ok(()),
+        let Some(entry) = self.durable.networks.remove_entry(id) else { return Ok(()) };
+        if self.durable.removed.len() >= REMOVED_NETWORKS_MAX {
+            self.durable.removed.pop_front();
         }
+        self.durable.removed.push_back(entry);
+        save(&self.path, &self.durable, true)
+    }
+
+    pub(in crate::network) fn present_or_removed_network(&self, id: &str) -> Option<NetworkId> {
+        self.network(id).or_else(|| self.durable.removed.iter().find(|(removed, _)| removed == id).map(|(_, network)| *network))
     }
 
     pub(in crate::network) fn endpoints(&self) -> &BTreeMap<String, Endpoint> {
@@ -167,6 +185,10 @@ impl DriverState {
             (detach.may_have_applied, changed) = (true, true);
         }
         if changed { self.save() } else { Ok(()) }
+    }
+
+    pub(in crate::network) fn has_pending_detaches(&self) -> bool {
+        !self.volatile.pending_detaches.is_empty()
     }
 
     pub(in crate::network) fn clear_pending_detaches(&mut self) -> io::Result<()> {
@@ -258,6 +280,8 @@ mod tests {
             address: Ipv4Addr::new(10, 0, 1, last),
             ipv6: None,
             mac: [2, 0x42, 10, 0, 1, last],
+            interface: None,
+            sandbox: None,
             joined: None,
             attachment: None,
         }
