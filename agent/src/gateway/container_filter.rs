@@ -1,4 +1,4 @@
-//! Evaluates the filters of a container list that the engine would answer wrongly: `is-task`, `publish` and `volume`.
+//! Evaluates the filters of a container list that the engine would answer wrongly: `is-task`, `network`, `publish` and `volume`.
 
 use super::{
     filters::Filters,
@@ -14,6 +14,8 @@ pub(super) struct ContainerFilter {
     /// The values of `publish` and `expose`. One match of either kind suffices.
     ports: Vec<PortFilter>,
     volumes: Vec<String>,
+    /// Names and id prefixes.
+    networks: Vec<String>,
     limit: Option<usize>,
 }
 
@@ -26,10 +28,12 @@ impl ContainerFilter {
         let parse = |key, field| filters.words(key).into_iter().map(move |word| PortFilter::parse(field, word));
         let ports: Option<Vec<_>> = parse("publish", "PublicPort").chain(parse("expose", "PrivatePort")).collect();
         let volumes = filters.words("volume").into_iter().map(str::to_owned).collect();
-        let mut own = Self { is_task, ports: ports.unwrap_or_default(), volumes, limit: None };
+        let networks = filters.words("network").into_iter().map(str::to_owned).collect();
+        let mut own = Self { is_task, ports: ports.unwrap_or_default(), volumes, networks, limit: None };
         if own == Self::default() {
             return (own, query.to_owned());
         }
+        filters.remove("network");
         if own.is_task.is_some() {
             filters.remove("is-task");
         }
@@ -57,8 +61,13 @@ impl ContainerFilter {
         let items = |field: &str| summary[field].as_array().into_iter().flatten();
         let has_volume =
             |volume: &String| items("Mounts").any(|mount| ["Name", "Source", "Destination"].iter().any(|field| mount[field] == *volume));
+        let is_on = |network: &String| {
+            let mut endpoints = summary["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
+            endpoints.any(|(name, endpoint)| name == network || endpoint["NetworkID"].as_str().is_some_and(|id| id.starts_with(network)))
+        };
         self.is_task.is_none_or(|expected| is_task(summary) == expected)
             && (self.ports.is_empty() || self.ports.iter().any(|filter| items("Ports").any(|port| filter.matches(port))))
+            && (self.networks.is_empty() || self.networks.iter().any(is_on))
             && (self.volumes.is_empty() || self.volumes.iter().any(has_volume))
     }
 }

@@ -4,8 +4,19 @@
 //! addresses and aliases into a driver option, which the engine keeps across container restarts. Requests without a cluster network pass
 //! through unchanged.
 
-use super::{Gateway, Target, body, networks::relay, reply::Body, route, status::ApiError, target::query_pairs};
-use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, OPTION_NETWORK, RESOLV_CONF};
+use super::{
+    Gateway, Target,
+    backing::{BackingNetwork, cluster_name},
+    body,
+    container_networks::attach_request_of,
+    networks::{parse_success, relay},
+    reply::Body,
+    route,
+    status::ApiError,
+    target::query_pairs,
+};
+use crate::backend::BufferedResponse;
+use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, RESOLV_CONF};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -57,8 +68,13 @@ impl Gateway {
         let (requested, _, network) = found.iter().find(|(requested, ..)| *requested == mode).unwrap_or(&found[0]);
         let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
         tracing::debug!(container = attachment.name, network = first, "creating a container on a cluster network");
+        // A request may refer to one network both by name and by id.
         for (requested, name, _) in &found {
-            attach_to_network(&mut config, requested, name, &attachment);
+            rename_network(&mut config, requested, name);
+        }
+        for name in found.iter().map(|(_, name, _)| name).collect::<BTreeSet<_>>() {
+            let endpoint = &mut config["NetworkingConfig"]["EndpointsConfig"][name];
+            *endpoint = with_driver_options(endpoint.take(), attachment.clone());
         }
         if let Some(resolving) = resolving {
             set_dns(&mut config, resolving);
@@ -78,7 +94,7 @@ impl Gateway {
         let is_valid = config.is_object() && !container.is_empty();
         let network = if is_valid { self.cluster_network(networks, &requested).await? } else { None };
         let Some(network) = network else { return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?)) };
-        let inspection = self.fetch_from_engine(Method::GET, &path(format!("/containers/{container}/json")), Bytes::new()).await?;
+        let inspection = self.inspect_at_engine(&container).await?;
         if !inspection.status.is_success() {
             return Ok(relay(inspection));
         }
@@ -86,40 +102,76 @@ impl Gateway {
         let attachment = AttachRequest {
             container: text(&inspected["Id"]),
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
-            servers: servers_of(&inspected),
+            servers: upstream_servers(&inspected, &network),
             ..AttachRequest::default()
         };
         let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(&requested, &error))?;
+        let present = &inspected["NetworkSettings"]["Networks"][&reservation.name];
+        let is_running = inspected["State"]["Running"] == true;
+        if is_running && !text(&present["EndpointID"]).is_empty() {
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                format!("{} is already attached to network {}", attachment.name, network.name),
+            ));
+        }
         let endpoint = with_driver_options(config["EndpointConfig"].clone(), attachment);
-        let body = json!({"Container": container, "EndpointConfig": endpoint});
-        let on = target.at(format!("/networks/{}/connect", reservation.name));
-        Ok(relay(self.fetch_from_engine(Method::POST, &on, body.to_string().into()).await?))
+        let body = Bytes::from(json!({"Container": container, "EndpointConfig": endpoint}).to_string());
+        let [connect, disconnect] = ["connect", "disconnect"].map(|action| target.at(format!("/networks/{}/{action}", reservation.name)));
+        let mut response = self.fetch_from_engine(Method::POST, &connect, body.clone()).await?;
+        // Docker replaces the settings of a stopped container on a cluster network. For a backing network the engine only validated them.
+        if present.is_object() && !is_running {
+            for step in [&disconnect, &connect] {
+                if response.status.is_success() {
+                    response = self.fetch_from_engine(Method::POST, step, body.clone()).await?;
+                }
+            }
+        }
+        Ok(relay(response))
     }
 
-    /// `POST /networks/{id}/disconnect`. Translates the id of a cluster network into that of its backing network.
+    /// `POST /networks/{id}/disconnect`. Finds the backing network among the container's networks, which needs no manager.
     pub(super) async fn disconnect_container(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
-        let requested = route::network_of(&target.path, "disconnect").unwrap_or_default().to_owned();
-        let listed = self.fetch_from_engine(Method::GET, &path("/networks".to_owned()), Bytes::new()).await?;
-        let list: Vec<Value> = serde_json::from_slice(&listed.body).unwrap_or_default();
-        let is_known =
-            list.iter().any(|network| network["Id"].as_str().is_some_and(|id| id.starts_with(&requested)) || network["Name"] == *requested);
-        let backing = list.iter().find(|network| network["Options"][OPTION_NETWORK].as_str().is_some_and(|id| id.starts_with(&requested)));
-        match backing.filter(|_| !is_known && !requested.is_empty()) {
-            Some(network) => self.forward_to_engine(request, &target.at(format!("/networks/{}/disconnect", text(&network["Id"])))).await,
-            None => self.forward_to_engine(request, target).await,
-        }
+        let requested = route::network_of(&target.path, "disconnect").unwrap_or_default();
+        let bytes = body::read(request.into_body()).await?;
+        let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
+        let inspected: Value = parse_success(&self.inspect_at_engine(&text(&config["Container"])).await?).unwrap_or_default();
+        let is_connected = |name: &str| inspected["NetworkSettings"]["Networks"].get(name).is_some();
+        let listed = self.engine_networks().await?;
+        let is_engine_name = listed.iter().any(|network| network["Name"] == requested);
+        let is_named = |backing: &BackingNetwork| cluster_name(&backing.engine_name) == requested;
+        // A name takes precedence over an id prefix.
+        let matching = listed
+            .iter()
+            .filter_map(BackingNetwork::of)
+            .filter(|backing| is_named(backing) || (!is_engine_name && backing.cluster_id.starts_with(requested)));
+        let target = match matching.max_by_key(|backing| (is_named(backing), is_connected(&backing.engine_name))) {
+            Some(backing) if !is_connected(requested) => target.at(format!("/networks/{}/disconnect", backing.engine_name)),
+            _ => target.clone(),
+        };
+        Ok(relay(self.fetch_from_engine(Method::POST, &target, bytes).await?))
+    }
+
+    async fn inspect_at_engine(&self, container: &str) -> Result<BufferedResponse, ApiError> {
+        self.fetch_from_engine(Method::GET, &Target::unversioned(format!("/containers/{container}/json")), Bytes::new()).await
     }
 
     /// Resolves a name or id to a cluster network. Returns `None` if it matches a local engine network.
     async fn cluster_network(&self, networks: &Networks, requested: &str) -> Result<Option<NodeNetwork>, ApiError> {
-        let engine = self.fetch_from_engine(Method::GET, &path(format!("/networks/{requested}")), Bytes::new()).await?;
-        let inspected: Value = serde_json::from_slice(&engine.body).unwrap_or_default();
-        let reference = match inspected["Options"][OPTION_NETWORK].as_str() {
-            Some(id) if engine.status.is_success() => id,
-            None if engine.status == StatusCode::NOT_FOUND => requested,
-            _ => return Ok(None),
-        };
-        networks.find(reference).await.map_err(|error| failure(requested, &error))
+        let engine = self.fetch_from_engine(Method::GET, &Target::unversioned(format!("/networks/{requested}")), Bytes::new()).await?;
+        let inspected: Value = parse_success(&engine).unwrap_or_default();
+        let backing = BackingNetwork::of(&inspected);
+        if backing.is_none() && engine.status != StatusCode::NOT_FOUND {
+            if inspected["Name"] == requested || inspected["Id"] == requested {
+                return Ok(None);
+            }
+            // A name such as `db` may also be the id prefix of a local network, which is the fallback.
+            return Ok(networks.find(requested).await.ok().flatten().filter(|network| network.name == requested));
+        }
+        let found = networks.find(requested).await.map_err(|error| failure(requested, &error))?;
+        if let Some(backing) = backing.filter(|backing| found.as_ref().is_none_or(|found| found.id.as_str() != backing.cluster_id)) {
+            self.remove_if_orphaned(&backing).await;
+        }
+        Ok(found)
     }
 }
 
@@ -136,10 +188,6 @@ fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
         }
     };
     ApiError::new(status, message)
-}
-
-fn path(path: String) -> Target {
-    Target { version: None, path, query: String::new() }
 }
 
 /// Returns the user-defined networks of a create request.
@@ -168,6 +216,13 @@ fn servers_of(container: &Value) -> Vec<IpAddr> {
     texts(&container["HostConfig"]["Dns"]).iter().filter_map(|server| server.parse().ok()).collect()
 }
 
+/// Returns the user's DNS servers of an existing container. The engine has the agent's server instead, which must not forward to itself.
+fn upstream_servers(container: &Value, network: &NodeNetwork) -> Vec<IpAddr> {
+    let mut servers = attach_request_of(container).map_or_else(|| servers_of(container), |request| request.servers);
+    servers.retain(|server| network.subnets.iter().all(|subnet| subnet.gateway != *server));
+    servers
+}
+
 /// Extracts the fields that affect DNS.
 fn spec_of(config: &Value) -> ContainerSpec {
     let host = &config["HostConfig"];
@@ -176,10 +231,11 @@ fn spec_of(config: &Value) -> ContainerSpec {
 }
 
 /// Replaces the network `requested` with its backing network `name`.
-fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment: &AttachRequest) {
+fn rename_network(config: &mut Value, requested: &str, name: &str) {
     let endpoints = object(object(config, "NetworkingConfig"), "EndpointsConfig");
-    let endpoint = endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested)).unwrap_or_default();
-    endpoints[name] = with_driver_options(endpoint, attachment.clone());
+    if let Some(endpoint) = endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested)) {
+        endpoints[name] = endpoint;
+    }
     if text(&config["HostConfig"]["NetworkMode"]) == requested {
         config["HostConfig"]["NetworkMode"] = name.into();
     }
@@ -190,10 +246,15 @@ fn attach_to_network(config: &mut Value, requested: &str, name: &str, attachment
 fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
     let fields = endpoint.as_object_mut().expect("the value is an object");
+    // A client may copy the settings of an inspected container. The engine would look up the cluster's id.
+    fields.remove("NetworkID");
     let (aliases, ipam) = (fields.remove("Aliases").unwrap_or_default(), fields.remove("IPAMConfig").unwrap_or_default());
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
     let addresses = given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
     let attachment = AttachRequest { aliases: texts(&aliases), addresses, ..attachment };
+    if ipam["LinkLocalIPs"].is_array() {
+        endpoint["IPAMConfig"] = json!({"LinkLocalIPs": ipam["LinkLocalIPs"]});
+    }
     object(&mut endpoint, "DriverOpts")[OPTION_CONTAINER] = attachment.to_option().into();
     endpoint
 }
@@ -260,8 +321,9 @@ mod tests {
                 "IPAMConfig": {"IPv4Address": "10.0.1.9"}, "Aliases": ["uno"], "MacAddress": "02:00:00:00:00:01",
             }}},
         });
-        attach_to_network(&mut config, "blue", "blue.sw1", &attachment());
-        let endpoint = &config["NetworkingConfig"]["EndpointsConfig"]["blue.sw1"];
+        rename_network(&mut config, "blue", "blue.sw1");
+        rename_network(&mut config, "id of blue", "blue.sw1");
+        let endpoint = with_driver_options(config["NetworkingConfig"]["EndpointsConfig"]["blue.sw1"].take(), attachment());
         let option: Value = serde_json::from_str(endpoint["DriverOpts"]["swarm.container"].as_str().expect("a text")).expect("JSON");
         assert_eq!(option, json!({"container": "c", "name": "one", "aliases": ["uno"], "addresses": ["10.0.1.9"]}));
         assert_eq!(endpoint["MacAddress"], "02:00:00:00:00:01");

@@ -3,9 +3,8 @@
 use super::{
     Gateway, NEWEST, Target, proxy,
     reply::{self, Body},
-    rewrite::edit_events,
+    rewrite::EventEditor,
     status::ApiError,
-    task_containers,
 };
 use crate::{backend, error_chain::chain, membership::ManagerView};
 use bytes::{Bytes, BytesMut};
@@ -45,7 +44,8 @@ impl Gateway {
             Some(response) if !response.status().is_success() => return Ok(response.map(|body| body.boxed_unsync())),
             response => response.map(|response| lines(response.into_body().boxed_unsync()).boxed()),
         };
-        let response = self.forward_to_engine(request, target).await?;
+        let (editor, at_engine) = EventEditor::new(self, target);
+        let response = self.forward_to_engine(request, &at_engine).await?;
         if !response.status().is_success() {
             return Ok(response);
         }
@@ -61,7 +61,10 @@ impl Gateway {
             sent: SentEvents::new(since_of(&target.query).unwrap_or(now)),
             engine_closed: engine_closed.clone(),
         };
-        let engine = lines(engine).map(|lines| lines.map(|lines| edit_events(&lines, task_containers::edit_event)));
+        let engine = stream::try_unfold((lines(engine).boxed(), editor), |(mut lines, mut editor)| async move {
+            let Some(received) = lines.next().await.transpose()? else { return Ok::<_, hyper::Error>(None) };
+            Ok(Some((editor.edit(&received).await, (lines, editor))))
+        });
         let engine = engine.chain(stream::poll_fn(move |_| {
             engine_closed.cancel();
             Poll::Ready(None)

@@ -45,3 +45,11 @@ impl Filters {
         with_parameter(query, "filters", &json!(self.0).to_string())
     }
 }
+
+/// Each requirement is `label` or `label=value`.
+pub(super) fn has_all(labels: &Value, required: &[&str]) -> bool {
+    required.iter().all(|required| match required.split_once('=') {
+        Some((name, value)) => labels[name] == value,
+        None => labels[required].is_string(),
+    })
+}

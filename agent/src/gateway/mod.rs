@@ -8,8 +8,10 @@
 //! - Each request to dockerd uses a new connection. A connection to the manager is reused only after a complete response.
 //! - Every response has the headers that Docker clients evaluate.
 
+mod backing;
 mod body;
 mod container_filter;
+mod container_networks;
 mod containers;
 mod engine;
 mod engine_swarm;
@@ -20,6 +22,7 @@ pub mod listen;
 mod local;
 mod manager_client;
 mod networks;
+mod node_networks;
 mod proxy;
 mod prune;
 mod reply;
@@ -110,7 +113,7 @@ impl Gateway {
             Route::Ping => Ok(self.ping(request.method() == Method::HEAD).await),
             Route::Info => self.info(request, &target).await,
             Route::Events => self.events(request, &target).await,
-            Route::Networks => self.networks(&target).await,
+            Route::Networks => self.networks(&target.at("/networks").with_query(&target.query)).await,
             Route::Network => self.network(request, &target).await,
             Route::NetworkCreate => self.create_network(request, &target).await,
             Route::NetworksPrune => self.prune_networks(&target).await,

@@ -1,10 +1,14 @@
 //! Serves `/networks`, where the engine's and the cluster's networks share one namespace, as in Docker.
 //!
-//! A *backing network* is the engine network that implements a cluster network on this host. It never appears as a local network. A manager
-//! shows the cluster network instead. A worker shows only the cluster networks that have a backing network.
+//! A manager responds from the cluster's state. A worker, or a manager without a leader, responds from its own tables. Like Docker's
+//! workers, it knows the ingress network and the networks of its tasks and running containers.
 
 use super::{
-    Gateway, NEWEST, Target, body,
+    Gateway, NEWEST, Target,
+    backing::{is_backing_network, read_list},
+    body,
+    filters::Filters,
+    node_networks,
     reply::{self, Body},
     status::{self, ApiError},
     target::query_pairs,
@@ -13,20 +17,20 @@ use crate::{
     backend::{self, BufferedResponse},
     error_chain::chain,
     membership::ManagerView,
-    network::OPTION_NETWORK,
+    network::Networks,
 };
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
-use swarm_protocol::headers;
-use swarm_types::ENGINE_NETWORKS;
+use swarm_protocol::{NetworkView, headers};
+use swarm_types::{DRIVER_OVERLAY, ENGINE_NETWORKS, network_inspection::NetworkInspection};
 use tokio::time::timeout;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-pub(super) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
+
 /// After this time the gateway checks whether there is a leader. An election is shorter, and a leaderless manager would block each request
 /// for ten seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
@@ -58,103 +62,89 @@ impl Gateway {
         if !engine.status.is_success() {
             return Ok(relay(engine));
         }
-        let cluster = self.query_cluster_if_leader(Method::GET, target).await;
-        let mut list = match &cluster {
-            // The engine's networks are listed even if the cluster is unavailable.
+        let mut list = match self.query_cluster_if_leader(Method::GET, target).await {
             Some(response) if response.status.is_success() => read_list(&response.body)?,
-            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(cluster.expect("the match arm checked it"))),
-            _ => Vec::new(),
-        };
-        let has_cluster_list = cluster.is_some_and(|response| response.status.is_success());
-        for network in read_list(&engine.body)? {
-            match is_backing_network(&network) {
-                false => list.push(network),
-                true if !has_cluster_list => list.push(as_cluster_network(network)),
-                true => {}
+            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(response)),
+            _ => {
+                let filters = Filters::of(&target.query).unwrap_or_default();
+                node_networks::list(&self.network_view(), &filters).into_iter().map(|network| json!(network)).collect()
             }
-        }
+        };
+        list.extend(read_list(&engine.body)?.into_iter().filter(|network| !is_backing_network(network)));
         Ok(reply::json(StatusCode::OK, &list))
     }
 
     /// `GET /networks/{id}` and `DELETE /networks/{id}`.
     pub(super) async fn network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
-        let name = target.path.trim_start_matches("/networks/").to_owned();
+        let name = target.path.trim_start_matches("/networks/");
         let lookup = target.with_query(without_scope(&target.query));
         let scope = query_pairs(&target.query).into_iter().find(|(key, _)| key == "scope").map(|(_, scope)| scope);
         let (is_local_only, is_cluster_only) = (scope.as_deref() == Some("local"), scope.as_deref() == Some("swarm"));
         let is_delete = *request.method() == Method::DELETE;
         let engine = self.fetch_from_engine(Method::GET, &lookup, Bytes::new()).await?;
-        let (native, backing) = self.resolve_locally(&engine, &name, &lookup).await?;
-        // A backing network identifies its cluster network, whichever name the client used.
-        let cluster_name = backing.as_ref().filter(|_| engine.status.is_success()).and_then(cluster_network_id).unwrap_or(&name);
-        let at_cluster = lookup.at(format!("/networks/{cluster_name}")).with_query(&lookup.query);
-        let cluster = match (&native, &backing) {
-            _ if is_local_only => None,
-            (_, Some(_)) if !is_delete => self.query_cluster_if_leader(Method::GET, &at_cluster).await,
-            (Some(_), _) if !is_cluster_only => self.query_cluster_if_leader(Method::GET, &at_cluster).await,
-            _ => self.query_cluster(Method::GET, &at_cluster).await,
-        };
-        let of_cluster = cluster.as_ref().filter(|response| response.status.is_success());
-        let of_cluster: Value = of_cluster.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_default();
+        let native = parse_success::<Value>(&engine).filter(|network| !is_backing_network(network));
         let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
-        let global = NetworkRef::of(&of_cluster);
-        match (owner(&name, local, global), global, cluster) {
+        let view = self.network_view();
+        // Without a manager, the name of a local network is never ambiguous.
+        let table = view.find_table(name).filter(|_| !is_local_only && local.is_none_or(|local| local.name != name));
+        let response = match () {
+            () if is_local_only => None,
+            () if local.is_some() || (table.is_some() && !is_delete) => self.query_cluster_if_leader(Method::GET, &lookup).await,
+            () => self.query_cluster(Method::GET, &lookup).await,
+        };
+        let cluster = match &response {
+            Some(response) => parse_success::<NetworkInspection>(response),
+            None => table.and_then(|table| node_networks::inspect(table, target.version.unwrap_or(NEWEST))),
+        };
+        let global = cluster.as_ref().map(|cluster| NetworkRef { id: &cluster.network.id, name: &cluster.network.name });
+        match (owner(name, local, global), cluster, response) {
             (NetworkOwner::Ambiguous(reason), ..) => Err(ApiError::new(StatusCode::BAD_REQUEST, reason)),
-            (NetworkOwner::Cluster, Some(network), _) if is_delete => {
-                self.forward_to_manager(request, &target.at(format!("/networks/{}", network.id))).await
+            (NetworkOwner::Cluster, _, None) if is_delete => {
+                Err(ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) })
             }
-            (NetworkOwner::Cluster, Some(network), Some(response)) => {
-                let backing = match backing {
-                    Some(found) if cluster_network_id(&found) == Some(network.id) => Some(found),
-                    None if network.id.starts_with(&name) => None,
-                    // The backing network has another name or does not exist.
-                    _ => self.find_backing_network(network.id, &lookup).await?,
-                };
-                Ok(with_containers(response, &of_cluster, backing.as_ref()))
+            (NetworkOwner::Cluster, Some(cluster), _) if is_delete => {
+                self.forward_to_manager(request, &target.at(format!("/networks/{}", cluster.network.id))).await
             }
+            (NetworkOwner::Cluster, Some(cluster), _) => Ok(reply::json(StatusCode::OK, &self.with_node_details(cluster, target).await?)),
             // The manager returned an error other than 404.
             (_, _, Some(response)) if local.is_none() && response.status != StatusCode::NOT_FOUND => Ok(relay(response)),
-            // A backing network briefly outlives its cluster network and stays hidden.
-            (_, _, Some(_)) if backing.is_some() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
-            _ => match (native, backing) {
-                (_, Some(_)) if is_delete => Err(ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) }),
-                (_, Some(network)) => Ok(reply::json(StatusCode::OK, &as_cluster_network(network))),
+            _ => match native {
+                // The engine found a backing network.
+                None if engine.status.is_success() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
                 _ if is_delete => self.forward_to_engine(request, target).await,
-                (Some(network), _) if is_cluster_only && is_predefined(&network) => {
-                    Ok(reply::json(StatusCode::OK, &as_predefined(network)))
-                }
+                Some(network) if is_cluster_only && is_predefined(&network) => Ok(reply::json(StatusCode::OK, &as_predefined(network))),
                 // Clients resolve a service's networks with this scope, and Docker rejects a service on a local network.
-                (Some(network), _) if is_cluster_only => Err(not_for_services(network["Name"].as_str().unwrap_or_default())),
+                Some(network) if is_cluster_only => Err(not_for_services(network["Name"].as_str().unwrap_or_default())),
                 _ => Ok(relay(engine)),
             },
         }
     }
 
-    /// Returns the matching local network or backing network, in this order.
-    async fn resolve_locally(
-        &self,
-        engine: &BufferedResponse,
-        name: &str,
-        lookup: &Target,
-    ) -> Result<(Option<Value>, Option<Value>), ApiError> {
-        if engine.status == StatusCode::NOT_FOUND {
-            // The engine does not know the ids of cluster networks.
-            return Ok((None, self.find_backing_network(name, lookup).await?));
+    /// Adds what only a node of the network knows: its own containers, its peers and, on request, the services.
+    async fn with_node_details(&self, mut cluster: NetworkInspection, target: &Target) -> Result<NetworkInspection, ApiError> {
+        let backing = self.backing_networks().await?.listed.into_iter().find(|backing| backing.cluster_id == cluster.network.id);
+        if let Some(backing) = backing {
+            // The list omits the attached containers.
+            let response =
+                self.fetch_from_engine(Method::GET, &target.at(format!("/networks/{}", backing.engine_id)), Bytes::new()).await?;
+            let inspected: Value = parse_success(&response).unwrap_or_default();
+            let containers = inspected["Containers"].as_object().filter(|containers| !containers.is_empty());
+            cluster.network.containers = containers.map(|containers| containers.clone().into_iter().collect());
         }
-        let inspected: Option<Value> = if engine.status.is_success() { serde_json::from_slice(&engine.body).ok() } else { None };
-        Ok(if inspected.as_ref().is_some_and(is_backing_network) { (None, inspected) } else { (inspected, None) })
+        let view = self.network_view();
+        if let Some(table) = view.find_table(&cluster.network.id).filter(|_| cluster.network.driver == DRIVER_OVERLAY) {
+            cluster.network.containers.get_or_insert_default();
+            cluster.peers = node_networks::peers(&view, table);
+            let is_true = |value: &str| matches!(&*value.to_ascii_lowercase(), "1" | "t" | "true");
+            if query_pairs(&target.query).iter().any(|(key, value)| key == "verbose" && is_true(value)) {
+                cluster.services = node_networks::services(&view, table);
+            }
+        }
+        Ok(cluster)
     }
 
-    /// `id` is a prefix of the cluster network's id.
-    async fn find_backing_network(&self, id: &str, lookup: &Target) -> Result<Option<Value>, ApiError> {
-        let listed = self.fetch_from_engine(Method::GET, &lookup.at("/networks"), Bytes::new()).await?;
-        let list = if listed.status.is_success() { read_list(&listed.body)? } else { Vec::new() };
-        let found = list.iter().find(|network| cluster_network_id(network).is_some_and(|whole| whole.starts_with(id)));
-        let Some(found) = found.and_then(|network| network["Id"].as_str()) else { return Ok(None) };
-        // The list omits the attached containers.
-        let inspected =
-            self.fetch_from_engine(Method::GET, &lookup.at(format!("/networks/{found}")).with_query(&lookup.query), Bytes::new()).await?;
-        Ok(if inspected.status.is_success() { serde_json::from_slice(&inspected.body).ok() } else { None })
+    fn network_view(&self) -> NetworkView {
+        self.networks.as_ref().map(Networks::view).unwrap_or_default()
     }
 
     /// `POST /networks/create`. The driver or the scope selects the backend. A name must be unique across both, as in Docker.
@@ -167,10 +157,15 @@ impl Gateway {
         let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
         let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
         if !is("Driver", "overlay") && !is("Scope", "swarm") {
-            return match name {
-                Some(name) if self.is_name_in_cluster(name, target).await => Err(taken(name)),
-                _ => Ok(relay(self.fetch_from_engine(head.method, target, bytes).await?)),
-            };
+            if let Some(name) = name {
+                if self.is_name_in_cluster(name, target).await {
+                    return Err(taken(name));
+                }
+                if let Some(backing) = self.backing_networks().await?.listed.iter().find(|backing| backing.engine_name == name) {
+                    self.remove_if_orphaned(backing).await;
+                }
+            }
+            return Ok(relay(self.fetch_from_engine(head.method, target, bytes).await?));
         }
         let view = self.membership.view();
         let refused = || ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) };
@@ -195,9 +190,7 @@ impl Gateway {
 
     /// Ignores backing networks. Returns false if the engine is down, so that cluster networks can still be created.
     async fn is_name_in_engine(&self, name: &str) -> bool {
-        let all = Target { version: None, path: "/networks".to_owned(), query: String::new() };
-        let listed = self.fetch_from_engine(Method::GET, &all, Bytes::new()).await;
-        let list = listed.ok().and_then(|response| read_list(&response.body).ok()).unwrap_or_default();
+        let list = self.engine_networks().await.unwrap_or_default();
         list.iter().any(|network| network["Name"] == name && !is_backing_network(network))
     }
 
@@ -282,41 +275,8 @@ fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef
     }
 }
 
-/// Includes the backing networks of other agents on the same engine.
-pub(super) fn is_backing_network(network: &Value) -> bool {
-    cluster_network_id(network).is_some()
-}
-
-fn cluster_network_id(network: &Value) -> Option<&str> {
-    network["Options"][OPTION_NETWORK].as_str()
-}
-
-/// Adds this host's containers, which only the engine knows, to the manager's response.
-fn with_containers(response: BufferedResponse, network: &Value, backing: Option<&Value>) -> Response<Body> {
-    let containers = backing.map(|backing| &backing["Containers"]);
-    match containers.filter(|containers| containers.as_object().is_some_and(|containers| !containers.is_empty())) {
-        Some(containers) => {
-            let mut network = network.clone();
-            network["Containers"] = containers.clone();
-            reply::json(StatusCode::OK, &network)
-        }
-        None => relay(response),
-    }
-}
-
-/// Presents a backing network as its cluster network.
-fn as_cluster_network(mut network: Value) -> Value {
-    let id = network["Options"][OPTION_NETWORK].clone();
-    network["Id"] = id;
-    network["Driver"] = "overlay".into();
-    network["Scope"] = "swarm".into();
-    if let Some(options) = network["Options"].as_object_mut() {
-        options.remove(OPTION_NETWORK);
-    }
-    if let Some(labels) = network["Labels"].as_object_mut() {
-        labels.remove(BACKING_NETWORK_LABEL);
-    }
-    network
+pub(super) fn parse_success<T: serde::de::DeserializeOwned>(response: &BufferedResponse) -> Option<T> {
+    serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
 }
 
 fn not_for_services(name: &str) -> ApiError {
@@ -338,12 +298,6 @@ fn as_predefined(mut network: Value) -> Value {
     network
 }
 
-pub(super) fn read_list(body: &Bytes) -> Result<Vec<Value>, ApiError> {
-    let unreadable = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a list of networks cannot be read: {error}"));
-    let list: Option<Vec<Value>> = serde_json::from_slice(body).map_err(unreadable)?;
-    Ok(list.unwrap_or_default())
-}
-
 pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
     let mut relayed = Response::new(reply::full(response.body));
     *relayed.status_mut() = response.status;
@@ -353,7 +307,7 @@ pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
     relayed
 }
 
-/// A lookup must find backing networks in any scope.
+/// The gateway applies the scope itself.
 fn without_scope(query: &str) -> String {
     let kept: Vec<_> = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("scope=")).collect();
     if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
@@ -362,7 +316,6 @@ fn without_scope(query: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn full_ids_and_names_take_precedence_over_prefixes() {
@@ -378,15 +331,6 @@ mod tests {
             (owner("x", None, cluster), owner("x", engine, None), owner("x", None, None)),
             (NetworkOwner::Cluster, NetworkOwner::Engine, NetworkOwner::Engine)
         );
-    }
-
-    #[test]
-    fn a_backing_network_is_shown_as_its_cluster_network() {
-        let inspected = as_cluster_network(json!({
-            "Id": "e", "Name": "net", "Driver": "sw012345", "Scope": "local",
-            "Options": {"swarm.network": "c"}, "Labels": {"com.docker.swarm.network": "c"},
-        }));
-        assert_eq!(inspected, json!({"Id": "c", "Name": "net", "Driver": "overlay", "Scope": "swarm", "Options": {}, "Labels": {}}));
     }
 
     #[test]

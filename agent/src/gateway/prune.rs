@@ -5,8 +5,9 @@
 
 use super::{
     Gateway, Target,
-    filters::Filters,
-    networks::{BACKING_NETWORK_LABEL, is_backing_network, is_predefined, read_list, relay},
+    backing::{BACKING_NETWORK_LABEL, is_backing_network, read_list},
+    filters::{Filters, has_all},
+    networks::{is_predefined, relay},
     reply::{self, Body},
     status::ApiError,
 };
@@ -37,14 +38,6 @@ impl Filters {
             && has_all(&network["Labels"], &self.words("label"))
             && (excluded.is_empty() || !has_all(&network["Labels"], &excluded))
     }
-}
-
-/// Each requirement is `label` or `label=value`.
-fn has_all(labels: &Value, required: &[&str]) -> bool {
-    required.iter().all(|required| match required.split_once('=') {
-        Some((name, value)) => labels[name] == value,
-        None => labels[required].is_string(),
-    })
 }
 
 impl Gateway {

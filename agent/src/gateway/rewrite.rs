@@ -2,7 +2,17 @@
 //!
 //! This module parses and serializes. The edits are pure functions in other modules. Unchanged JSON passes byte for byte.
 
-use super::{Gateway, Target, container_filter::ContainerFilter, networks::relay, reply::Body, status::ApiError, task_containers};
+use super::{
+    Gateway, Target,
+    backing::BackingNetworks,
+    container_filter::ContainerFilter,
+    container_networks::{network_of_event, show_cluster_event, show_cluster_networks},
+    filters::Filters,
+    networks::relay,
+    reply::Body,
+    status::ApiError,
+    task_containers,
+};
 use bytes::Bytes;
 use http::{Method, Response};
 use serde_json::{Value, value::RawValue};
@@ -12,9 +22,9 @@ impl Gateway {
     /// `GET /containers/json`
     pub(super) async fn list_containers(&self, target: &Target) -> Result<Response<Body>, ApiError> {
         let (filter, query) = ContainerFilter::split_query(&target.query);
-        self.fetch_edited(&target.with_query(query), |list| {
+        self.fetch_edited(&target.with_query(query), |list, backing| {
             if let Some(list) = list.as_array_mut() {
-                list.iter_mut().for_each(task_containers::edit_summary);
+                edit_summaries(list, backing);
                 filter.apply(list);
             }
         })
@@ -23,31 +33,93 @@ impl Gateway {
 
     /// `GET /containers/{id}/json`
     pub(super) async fn inspect_container(&self, target: &Target) -> Result<Response<Body>, ApiError> {
-        self.fetch_edited(target, task_containers::edit_inspection).await
+        self.fetch_edited(target, |container, backing| {
+            task_containers::edit_inspection(container);
+            show_cluster_networks(container, backing);
+        })
+        .await
     }
 
     /// `GET /system/df`. API 1.52 moved the containers.
     pub(super) async fn disk_usage(&self, target: &Target) -> Result<Response<Body>, ApiError> {
-        self.fetch_edited(target, |usage| {
+        self.fetch_edited(target, |usage, backing| {
             for pointer in ["/Containers", "/ContainerUsage/Items"] {
-                usage.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten().for_each(task_containers::edit_summary);
+                if let Some(list) = usage.pointer_mut(pointer).and_then(Value::as_array_mut) {
+                    edit_summaries(list, backing);
+                }
             }
         })
         .await
     }
 
-    async fn fetch_edited(&self, target: &Target, edit: impl FnOnce(&mut Value)) -> Result<Response<Body>, ApiError> {
+    async fn fetch_edited(&self, target: &Target, edit: impl FnOnce(&mut Value, &BackingNetworks)) -> Result<Response<Body>, ApiError> {
         let mut response = self.fetch_from_engine(Method::GET, target, Bytes::new()).await?;
         if response.status.is_success() {
-            response.body = edit_json(&response.body, edit).into();
+            let backing = if self.networks.is_some() { self.backing_networks().await? } else { BackingNetworks::default() };
+            response.body = edit_json(&response.body, |value| edit(value, &backing)).into();
         }
         Ok(relay(response))
     }
 }
 
-/// Edits each event in complete lines of the engine's stream.
-pub(super) fn edit_events(lines: &[u8], mut edit: impl FnMut(&mut Value)) -> Bytes {
-    lines.split_inclusive(|byte| *byte == b'\n').flat_map(|line| edit_json(line, &mut edit)).collect()
+fn edit_summaries(summaries: &mut [Value], backing: &BackingNetworks) {
+    for summary in summaries {
+        task_containers::edit_summary(summary);
+        show_cluster_networks(summary, backing);
+    }
+}
+
+/// Edits the engine's events for one client.
+pub(super) struct EventEditor {
+    gateway: Gateway,
+    backing: BackingNetworks,
+    /// The values of the `network` filter: prefixes of names and ids. The engine does not know the cluster's ids.
+    networks: Vec<String>,
+}
+
+impl EventEditor {
+    /// Also returns the target for the engine.
+    pub(super) fn new(gateway: &Gateway, target: &Target) -> (Self, Target) {
+        let mut filters = Filters::of(&target.query).unwrap_or_default();
+        let networks: Vec<_> = filters.words("network").into_iter().map(str::to_owned).collect();
+        filters.remove("network");
+        let target = if networks.is_empty() { target.clone() } else { target.with_query(filters.replace_in(&target.query)) };
+        let backing = BackingNetworks { listed: Vec::new(), networks: gateway.networks.clone() };
+        (Self { gateway: gateway.clone(), backing, networks }, target)
+    }
+
+    /// Takes complete lines, and returns those that pass the filter.
+    pub(super) async fn edit(&mut self, lines: &[u8]) -> Bytes {
+        let mut edited = Vec::new();
+        for line in lines.split_inclusive(|byte| *byte == b'\n') {
+            self.look_up_network(line).await;
+            let mut is_match = true;
+            let line = edit_json(line, |event| {
+                task_containers::edit_event(event);
+                show_cluster_event(event, &self.backing);
+                is_match = self.matches(&event["Actor"]);
+            });
+            if is_match {
+                edited.extend(line);
+            }
+        }
+        edited.into()
+    }
+
+    async fn look_up_network(&mut self, line: &[u8]) {
+        let event: Value = serde_json::from_slice(line.strip_prefix(b"\x1e").unwrap_or(line)).unwrap_or_default();
+        if network_of_event(&event).is_some_and(|id| self.backing.cluster_id(id).is_none()) {
+            match self.gateway.backing_networks().await {
+                Ok(backing) => self.backing = backing,
+                Err(error) => tracing::debug!(error = error.message, "could not look up the network of an event"),
+            }
+        }
+    }
+
+    fn matches(&self, actor: &Value) -> bool {
+        let mut texts = [&actor["ID"], &actor["Attributes"]["name"]].into_iter().filter_map(Value::as_str);
+        self.networks.is_empty() || texts.any(|text| self.networks.iter().any(|prefix| text.starts_with(prefix)))
+    }
 }
 
 /// Keeps the line end, and the record separator of `application/json-seq`. Leaves invalid JSON to the client.
@@ -94,7 +166,7 @@ mod tests {
     fn edits_keep_the_field_order_and_the_framing() {
         let lines = b"\x1e{\"z\":[{\"y\":1,\"b\":2}],\"c\":0}\n{ \"a\": 1 }\nbroken\n";
         assert_eq!(
-            edit_events(lines, |event| event["a"] = 1.into()),
+            lines.split_inclusive(|byte| *byte == b'\n').flat_map(|line| edit_json(line, |event| event["a"] = 1.into())).collect::<Bytes>(),
             "\x1e{\"z\":[{\"y\":1,\"b\":2}],\"c\":0,\"a\":1}\n{ \"a\": 1 }\nbroken\n"
         );
     }

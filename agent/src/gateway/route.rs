@@ -52,7 +52,7 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/swarm/reconnect" => only(&Method::POST, Route::Reconnect),
         "/swarm/leave" => only(&Method::POST, Route::Leave),
         "/swarm/unlock" => only(&Method::POST, Route::Unlock),
-        "/networks" if *method == Method::GET => Route::Networks,
+        "/networks" | "/networks/" if *method == Method::GET => Route::Networks,
         "/networks/create" if *method == Method::POST => Route::NetworkCreate,
         "/networks/prune" if *method == Method::POST => Route::NetworksPrune,
         path if is_network(path) && matches!(*method, Method::GET | Method::DELETE) => Route::Network,

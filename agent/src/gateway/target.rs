@@ -55,6 +55,10 @@ impl Target {
         Ok(Self { version: versioned.version, path: versioned.path.to_owned(), query })
     }
 
+    pub(super) fn unversioned(path: impl Into<String>) -> Self {
+        Self { version: None, path: path.into(), query: String::new() }
+    }
+
     /// Returns the target of another decoded path in the same version, without a query.
     pub(super) fn at(&self, path: impl Into<String>) -> Self {
         Self { version: self.version, path: path.into(), query: String::new() }

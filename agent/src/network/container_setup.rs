@@ -8,8 +8,8 @@ use super::{
 };
 use crate::executor::ExecutorError;
 use std::{net::IpAddr, path::PathBuf, sync::Arc};
-use swarm_protocol::{FindNetworkResponse, NodeNetwork};
-use swarm_types::{ContainerSpec, NetworkId};
+use swarm_protocol::{FindNetworkResponse, NetworkView, NodeNetwork};
+use swarm_types::{ContainerSpec, NetworkId, TaskId};
 
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkSetupError {
@@ -50,14 +50,52 @@ impl Networks {
         self.link.send_modify(|link| *link = ManagerLink { managers: Some(managers), session_count: link.session_count + 1 });
     }
 
-    /// Finds an attachable cluster network by name, id or id prefix. Returns `None` if none matches or the host is in no cluster.
-    pub async fn find(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
-        if let Some(known) = find_in_config(&self.config.borrow(), name_or_id) {
-            return match known.attachable {
-                true => Ok(Some(known)),
-                false => Err(NetworkSetupError::Refused(format!("network {} not manually attachable", known.name))),
-            };
+    /// The networks that this node carries. Empty outside a cluster.
+    #[must_use]
+    pub fn view(&self) -> NetworkView {
+        self.config.borrow().member().map(|member| member.view.clone()).unwrap_or_default()
+    }
+
+    /// The DNS servers in the spec of a task of this node, if it sets any.
+    #[must_use]
+    pub fn name_servers_of(&self, task: TaskId) -> Option<Vec<IpAddr>> {
+        self.config.borrow().member()?.name_servers.get(&task).cloned()
+    }
+
+    /// Returns the cluster network that a dockerd network represents or recently represented.
+    #[must_use]
+    pub fn cluster_id_of(&self, engine_id: &str) -> Option<NetworkId> {
+        self.driver.state().present_or_removed_network(engine_id)
+    }
+
+    /// Removes a dockerd network of this agent if the managers confirm that its cluster network is gone. Stopped containers would otherwise
+    /// keep the network and its name.
+    pub async fn remove_if_orphaned(&self, engine_id: &str) -> Result<(), NetworkSetupError> {
+        let observed = self.engine.observe().await?.networks.into_iter().find(|network| network.id == engine_id);
+        if let Some(id) = observed.and_then(|observed| observed.network)
+            && matches!(self.find_at_managers(id.as_str()).await, Ok(None))
+        {
+            self.engine.remove_network(engine_id, &|| false, true).await?;
         }
+        Ok(())
+    }
+
+    /// Finds an attachable cluster network by name, id or id prefix. Returns `None` if none matches or the host is in no cluster.
+    ///
+    /// This node's config is only the fallback, because it may still hold a network that was just replaced under its name.
+    pub async fn find(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
+        let found = self.find_at_managers(name_or_id).await;
+        if !matches!(found, Err(NetworkSetupError::ManagersUnavailable { .. })) {
+            return found;
+        }
+        match self.view().find_table(name_or_id).map(|table| &table.network) {
+            Some(known) if known.attachable => Ok(Some(known.clone())),
+            Some(known) => Err(NetworkSetupError::Refused(format!("network {} not manually attachable", known.name))),
+            None => found,
+        }
+    }
+
+    async fn find_at_managers(&self, name_or_id: &str) -> Result<Option<NodeNetwork>, NetworkSetupError> {
         if matches!(*self.config.borrow(), NetworkConfig::NoCluster) {
             return Ok(None);
         }
@@ -94,11 +132,4 @@ impl Networks {
         };
         Ok(Some(ContainerDns { servers: resolver.servers, search: resolver.search, options: resolver.options, file }))
     }
-}
-
-fn find_in_config(config: &NetworkConfig, name_or_id: &str) -> Option<NodeNetwork> {
-    let tables = &config.member()?.view.tables;
-    let by_id = NetworkId::parse(name_or_id).ok().and_then(|id| tables.get(&id));
-    let table = by_id.or_else(|| tables.values().find(|table| table.network.name == name_or_id))?;
-    Some(table.network.clone())
 }

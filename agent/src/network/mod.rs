@@ -82,6 +82,7 @@ pub struct Networks {
     link: Arc<watch::Sender<ManagerLink>>,
     reservations: Reservations,
     engine: Arc<dyn EngineNetworks>,
+    driver: Driver,
     requests: mpsc::Sender<Request>,
     dns: Arc<DnsService>,
 }
@@ -144,6 +145,11 @@ pub fn driver_name(state_dir: &Path) -> String {
     Prefix::of(&state_dir.to_string_lossy()).to_string()
 }
 
+/// Whether `name` has the form of any agent's [`driver_name`].
+pub(crate) fn is_driver_name(name: &str) -> bool {
+    name.strip_prefix("sw").is_some_and(|digits| digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 fn userspace_tunnel(state_dir: &Path) -> UserspaceTunnel {
     // An upgrade replaces or removes the binary. `/proc/self/exe` still refers to the running one.
     let own = std::env::current_exe().ok().filter(|path| path.exists());
@@ -204,6 +210,7 @@ impl Networks {
             reservations,
             engine,
             requests,
+            driver: loops.driver.clone(),
             dns: Arc::clone(&loops.dns),
         };
         Ok((networks, loops))

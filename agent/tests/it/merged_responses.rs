@@ -57,24 +57,15 @@ fn read(response: &(u16, String)) -> Value {
 }
 
 #[tokio::test]
-async fn a_cluster_network_is_found_by_the_id_that_is_listed_and_shows_this_host_s_containers() {
-    let fixture = Fixture::new().await;
-    engine(&fixture);
-    assert_eq!(read(&fixture.get("/networks").await)[2]["Id"], "c3c3");
-    // A worker uses the engine's data. A manager uses the cluster's data.
-    for (id, driver) in [("c3c3", "overlay"), ("c3", "overlay"), ("front", "overlay"), ("c3c3", "from-manager"), ("front", "from-manager")]
-    {
-        if driver == "from-manager" && fixture.node.view.lock().expect("not poisoned").manager == ManagerView::None {
-            let network = json!({"Id": "c3c3", "Name": "front", "Driver": "from-manager", "Containers": null});
-            serve_table(&fixture, "manager.sock", vec![("GET /networks/c3c3", 200, network)]);
-            promote(&fixture);
-        }
-        let found = fixture.get(&format!("/networks/{id}")).await;
-        let network = read(&found);
-        assert_eq!((found.0, &network["Id"], &network["Driver"]), (200, &json!("c3c3"), &json!(driver)), "{id}: {network}");
-        assert_eq!(network["Containers"]["web"]["Name"], "web.1", "{id}: {network}");
+async fn a_cluster_network_shows_the_containers_of_its_own_backing_network() {
+    for (id, container) in [("c3c3", json!("web.1")), ("successor", Value::Null)] {
+        let fixture = Fixture::new().await;
+        engine(&fixture);
+        serve_table(&fixture, "manager.sock", vec![("GET /networks/front", 200, json!({"Id": id, "Name": "front"}))]);
+        promote(&fixture);
+        let network = read(&fixture.get("/networks/front").await);
+        assert_eq!((&network["Id"], &network["Containers"]["web"]["Name"]), (&json!(id), &container), "{network}");
     }
-    assert_eq!(fixture.get("/networks/c4").await.0, 404);
 }
 
 #[tokio::test]
@@ -83,10 +74,9 @@ async fn a_removed_network_is_hidden_while_its_backing_network_remains() {
     engine(&fixture);
     serve_table(&fixture, "manager.sock", vec![("GET /networks", 200, json!([]))]);
     promote(&fixture);
-    for name in ["front", "c3c3"] {
-        let (status, body) = fixture.get(&format!("/networks/{name}")).await;
-        assert_eq!((status, message(&body)), (404, format!("network {name} not found")));
-    }
+    let (status, body) = fixture.get("/networks/front").await;
+    assert_eq!((status, message(&body)), (404, "network front not found".to_owned()));
+    assert_eq!(fixture.get("/networks/c3c3").await.0, 404);
 }
 
 #[tokio::test]
@@ -136,7 +126,7 @@ async fn local_networks_are_served_without_a_leader() {
     promote(&fixture);
     let status = r#"{"state":"ready","has_leader":false}"#;
     *fixture.node.status.lock().expect("not poisoned") = Some(serde_json::from_str(status).expect("a status"));
-    for path in ["/networks", "/networks/own", "/networks/front"] {
+    for path in ["/networks", "/networks/own"] {
         assert_eq!(with_timeout(path, fixture.get(path)).await.0, 200, "{path}");
     }
 }

@@ -126,8 +126,8 @@ impl DockerExecutor {
             }
             engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
         }
-        // A local network or another agent has the name, so ours gets a suffix.
-        let name = format!("{}.{}", desired.name, self.driver);
+        // A local network, a removed cluster network or another agent has the name, so ours gets a unique suffix.
+        let name = format!("{}.{}.{}", desired.name, self.driver, desired.id);
         self.create_network(engine, &desired, &name).await?;
         Ok(name)
     }

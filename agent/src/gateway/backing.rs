@@ -1,0 +1,80 @@
+//! Maps backing networks to cluster networks.
+//!
+//! A *backing network* is the engine network that implements a cluster network on this host. Clients never see it. It can outlive its
+//! cluster network, so it never decides what a name means.
+
+use super::{Gateway, Target, status::ApiError};
+use crate::{
+    error_chain::chain,
+    network::{Networks, OPTION_NETWORK},
+};
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+pub(super) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
+
+#[derive(Debug, Clone)]
+pub(super) struct BackingNetwork {
+    pub(super) engine_id: String,
+    pub(super) engine_name: String,
+    pub(super) cluster_id: String,
+}
+
+impl BackingNetwork {
+    /// Returns `None` for a local network. Accepts the backing networks of other agents on the same engine.
+    pub(super) fn of(network: &Value) -> Option<Self> {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let cluster_id = network["Options"][OPTION_NETWORK].as_str()?.to_owned();
+        Some(Self { engine_id: text(&network["Id"]), engine_name: text(&network["Name"]), cluster_id })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct BackingNetworks {
+    pub(super) listed: Vec<BackingNetwork>,
+    /// Also knows the networks that the engine has removed.
+    pub(super) networks: Option<Networks>,
+}
+
+impl BackingNetworks {
+    pub(super) fn cluster_id(&self, engine_id: &str) -> Option<String> {
+        let listed = self.listed.iter().find(|network| network.engine_id == engine_id).map(|network| network.cluster_id.clone());
+        listed.or_else(|| Some(self.networks.as_ref()?.cluster_id_of(engine_id)?.to_string()))
+    }
+}
+
+impl Gateway {
+    pub(super) async fn backing_networks(&self) -> Result<BackingNetworks, ApiError> {
+        let listed = self.engine_networks().await?.iter().filter_map(BackingNetwork::of).collect();
+        Ok(BackingNetworks { listed, networks: self.networks.clone() })
+    }
+
+    pub(super) async fn engine_networks(&self) -> Result<Vec<Value>, ApiError> {
+        read_list(&self.fetch_from_engine(Method::GET, &Target::unversioned("/networks"), Bytes::new()).await?.body)
+    }
+
+    /// Frees the name that a removed cluster network still has in the engine. That fails while a task is stopping on the network.
+    pub(super) async fn remove_if_orphaned(&self, backing: &BackingNetwork) {
+        if let Some(networks) = &self.networks
+            && let Err(error) = networks.remove_if_orphaned(&backing.engine_id).await
+        {
+            tracing::info!(network = backing.engine_name, error = %chain(&error), "could not remove the engine's copy of a network");
+        }
+    }
+}
+
+pub(super) fn is_backing_network(network: &Value) -> bool {
+    BackingNetwork::of(network).is_some()
+}
+
+/// Strips the suffix that a backing network gets if its name is taken. The name of a cluster network has no dot.
+pub(super) fn cluster_name(engine_name: &str) -> &str {
+    engine_name.split_once('.').map_or(engine_name, |(name, _)| name)
+}
+
+pub(super) fn read_list(body: &Bytes) -> Result<Vec<Value>, ApiError> {
+    let unreadable = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a list of networks cannot be read: {error}"));
+    let list: Option<Vec<Value>> = serde_json::from_slice(body).map_err(unreadable)?;
+    Ok(list.unwrap_or_default())
+}
