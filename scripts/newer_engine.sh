@@ -1,10 +1,13 @@
 #!/bin/sh
-# Unpacks the binaries of Debian's newest engine into a directory for tests. Installs nothing.
+# Unpacks the binaries of Debian's newest engine and Compose into a directory for tests. Installs nothing.
 # usage: newer_engine.sh DIRECTORY
 set -eu
 
 to=$1
-[ -x "$to/dockerd" ] && exit 0
+# Several scenarios may run the script at the same time.
+exec 9>"$to.lock"
+flock 9
+[ -x "$to/dockerd" ] && [ -x "$to/docker-compose" ] && exit 0
 # A killed run may have left the work directory behind.
 work=$to.work
 rm -rf "$work"
@@ -28,7 +31,7 @@ APT::Sandbox::User "root";
 END
 export APT_CONFIG="$work/apt.conf"
 apt-get -qq update
-(cd "$work" && apt-get -qq download docker.io containerd)
+(cd "$work" && apt-get -qq download docker.io containerd docker-compose)
 for package in "$work"/*.deb; do
 	dpkg-deb -x "$package" "$work/root"
 done
@@ -38,6 +41,6 @@ sbin/dockerd --version >/dev/null
 bin/containerd --version >/dev/null
 mkdir -p "$to"
 # dockerd comes last, because its presence marks the directory as complete. The machine provides the other dependencies.
-cp bin/containerd bin/containerd-shim-runc-v2 sbin/docker-proxy "$to"
+mv bin/containerd bin/containerd-shim-runc-v2 sbin/docker-proxy libexec/docker/cli-plugins/docker-compose "$to"
 cp sbin/dockerd "$to/dockerd.new"
 mv "$to/dockerd.new" "$to/dockerd"

@@ -38,6 +38,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("task containers", |setup| setup.compare(include_str!("conformance/cases/task_containers.txt"))),
                 ("logs", |setup| setup.compare(include_str!("conformance/cases/logs.txt"))),
                 ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
+                ("networks of containers", |setup| setup.compare(include_str!("conformance/cases/container_networks.txt"))),
                 ("events", |setup| setup.compare(include_str!("conformance/cases/events.txt"))),
             ],
         ),

@@ -21,6 +21,7 @@ mod jobs;
 mod joining;
 mod logs;
 mod network_changes;
+mod network_views;
 mod newer_engine;
 mod nodes;
 mod overlay;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
         roles::scenarios,
         overlay::scenarios,
         network_changes::scenarios,
+        network_views::scenarios,
         examples::scenarios,
         host_failures::scenarios,
         updates::scenarios,

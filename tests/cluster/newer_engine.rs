@@ -32,7 +32,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("newer engine", CheckOrder::Sequence, set_up, CHECKS)]
 }
 
-fn set_up() -> Result<Cluster> {
+/// Starts a manager on the machine's engine and a worker on the newer engine.
+pub(crate) fn mixed_cluster() -> Result<Cluster> {
     let binaries = fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
     let testbed = Testbed::up(2)?;
     testbed.host(2).stop_dockerd()?;
@@ -46,6 +47,11 @@ fn set_up() -> Result<Cluster> {
     println!("the newer engine is {} with API {api}", version["Version"]);
     let minor: u32 = api.split('.').nth(1).context("no API version")?.parse()?;
     ensure!(minor >= 44, "API {api} is older than 1.44");
+    Ok(cluster)
+}
+
+fn set_up() -> Result<Cluster> {
+    let cluster = mixed_cluster()?;
     for name in ["front", "back"] {
         cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})))?.ok()?;
     }
@@ -55,7 +61,7 @@ fn set_up() -> Result<Cluster> {
 }
 
 /// Returns the directory with the engine's binaries, which the first call downloads.
-fn fetch_engine() -> Result<PathBuf> {
+pub(crate) fn fetch_engine() -> Result<PathBuf> {
     let directory = swarm_tests::cache_dir()?.join("newer-engine");
     let mut command = Command::new("sh");
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&directory);
