@@ -41,6 +41,8 @@ pub(crate) struct LogReader {
     pub(crate) roots: watch::Receiver<RootBundle>,
     /// In order of preference.
     pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
+    /// Includes alternate addresses.
+    pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -130,6 +132,7 @@ impl LogReader {
     async fn connect(&self, manager: &RemoteManager) -> Result<Connection<UploadBody>, RpcError> {
         let is_local = manager.node_id == self.node_id;
         let mut addrs = if is_local { self.local_manager_addrs.borrow().clone() } else { Vec::new() };
+        addrs.extend(self.managers.borrow().iter().filter(|known| known.node_id == manager.node_id).map(|known| known.addr.clone()));
         addrs.retain(|addr| *addr != manager.addr);
         addrs.push(manager.addr.clone());
         let mut last_error = None;

@@ -109,6 +109,7 @@ async fn set_addresses(State(control): State<Control>, Json(new): Json<ManagerAd
         control.authority.peers.drop_connections();
         control.dispatcher.redirect_agents("the address of this manager changed");
     }
+    control.authority.peers.set_alternates(new.alternates.clone());
     control.addresses.send_replace(ManagerAddresses { listen: old.listen, ..new });
 }
 

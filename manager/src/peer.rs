@@ -52,7 +52,12 @@ impl Peers {
     #[must_use]
     pub fn new(tls: Arc<ClientConfig>) -> Self {
         let reachability = Reachability::default();
-        let pool = Arc::new(ConnectionPool { tls: RwLock::new(tls), connections: Mutex::default(), reachability: reachability.clone() });
+        let pool = Arc::new(ConnectionPool {
+            tls: RwLock::new(tls),
+            connections: Mutex::default(),
+            alternates: Mutex::default(),
+            reachability: reachability.clone(),
+        });
         Self { transport: Arc::clone(&pool) as Arc<_>, pool: Some(pool), reachability, announced: Mutex::default() }
     }
 
@@ -68,6 +73,13 @@ impl Peers {
             *pool.tls.write().expect("the lock is not poisoned") = tls;
         }
         self.drop_connections();
+    }
+
+    /// See [`swarm_protocol::ManagerAddresses::alternates`].
+    pub(crate) fn set_alternates(&self, alternates: BTreeMap<String, String>) {
+        if let Some(pool) = &self.pool {
+            *pool.alternates.lock().expect("the lock is not poisoned") = alternates;
+        }
     }
 
     /// Makes later requests open new connections.
@@ -140,6 +152,7 @@ type SharedConnection = Shared<BoxFuture<'static, Result<Arc<Connection<Body>>, 
 struct ConnectionPool {
     tls: RwLock<Arc<ClientConfig>>,
     connections: Mutex<HashMap<String, SharedConnection>>,
+    alternates: Mutex<BTreeMap<String, String>>,
     reachability: Reachability,
 }
 
@@ -149,11 +162,20 @@ impl Transport for ConnectionPool {
     }
 
     fn accepts_connections<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(accepts_connections(addr))
+        Box::pin(async move {
+            match self.alternate(addr) {
+                Some(alternate) if accepts_connections(&alternate).await => true,
+                _ => accepts_connections(addr).await,
+            }
+        })
     }
 }
 
 impl ConnectionPool {
+    fn alternate(&self, addr: &str) -> Option<String> {
+        self.alternates.lock().expect("the lock is not poisoned").get(addr).cloned()
+    }
+
     async fn send_at_most_once(&self, addr: &str, mut request: Request<Body>) -> Result<Response<Body>, RpcError> {
         let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
         *request.uri_mut() = format!("https://{addr}{path}").parse::<Uri>().map_err(|e| RpcError::codec(addr, e))?;
@@ -193,7 +215,7 @@ impl ConnectionPool {
             return connection.clone();
         }
         let tls = Arc::clone(&self.tls.read().expect("the lock is not poisoned"));
-        let connection = dial(addr.to_owned(), tls, self.reachability.clone()).boxed().shared();
+        let connection = dial(addr.to_owned(), self.alternate(addr), tls, self.reachability.clone()).boxed().shared();
         // The dial outlives its callers: Raft's timeouts are shorter than a handshake on a busy host.
         tokio::spawn(connection.clone());
         connections.insert(addr.to_owned(), connection.clone());
@@ -201,16 +223,28 @@ impl ConnectionPool {
     }
 }
 
-async fn dial(addr: String, tls: Arc<ClientConfig>, reachability: Reachability) -> Result<Arc<Connection<Body>>, RpcError> {
-    let result = match timeout(DIAL_TIMEOUT, Connection::open(&addr, tls, swarm_pki::manager_server_name(), ConnectOptions::MANAGER)).await
-    {
-        // The HTTP/2 handshake failed, so no request was sent.
-        Ok(Err(RpcError::Broken { addr, reason })) => Err(RpcError::Connect { addr, reason }),
-        Ok(result) => result.map(Arc::new),
-        Err(elapsed) => Err(RpcError::connect(&addr, elapsed)),
+async fn dial(
+    addr: String,
+    alternate: Option<String>,
+    tls: Arc<ClientConfig>,
+    reachability: Reachability,
+) -> Result<Arc<Connection<Body>>, RpcError> {
+    // The advertised address comes first, because the alternate one may be a load balancer that leads to any manager.
+    let result = match (open_connection(&addr, Arc::clone(&tls)).await, alternate) {
+        (Err(_), Some(alternate)) => open_connection(&alternate, tls).await.map(Arc::new),
+        (result, _) => result.map(Arc::new),
     };
     reachability.record(&addr, result.is_ok());
     result
+}
+
+async fn open_connection(addr: &str, tls: Arc<ClientConfig>) -> Result<Connection<Body>, RpcError> {
+    match timeout(DIAL_TIMEOUT, Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::MANAGER)).await {
+        // The HTTP/2 handshake failed, so no request was sent.
+        Ok(Err(RpcError::Broken { addr, reason })) => Err(RpcError::Connect { addr, reason }),
+        Ok(result) => result,
+        Err(elapsed) => Err(RpcError::connect(addr, elapsed)),
+    }
 }
 
 async fn accepts_connections(addr: &str) -> bool {

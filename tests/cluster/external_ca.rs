@@ -117,7 +117,7 @@ fn an_unreachable_ca_is_rejected(cluster: &Cluster) -> Result<()> {
 }
 
 /// Waits until no rotation is in progress and every node is ready, trusts `root` and has a certificate from it.
-fn wait_for_root(cluster: &Cluster, root: &str, nodes: usize) -> Result<()> {
+pub(crate) fn wait_for_root(cluster: &Cluster, root: &str, nodes: usize) -> Result<()> {
     cluster.until("the root on every node", LONG_TIMEOUT, || {
         let swarm = cluster.query(&swarm_testkit::Request::get("/swarm"))?;
         ensure!(swarm["RootRotationInProgress"] == false, "a root rotation is in progress");

@@ -20,6 +20,7 @@ mod ipv6;
 mod jobs;
 mod joining;
 mod logs;
+mod nat;
 mod network_changes;
 mod network_views;
 mod newer_engine;
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
         encrypted::scenarios,
         ipv6::scenarios,
         external_ca::scenarios,
+        nat::scenarios,
         restarts::scenarios,
         logs::scenarios,
         bad_input::scenarios,

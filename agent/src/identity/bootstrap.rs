@@ -14,13 +14,15 @@ use std::{
 };
 use swarm_pki::{CertStore, ChainError, ClockFault, Credentials, JoinToken, NodeKey, RootBundle, RootDigest, StoreError};
 use swarm_protocol::{IssueRequest, IssueResponse};
-use swarm_rpc::RpcError;
-use swarm_types::Backoff;
+use swarm_rpc::{Connection, RpcError};
+use swarm_types::{Backoff, NodeId, RemoteManager};
 
 /// The number of attempts to fetch the root certificate, and the delay between them, are Docker's.
 const ROOT_ATTEMPTS_MAX: u32 = 5;
 const ROOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
+/// An advertised address that takes longer counts as unreachable. A wrong verdict only changes which address the node dials first.
+const ADVERTISED_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Applies while the cluster cannot issue a certificate, for example without a leader.
 const ISSUE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 
@@ -32,6 +34,8 @@ pub struct JoinOutcome {
     pub roots: RootBundle,
     /// The local address of the connection to the manager.
     pub local_addr: SocketAddr,
+    /// See [`NodeRecord::alternate_addrs`].
+    pub alternate_addr: Option<RemoteManager>,
 }
 
 /// Obtains a certificate. Once the root is verified, temporary errors are retried without limit. Writes nothing, so the future may be
@@ -42,8 +46,25 @@ pub async fn bootstrap(plan: &JoinPlan) -> Result<JoinOutcome, JoinError> {
     let key = NodeKey::generate().map_err(unusable)?;
     let csr = key.csr_pem().map_err(unusable)?;
     let request = IssueRequest { csr, token: plan.token.to_string(), availability: plan.availability };
-    let (issued, local_addr) = issue(&plan.remote, &roots, &request).await?;
-    verify_certificate(issued, key, local_addr, SystemTime::now())
+    let (issued, connection) = issue(&plan.remote, &roots, &request).await?;
+    let mut joined = verify_certificate(issued, key, connection.local_addr(), SystemTime::now())?;
+    if let Some(node_id) = manager_requests::manager_id(&connection)
+        && !is_advertised_reachable(node_id, &plan.remote, &joined).await
+    {
+        tracing::info!(addr = plan.remote, "the manager does not respond at its advertised address; keeping the join address");
+        joined.alternate_addr = Some(RemoteManager { node_id, addr: plan.remote.clone() });
+    }
+    Ok(joined)
+}
+
+/// Whether the manager that responded at `remote` also responds at its advertised address.
+async fn is_advertised_reachable(node_id: NodeId, remote: &str, joined: &JoinOutcome) -> bool {
+    let managers = &joined.issued.managers;
+    if managers.iter().any(|manager| manager.addr == remote) {
+        return true;
+    }
+    let Some(manager) = managers.iter().find(|manager| manager.node_id == node_id) else { return false };
+    matches!(tokio::time::timeout(ADVERTISED_PROBE_TIMEOUT, manager_requests::probe(&manager.addr, &joined.roots)).await, Ok(Ok(())))
 }
 
 /// Fetches the root bundle and verifies it against the digest in the token.
@@ -69,7 +90,7 @@ async fn fetch_verified_roots(remote: &str, token: &JoinToken) -> Result<RootBun
     RootBundle::from_pem(text).map_err(|error| unreadable(error.to_string()))
 }
 
-async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, SocketAddr), JoinError> {
+async fn issue(remote: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, Connection), JoinError> {
     let mut backoff = ISSUE_BACKOFF;
     loop {
         match manager_requests::issue(remote, roots, request).await {
@@ -117,7 +138,7 @@ fn verify_certificate(issued: IssueResponse, key: NodeKey, local_addr: SocketAdd
     if !matches_response {
         return Err(refused("it is for another node".to_owned()));
     }
-    Ok(JoinOutcome { issued, credentials, roots, local_addr })
+    Ok(JoinOutcome { issued, credentials, roots, local_addr, alternate_addr: None })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -140,6 +161,7 @@ pub fn save(file: &RecordFile, certificates: &CertStore, plan: &JoinPlan, joined
         listen_addr: listen_for(&plan.listen, advertise.host).to_string(),
         advertise_addr: advertise.to_string(),
         managers: joined.issued.managers.clone(),
+        alternate_addrs: joined.alternate_addr.iter().cloned().collect(),
         ..initial_record(plan)
     };
     file.save(&record)?;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::Method;
-use std::{net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{IssueRequest, IssueResponse, RenewRequest, RenewResponse, paths};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
@@ -17,16 +17,25 @@ pub async fn fetch_roots(addr: &str) -> Result<Bytes, RpcError> {
 
 /// Verifies that a manager of this cluster responds at `addr`.
 pub async fn probe(addr: &str, roots: &RootBundle) -> Result<(), RpcError> {
-    let tls = swarm_pki::client_config_ca(roots).into();
-    <Connection>::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT).await.map(drop)
+    identify(addr, roots).await.map(drop)
 }
 
-/// Requests the first certificate. Also returns the local address of the connection.
-pub async fn issue(addr: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, SocketAddr), RpcError> {
+/// Like [`probe`], and returns the node id of the manager.
+pub(crate) async fn identify(addr: &str, roots: &RootBundle) -> Result<Option<NodeId>, RpcError> {
+    let tls = swarm_pki::client_config_ca(roots).into();
+    Ok(manager_id(&Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT).await?))
+}
+
+pub(super) fn manager_id(connection: &Connection) -> Option<NodeId> {
+    NodeId::parse(&connection.peer_identity()?.node_id).ok()
+}
+
+/// Requests the first certificate. Also returns the connection.
+pub async fn issue(addr: &str, roots: &RootBundle, request: &IssueRequest) -> Result<(IssueResponse, Connection), RpcError> {
     let mut connection =
         Connection::open(addr, swarm_pki::client_config_ca(roots).into(), swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?;
     let issued = connection.call_json(paths::CA_ISSUE, request).await?;
-    Ok((issued, connection.local_addr()))
+    Ok((issued, connection))
 }
 
 pub async fn renew(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, csr: String) -> Result<RenewResponse, RpcError> {

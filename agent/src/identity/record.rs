@@ -52,6 +52,10 @@ pub struct NodeRecord {
     pub data_path_addr: String,
     #[serde(default)]
     pub managers: Vec<RemoteManager>,
+    /// The addresses at which this host reaches managers that advertise other ones, as behind a NAT. They come from `swarm join` and
+    /// `swarm reconnect`. An entry outlives its manager, because the address may lead to a successor.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alternate_addrs: Vec<RemoteManager>,
     /// See [`NodeConfig::fallback_addrs`](swarm_protocol::NodeConfig::fallback_addrs).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallback_addrs: Vec<String>,
@@ -74,9 +78,31 @@ impl NodeRecord {
             address_origins: BTreeMap::new(),
             data_path_addr: String::new(),
             managers: vec![],
+            alternate_addrs: vec![],
             fallback_addrs: vec![],
             config_generation: Generation::default(),
         }
+    }
+
+    /// Returns the alternate addresses, and then the advertised ones.
+    pub(crate) fn manager_addrs(&self) -> Vec<RemoteManager> {
+        [&self.alternate_addrs[..], &self.managers].concat()
+    }
+
+    pub(crate) fn other_manager_addrs(&self, local_id: Option<NodeId>) -> Vec<String> {
+        self.manager_addrs().into_iter().filter(|manager| Some(manager.node_id) != local_id).map(|manager| manager.addr).collect()
+    }
+
+    /// Replaces the alternate address of a manager. The advertised address removes it.
+    pub(crate) fn set_alternate_addr(&mut self, manager: RemoteManager) {
+        self.alternate_addrs.retain(|other| other.node_id != manager.node_id && other.addr != manager.addr);
+        self.alternate_addrs.push(manager);
+        self.prune_alternate_addrs();
+    }
+
+    /// Removes the alternate addresses that a manager advertises.
+    pub(crate) fn prune_alternate_addrs(&mut self) {
+        self.alternate_addrs.retain(|alternate| self.managers.iter().all(|manager| manager.addr != alternate.addr));
     }
 
     pub(crate) fn advertised_socket(&self) -> Option<SocketAddr> {
@@ -231,6 +257,16 @@ mod tests {
         // Order of leave: `Leaving`, all other files, the record.
         assert_eq!(found(Phase::Leaving, Some(1), Some(1)), "leaving");
         assert_eq!(found(Phase::Leaving, Some(1), None), "leaving");
+    }
+
+    #[test]
+    fn a_manager_has_at_most_one_alternate_address() {
+        let at = |addr: &str| RemoteManager { node_id: NodeId::from_random([1; 16]), addr: addr.to_owned() };
+        let mut record = NodeRecord { managers: vec![at("inner:1")], ..NodeRecord::new(Phase::Active) };
+        for (addr, expected) in [("nat:1", "nat:1 inner:1"), ("vpn:1", "vpn:1 inner:1"), ("inner:1", "inner:1")] {
+            record.set_alternate_addr(at(addr));
+            assert_eq!(record.other_manager_addrs(None).join(" "), expected);
+        }
     }
 
     #[test]

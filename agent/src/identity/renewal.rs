@@ -306,6 +306,13 @@ impl Renewal {
                 Err(error) => last_error = error,
             }
         }
+        // A manager behind a NAT may not reach its own advertised address.
+        if is_valid && self.role() == Role::Manager && matches!(last_error, RenewError::Call(RpcError::Connect { .. })) {
+            match self.renew_locally(&csr).await {
+                Ok(renewed) => return self.install(&renewed, &key),
+                Err(error) => tracing::debug!(%error, "the local manager did not renew the certificate"),
+            }
+        }
         Err(last_error)
     }
 

@@ -43,6 +43,9 @@ pub struct LocalManager<'a> {
 ///
 /// A local manager that is missing from a non-empty `managers` comes after the others: it is still joining, or it was removed. The manager
 /// of the `previous` session comes last. `random` returns a number below its argument.
+///
+/// A manager with two entries has an alternate address, which is its first entry. That address precedes all other remote ones, because each
+/// advertised address may cost this host a timeout.
 pub fn dial_order(
     local: LocalManager<'_>,
     managers: &[RemoteManager],
@@ -63,6 +66,10 @@ pub fn dial_order(
         let last = addresses.remove(at);
         addresses.push(last);
     }
+    let has_later_entry = |at: usize| managers[at + 1..].iter().any(|later| later.node_id == managers[at].node_id);
+    let is_alternate = |addr: &String| managers.iter().position(|manager| manager.addr == *addr).is_some_and(has_later_entry);
+    let leading_local = addresses.iter().take_while(|addr| local.contains(addr)).count();
+    addresses[leading_local..].sort_by_key(|addr| !is_alternate(addr));
     addresses
 }
 
@@ -90,6 +97,15 @@ mod tests {
         assert_eq!(dial_order(none, &known, Some("z:1"), |_| 0), ["a:1", "c:1", "b:1"]);
         assert_eq!(dial_order(local, &[], None, |_| 0), ["b:1"]);
         assert!(dial_order(none, &[], Some("a:1"), |_| 0).is_empty());
+    }
+
+    #[test]
+    fn an_alternate_address_precedes_the_advertised_ones() {
+        let known = [managers(&["nat:1"]), managers(&["a:1", "b:1"])].concat();
+        let worker = LocalManager { node_id: node(9), addrs: &[] };
+        assert_eq!(dial_order(worker, &known, Some("nat:1"), |n| n - 1), ["nat:1", "b:1", "a:1"]);
+        let manager = LocalManager { node_id: node(1), addrs: &["b:1".to_owned()] };
+        assert_eq!(dial_order(manager, &known, None, |n| n - 1), ["b:1", "nat:1", "a:1"]);
     }
 
     #[test]

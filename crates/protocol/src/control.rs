@@ -1,7 +1,7 @@
 //! The interface between an agent and the manager process on its host: the init file, the private socket and the exit code.
 
 use serde::{Deserialize, Serialize};
-use std::{net::IpAddr, path::PathBuf};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 use swarm_types::{ClusterId, InitRequest, NodeId, RemoteManager, Swarm};
 
 /// The exit code of a manager that was removed from the Raft membership, or may not join it.
@@ -35,6 +35,8 @@ pub struct ManagerAddresses {
     pub ip: Option<IpAddr>,
     /// Addresses of managers that the agent knows. They may be newer than those in the Raft membership.
     pub contacts: Vec<String>,
+    /// Maps the advertised address of a manager to the address to dial if that one is unreachable.
+    pub alternates: BTreeMap<String, String>,
 }
 
 /// Also the body of Docker's `POST /swarm/unlock`. Not `Debug`, because the key is secret.

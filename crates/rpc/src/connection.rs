@@ -11,10 +11,10 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{error::Error, io, net::SocketAddr, sync::Arc, time::Duration};
-use swarm_pki::ClockFault;
+use swarm_pki::{ClockFault, NodeIdentity};
 use swarm_protocol::headers;
 use tokio::{
     net::TcpStream,
@@ -66,6 +66,7 @@ pub struct Connection<B = Full<Bytes>> {
     closed_rx: watch::Receiver<()>,
     addr: String,
     local_addr: SocketAddr,
+    peer_chain: Vec<CertificateDer<'static>>,
 }
 
 impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connection<B> {
@@ -84,6 +85,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
                 None => RpcError::Tls { addr: addr.to_owned(), reason: cause.to_string() },
             })?;
 
+        let peer_chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(options.ping_interval)
@@ -102,12 +104,18 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
             }
             drop(closed_tx);
         });
-        Ok(Self { sender, closed_rx, addr: addr.to_owned(), local_addr })
+        Ok(Self { sender, closed_rx, addr: addr.to_owned(), local_addr, peer_chain })
     }
 
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
+    }
+
+    /// Returns the identity in the manager's certificate.
+    #[must_use]
+    pub fn peer_identity(&self) -> Option<NodeIdentity> {
+        swarm_pki::peer_identity(&self.peer_chain).ok()
     }
 
     /// Returns a handle for concurrent requests, without timeouts and status checks.

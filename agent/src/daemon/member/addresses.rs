@@ -15,7 +15,7 @@ use crate::{
 };
 use futures_util::future::OptionFuture;
 use std::{net::SocketAddr, time::Duration};
-use swarm_types::JoinRequest;
+use swarm_types::{JoinRequest, RemoteManager};
 use tokio::time::{Instant, sleep_until};
 
 /// The kernel reports changes of interfaces at once. This interval covers changes in DNS.
@@ -82,15 +82,17 @@ impl Member {
         let manager = request.remote_addrs.first().map(|addr| address::complete("remoteAddr", addr)).transpose()?;
         if let Some(addr) = &manager {
             let roots = self.roots.borrow().clone();
-            manager_requests::probe(addr, &roots).await.map_err(InitError::NoManager)?;
+            if let Some(node_id) = manager_requests::identify(addr, &roots).await.map_err(InitError::NoManager)? {
+                record.set_alternate_addr(RemoteManager { node_id, addr: addr.clone() });
+            }
         }
         if record != self.record {
             self.file.save(&record).map_err(|error| InitError::State(chain(&error)))?;
             self.adopt_addresses(record).await;
         }
         if let Some(addr) = manager {
-            self.hint_tx.send_replace(addr.clone());
-            self.requested_manager = Some(addr);
+            send_if_changed(&self.managers, self.record.manager_addrs());
+            self.hint_tx.send_replace(addr);
         }
         Ok(())
     }
@@ -111,9 +113,7 @@ impl Member {
 
     pub(super) fn publish_addresses(&self) {
         if let ManagerLifecycle::Running(manager) = &self.manager {
-            let mut addresses = manager_addresses(&self.record);
-            addresses.contacts.extend(self.requested_manager.clone());
-            send_if_changed(&manager.addresses_tx, addresses);
+            send_if_changed(&manager.addresses_tx, manager_addresses(&self.record));
         }
     }
 }

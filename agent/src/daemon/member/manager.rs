@@ -59,19 +59,22 @@ pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: St
 pub(super) fn manager_addresses(record: &NodeRecord) -> ManagerAddresses {
     let socket = record.advertised_socket();
     let named = record.advertise_name.as_ref().zip(socket).map(|(name, socket)| format!("{name}:{}", socket.port()));
-    let others = record.managers.iter().filter(|manager| Some(manager.node_id) != record.node_id);
+    let alternates = record.alternate_addrs.iter().filter_map(|alternate| {
+        let manager = record.managers.iter().find(|manager| manager.node_id == alternate.node_id)?;
+        Some((manager.addr.clone(), alternate.addr.clone()))
+    });
     ManagerAddresses {
         listen: record.listen_addr.clone(),
         advertise: named.unwrap_or_else(|| record.advertise_addr.clone()),
         ip: socket.map(|socket| socket.ip()),
-        contacts: others.map(|manager| manager.addr.clone()).collect(),
+        contacts: record.other_manager_addrs(record.node_id),
+        alternates: alternates.collect(),
     }
 }
 
 /// Starts the manager of an existing member. A manager without Raft state joins the other managers.
 pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, local_id: NodeId) -> RunningManager {
-    let others = record.managers.iter().filter(|manager| manager.node_id != local_id);
-    let start = StartMode::Join(others.map(|manager| manager.addr.clone()).collect());
+    let start = StartMode::Join(record.other_manager_addrs(Some(local_id)));
     RunningManager::start(manager_command(host, record, start))
 }
 

@@ -58,8 +58,6 @@ pub(crate) struct Member {
     address_check: AddressCheckTimer,
     /// The address of a manager that the session may not know.
     hint_tx: watch::Sender<String>,
-    /// The address that the operator passed to `swarm reconnect`, until a new list of managers arrives.
-    requested_manager: Option<String>,
     /// The description that the session sends to the managers.
     description: watch::Sender<Option<NodeDescription>>,
     node_config: Arc<watch::Sender<Option<NodeConfig>>>,
@@ -113,7 +111,7 @@ impl Member {
         let identity = Arc::new(LiveIdentity::new(stored.credentials));
         let (roots, roots_rx) = watch::channel(stored.roots);
         let roots = Arc::new(roots);
-        let (managers, managers_rx) = watch::channel(record.managers.clone());
+        let (managers, managers_rx) = watch::channel(record.manager_addrs());
         let (node_config, node_config_rx) = watch::channel(None);
         let (session_state, session_rx) = watch::channel(SessionState::default());
         let (renewal_state, renewal_rx) = watch::channel(RenewalState::default());
@@ -140,7 +138,6 @@ impl Member {
             local_manager_addrs: watch::channel(Vec::new()).0,
             address_check: AddressCheckTimer::new(),
             hint_tx: watch::Sender::default(),
-            requested_manager: None,
             description: watch::channel(None).0,
             node_config: Arc::new(node_config),
             session_state: Arc::new(session_state),
@@ -342,8 +339,8 @@ impl Member {
     /// Notifies another manager that this node leaves, so that the cluster does not wait for the heartbeat timeout.
     pub(crate) async fn announce_leave(&self) {
         let roots = self.roots.borrow().clone();
-        for manager in self.record.managers.iter().filter(|manager| manager.node_id != self.node_id) {
-            match crate::identity::manager_requests::leave(&manager.addr, Arc::clone(&self.identity), &roots).await {
+        for addr in self.record.other_manager_addrs(Some(self.node_id)) {
+            match crate::identity::manager_requests::leave(&addr, Arc::clone(&self.identity), &roots).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::info!(%error, "could not notify a manager that this node leaves")
@@ -367,14 +364,14 @@ impl Member {
         };
         let is_new = node_config.generation != self.record.config_generation || node_config.managers != self.record.managers;
         if is_new && !node_config.managers.is_empty() {
-            self.requested_manager = None;
             self.record.managers.clone_from(&node_config.managers);
+            self.record.prune_alternate_addrs();
             self.record.fallback_addrs.clone_from(&node_config.fallback_addrs);
             self.record.config_generation = node_config.generation;
             if let Err(error) = self.file.save(&self.record) {
                 tracing::error!(error = %chain(&error), "the list of managers could not be saved");
             }
-            send_if_changed(&self.managers, node_config.managers.clone());
+            send_if_changed(&self.managers, self.record.manager_addrs());
         }
         if self.adopt_roots(&node_config.root_ca) && self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;

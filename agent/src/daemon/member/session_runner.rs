@@ -66,6 +66,7 @@ impl SessionRunner {
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
             local_manager_addrs: self.local_manager_addrs.clone(),
+            managers: self.managers.clone(),
         };
         let hints = HintListener {
             listen_addr: self.listen_addr,

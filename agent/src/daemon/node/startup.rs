@@ -99,10 +99,10 @@ async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
     }
     let identity = Arc::new(LiveIdentity::new(credentials));
     let call = async {
-        for manager in record.managers.iter().filter(|manager| manager.node_id != local_id) {
-            match manager_requests::leave_raft(&manager.addr, Arc::clone(&identity), &roots, local_id).await {
+        for addr in record.other_manager_addrs(Some(local_id)) {
+            match manager_requests::leave_raft(&addr, Arc::clone(&identity), &roots, local_id).await {
                 Ok(()) => return,
-                Err(error) => tracing::info!(addr = manager.addr, %error, "a manager did not remove this node from the Raft membership"),
+                Err(error) => tracing::info!(addr, %error, "a manager did not remove this node from the Raft membership"),
             }
         }
     };
