@@ -19,7 +19,7 @@ pub trait Membership: Send + Sync + 'static {
     /// Changes the addresses that `request` sets, and dials its remote address until a session is open. Ignores its other fields.
     fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>>;
 
-    /// Sends the unlock key to the local manager. Returns when the manager is ready, or after a timeout.
+    /// Sends the unlock key to the local manager. Returns when the node is active, or after a timeout.
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>>;
     /// Removes this node's task containers, identity and state.
     fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>>;

@@ -125,7 +125,7 @@ impl Identity {
         Ok(Self { stored, node_id, cluster_id, new_root: None, restored: None })
     }
 
-    /// Creates the root CA and this node's certificate, or obtains both from an external CA.
+    /// Creates the root CA and this node's certificate, or obtains both from the first external CA if it names its root.
     async fn create(init: &InitFile, certs: &CertStore) -> Result<Self> {
         let now = SystemTime::now();
         let cluster_id = ClusterId::from_random(rand::random());
@@ -138,7 +138,7 @@ impl Identity {
             issued_from: Some(StateIndex::default()),
         };
         let ca_config = &init.request.spec.ca_config;
-        let (new_root, chain) = match ca_config.external_cas.first() {
+        let (new_root, chain) = match ca_config.external_cas.first().filter(|first| !first.ca_cert.trim().is_empty()) {
             Some(first) => {
                 let root = &first.ca_cert;
                 let roots = RootBundle::from_pem(root).context("could not use the external CA's root certificate")?;

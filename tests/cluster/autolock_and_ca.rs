@@ -219,7 +219,7 @@ fn nothing_is_locked(cluster: &Cluster) -> Result<()> {
 }
 
 /// Whether the manager's data key on a host is sealed.
-fn is_sealed(cluster: &Cluster, number: u8) -> Result<bool> {
+pub(crate) fn is_sealed(cluster: &Cluster, number: u8) -> Result<bool> {
     let path = cluster.agent(number).state_dir().join("manager/dek.json");
     let file: Value = serde_json::from_slice(&fs::read(&path).with_context(|| format!("could not read {}", path.display()))?)?;
     file["sealed"].as_bool().context("no such field")
@@ -238,7 +238,7 @@ fn unlock_key(cluster: &Cluster) -> Result<String> {
     Ok(cluster.docker(1, &["swarm", "unlock-key", "-q"])?.ok()?.trim().to_owned())
 }
 
-fn unlock(cluster: &Cluster, number: u8, key: &str) -> Result<swarm_testkit::Response> {
+pub(crate) fn unlock(cluster: &Cluster, number: u8, key: &str) -> Result<swarm_testkit::Response> {
     cluster.agent(number).api(&Request::post("/swarm/unlock", &json!({ "UnlockKey": key })))
 }
 
@@ -251,7 +251,7 @@ fn restart(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 /// Restarts the agent and its manager, and waits until the manager reports that it is locked.
-fn restart_locked(cluster: &Cluster, number: u8) -> Result<()> {
+pub(crate) fn restart_locked(cluster: &Cluster, number: u8) -> Result<()> {
     restart(cluster, number)?;
     wait_until_locked(cluster, number)
 }

@@ -40,6 +40,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
                 ("networks of containers", |setup| setup.compare(include_str!("conformance/cases/container_networks.txt"))),
                 ("events", |setup| setup.compare(include_str!("conformance/cases/events.txt"))),
+                ("certificates", |setup| setup.compare(include_str!("conformance/cases/certificates.txt"))),
             ],
         ),
     ]

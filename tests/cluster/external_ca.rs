@@ -11,7 +11,7 @@ use serde_json::json;
 use swarm_pki::RootCa;
 use swarm_testkit::{Cluster, Host, Role};
 use swarm_tests::scenario::{CheckOrder, Scenario};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stderr};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 const AUTHORITY: &str = include_str!("external_ca/authority.py");
 const PORT: u16 = 8888;
@@ -22,7 +22,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         CheckOrder::Sequence,
         set_up,
         &[
-            ("an unreachable CA is rejected", an_unreachable_ca_is_rejected),
+            ("a root without a key needs a reachable CA", an_unreachable_ca_is_rejected),
             ("rotation to an external root and back", rotation_to_an_external_root_and_back),
             ("init with cfssl", init_with_cfssl),
         ],
@@ -109,11 +109,11 @@ impl ExternalCa {
 }
 
 fn an_unreachable_ca_is_rejected(cluster: &Cluster) -> Result<()> {
-    let message = "Error response from daemon: rpc error: code = InvalidArgument desc = there must be at least one valid, reachable \
-                external CA corresponding to the current CA certificate";
+    let root = cluster.host(1).dir().join("keyless.pem");
+    fs::write(&root, RootCa::create(SystemTime::now())?.cert_pem())?;
     let nowhere = format!("protocol=cfssl,url=https://{}:{PORT}/sign", cluster.host(1).ip());
-    expect_stderr(&cluster.swarm(1, &["update", "--external-ca", &nowhere])?, 1, &swarm_tests::text::in_swarm_cli(message))?;
-    expect_stderr(&cluster.docker(1, &["swarm", "update", "--external-ca", &nowhere])?, 1, message)
+    let output = cluster.swarm(1, &["ca", "--rotate", "--ca-cert", &root.display().to_string(), "--external-ca", &nowhere])?;
+    output.fails_with("there must be at least one valid, reachable external CA corresponding to the desired CA certificate")
 }
 
 /// Waits until no rotation is in progress and every node is ready, trusts `root` and has a certificate from it.
@@ -139,7 +139,8 @@ fn rotation_to_an_external_root_and_back(cluster: &Cluster) -> Result<()> {
         |path: &str| ["python3", "-c", AUTHORITY, path, &cluster.host(1).ip().to_string(), &PORT.to_string()].map(String::from).into();
     let authority = ExternalCa::start(cluster, "own", &old, start)?;
     let certificate = authority.directory.join("ca.pem").display().to_string();
-    let change = ["ca", "--rotate", "--quiet", "--ca-cert", &certificate, "--external-ca", &authority.flag()];
+    let without_root = format!("protocol=cfssl,url={}", authority.url);
+    let change = ["ca", "--rotate", "--quiet", "--ca-cert", &certificate, "--external-ca", &without_root];
     cluster.swarm(1, &change)?.ok()?;
     wait_for_root(cluster, &authority.root, 2)?;
     cluster.join(3, Role::Manager)?;
@@ -169,9 +170,6 @@ fn init_with_cfssl(cluster: &Cluster) -> Result<()> {
         ["cfssl".to_owned(), "serve".to_owned()].into_iter().chain(files).chain(listen_flags).collect()
     };
     let authority = ExternalCa::start(cluster, "cfssl", "", start)?;
-    let bare = format!("protocol=cfssl,url={}", authority.url);
-    let message = "Error response from daemon: an external CA of a new swarm has to be named with its root certificate (cacert=FILE)";
-    expect_stderr(&cluster.swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &bare])?, 1, message)?;
     cluster.swarm(1, &["init", "--advertise-addr", &address, "--external-ca", &authority.flag()])?.ok()?;
     cluster.join(2, Role::Worker)?;
     cluster.wait_ready(1, 1)?;

@@ -1,11 +1,17 @@
 //! Tests a cluster whose first manager advertises an address that no host reaches.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, Role, SLEEP};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::{TIMEOUT, swarm_info};
 
+use crate::autolock_and_ca::{is_sealed, restart_locked, unlock};
+
+/// The agent responds after this time even if the node is not active.
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 const ADVERTISED: &str = "198.51.100.1";
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -16,6 +22,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         &[
             ("a worker keeps the join address", worker_keeps_join_address),
             ("both nodes renew, under a root with an RSA key from openssl", nodes_renew),
+            ("unlock returns when the node is active", unlock_returns_when_active),
             ("a promoted worker forwards writes", promoted_worker_forwards_writes),
         ],
     )]
@@ -50,6 +57,22 @@ fn nodes_renew(cluster: &Cluster) -> Result<()> {
     let root = cluster.host(1).sh(script)?.ok()?;
     swarm_stdout(cluster, "ca --rotate --detach --ca-cert /run/ca.pem --ca-key /run/ca.key")?;
     crate::external_ca::wait_for_root(cluster, &root, 2)
+}
+
+fn unlock_returns_when_active(cluster: &Cluster) -> Result<()> {
+    let agent = cluster.agent(1);
+    swarm_stdout(cluster, "update --autolock")?;
+    let key = swarm_stdout(cluster, "unlock-key --quiet")?;
+    cluster.until("a sealed data key", TIMEOUT, || {
+        ensure!(is_sealed(cluster, 1)?);
+        Ok(())
+    })?;
+    restart_locked(cluster, 1)?;
+    let start = Instant::now();
+    unlock(cluster, 1, &key)?.ok()?;
+    let info = swarm_info(agent)?;
+    ensure!(info["LocalNodeState"] == "active" || start.elapsed() >= UNLOCK_TIMEOUT, "{info}");
+    cluster.wait_ready(1, 1)
 }
 
 fn promoted_worker_forwards_writes(cluster: &Cluster) -> Result<()> {

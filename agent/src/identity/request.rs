@@ -49,10 +49,6 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
     }
     // Clients may set either field.
     spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
-    // The first external CA supplies the cluster's root, and only a root from the operator is trusted.
-    if spec.ca_config.external_cas.iter().any(|ca| ca.ca_cert.trim().is_empty()) {
-        return Err(InitError::Spec("an external CA of a new swarm has to be named with its root certificate (cacert=FILE)".to_owned()));
-    }
     if !spec.ca_config.signing_ca_cert.is_empty() || !spec.ca_config.signing_ca_key.is_empty() {
         return Err(UnsupportedFeature("a root certificate of your own (SigningCACert)").into());
     }

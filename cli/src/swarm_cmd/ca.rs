@@ -74,6 +74,9 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
     ca.node_cert_expiry = args.cert_expiry.unwrap_or(ca.node_cert_expiry);
     if !args.external_ca.is_empty() {
         ca.external_cas.clone_from(&args.external_ca);
+        for external in ca.external_cas.iter_mut().filter(|external| external.ca_cert.is_empty()) {
+            external.ca_cert = args.ca_cert.clone().unwrap_or_default();
+        }
     }
     ca.signing_ca_cert = args.ca_cert.clone().unwrap_or_default();
     ca.signing_ca_key = args.ca_key.clone().unwrap_or_default();

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::crypto::{RandomError, random_bytes};
 use crate::identity::{NODE_BACKDATE, NodeSubject, ROOT_NAME, node_names};
-use crate::key::into_zeroizing;
+use crate::key::{into_zeroizing, parse_root_key};
 use crate::roots::{RootBundle, RootsError};
 use crate::x509;
 
@@ -47,9 +47,8 @@ pub enum CaError {
     Time,
     #[error("could not use the root certificate")]
     Roots(#[from] RootsError),
-    /// The key is not PKCS#8 PEM.
-    #[error("could not read the root key")]
-    Key(#[source] rcgen::Error),
+    #[error("the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 to 4096 bits")]
+    Key,
     #[error("the root key belongs to none of the root certificates")]
     KeyMismatch,
     /// The certificate's name or extensions are not supported for an issuer.
@@ -124,10 +123,10 @@ impl RootCa {
         Self::from_pem(&certificate.pem(), &key_pem)
     }
 
-    /// Loads a root bundle and the PKCS#8 key of one of its certificates. That certificate becomes the issuer.
+    /// Loads a root bundle and the key of one of its certificates. That certificate becomes the issuer.
     pub fn from_pem(bundle_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let roots = RootBundle::from_pem(bundle_pem)?;
-        let pair = KeyPair::from_pem(key_pem).map_err(CaError::Key)?;
+        let pair = parse_root_key(key_pem).ok_or(CaError::Key)?;
         let public_key = pair.subject_public_key_info();
         let (der, subject, not_after) = roots
             .certificates()

@@ -5,7 +5,13 @@ use std::fmt;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use yasna::models::ObjectIdentifier;
 use zeroize::Zeroizing;
+
+const OID_RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
+const OID_EC: &[u64] = &[1, 2, 840, 10_045, 2, 1];
+/// P-256 and P-384.
+const OID_CURVES: [&[u64]; 2] = [&[1, 2, 840, 10_045, 3, 1, 7], &[1, 3, 132, 0, 34]];
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
@@ -79,6 +85,34 @@ impl fmt::Debug for NodeKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("NodeKey(<secret>)")
     }
+}
+
+/// Parses the first private key in `text`: PKCS#8, SEC1 (`BEGIN EC PRIVATE KEY`) or PKCS#1 (`BEGIN RSA PRIVATE KEY`).
+pub(crate) fn parse_root_key(text: &str) -> Option<KeyPair> {
+    let der = Zeroizing::new(PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?);
+    let parse = |pkcs8: &[u8]| KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8)).ok();
+    match &*der {
+        PrivateKeyDer::Pkcs1(_) => parse(&wrap_in_pkcs8(der.secret_der(), OID_RSA, None)),
+        PrivateKeyDer::Sec1(_) => OID_CURVES.into_iter().find_map(|curve| parse(&wrap_in_pkcs8(der.secret_der(), OID_EC, Some(curve)))),
+        _ => parse(der.secret_der()),
+    }
+}
+
+/// Returns the `PrivateKeyInfo` of RFC 5208, because ring reads no other format.
+fn wrap_in_pkcs8(key: &[u8], algorithm: &[u64], curve: Option<&[u64]>) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(yasna::construct_der(|writer| {
+        writer.write_sequence(|info| {
+            info.next().write_u8(0);
+            info.next().write_sequence(|identifier| {
+                identifier.next().write_oid(&ObjectIdentifier::from_slice(algorithm));
+                match curve {
+                    Some(curve) => identifier.next().write_oid(&ObjectIdentifier::from_slice(curve)),
+                    None => identifier.next().write_null(),
+                }
+            });
+            info.next().write_bytes(key);
+        });
+    }))
 }
 
 /// Moves the encoded key into memory that is zeroized on drop. `KeyPair` does not zeroize it.

@@ -204,7 +204,9 @@ fn with_version(object: Object, index: u64) -> Object {
     let version = Version { index };
     match object {
         Object::Cluster(mut c) => {
-            Arc::make_mut(&mut c).api.version = version;
+            let cluster = Arc::make_mut(&mut c);
+            cluster.api.version = version;
+            stamp_spec(&mut cluster.spec_version, version);
             Object::Cluster(c)
         }
         Object::Node(mut n) => {

@@ -12,6 +12,10 @@ use swarm_types::{
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     pub api: Swarm,
+    /// The log index of the last change that clients see. An operator's update is checked against it, so the managers' bookkeeping causes no
+    /// conflict. A writer that changes `api` sets it to zero, and applying fills it in.
+    #[serde(default)]
+    pub spec_version: Version,
     /// Private key of the root CA, PEM. Never leaves the managers.
     pub ca_key: String,
     /// The removed nodes, each with the time until which its certificates may be valid.
@@ -77,6 +81,7 @@ impl Cluster {
     pub fn new(api: Swarm, ca_key: String) -> Self {
         Self {
             api,
+            spec_version: Version::default(),
             ca_key,
             removed_nodes: BTreeMap::new(),
             certificates_until: Timestamp::default(),

@@ -17,7 +17,7 @@ use std::{
 };
 use swarm_pki::{CaError, CrossSignError, JoinToken, RootBundle, RootCa, RootsError, check_successor};
 use swarm_state::{Batch, Change, Cluster, FormerRoot, Object, RootRotation, State};
-use swarm_types::{Actor, CaConfig, JoinTokens, Timestamp, TlsInfo};
+use swarm_types::{Actor, CaConfig, JoinTokens, Timestamp, TlsInfo, Version};
 
 /// The delay after a failed attempt to finish a rotation.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -91,8 +91,8 @@ pub fn requested_root(current: &CaConfig, spec: &CaConfig, now: SystemTime) -> R
     }
 }
 
-/// Checks that the external CAs in `spec` are reachable. If an external CA holds the current key, also has it cross-sign the new root, and
-/// returns that certificate.
+/// Checks that each root whose key the cluster lacks has a reachable external CA in `spec`. If an external CA holds the current key, also
+/// has it cross-sign the new root, and returns that certificate.
 pub async fn prepare(
     external: &ExternalCaClient,
     cluster: &Cluster,
@@ -101,13 +101,12 @@ pub async fn prepare(
 ) -> Result<Option<String>, RotationError> {
     let current = &cluster.api.tls_info.trust_root;
     let cas_for = |root: &str| cas_for_root(&spec.external_cas, root, current);
-    // A configured but unreachable CA would block every join and renewal.
     let ensure = async |root: &str, is_needed: bool, which: &'static str| {
-        let authorities = cas_for(root);
-        let is_usable = if authorities.is_empty() { !is_needed } else { external.is_any_reachable(&authorities, root).await };
+        let is_usable = !is_needed || external.is_any_reachable(&cas_for(root), root).await;
         if is_usable { Ok(()) } else { Err(RotationError::NoAuthority(which)) }
     };
-    ensure(current, cluster.ca_key.is_empty(), "current").await?;
+    let receives_key = new_root.is_some_and(|root| root.signer.is_some() && root.matches(current));
+    ensure(current, cluster.ca_key.is_empty() && !receives_key, "current").await?;
     let pending = cluster.root_rotation.as_ref();
     let root = match (new_root, pending) {
         (None, None) => return Ok(None),
@@ -181,6 +180,7 @@ fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, Roo
     done.api.join_tokens = Some(JoinTokens { worker: token(), manager: token() });
     done.api.root_rotation_in_progress = false;
     done.api.updated_at = now;
+    done.spec_version = Version::default();
     done.ca_key.clone_from(&rotation.key);
     done.former_roots.retain(|former| now < former.until);
     // The certificate of a node that goes offline now expires by this time.
@@ -347,6 +347,16 @@ pub(super) mod tests {
         let external_cross_cert = external.cross_sign(new.roots(), now).expect("signs");
         begin(&mut changed, &next(&new), Some(external_cross_cert.clone()), now).expect("begins");
         assert_eq!(changed.root_rotation.expect("a rotation is running").cross_signed, external_cross_cert);
+    }
+
+    #[tokio::test]
+    async fn only_a_root_without_a_key_needs_a_reachable_ca() {
+        let (root, client) = (root(), ExternalCaClient::default());
+        let spec = CaConfig { external_cas: vec![swarm_types::ExternalCa::default()], ..CaConfig::default() };
+        prepare(&client, &cluster(&root), &spec, None).await.expect("the cluster has the key");
+        let keyless = Cluster { ca_key: String::new(), ..cluster(&root) };
+        assert!(matches!(prepare(&client, &keyless, &spec, None).await, Err(RotationError::NoAuthority("current"))));
+        prepare(&client, &keyless, &spec, Some(&next(&root))).await.expect("the request has the key");
     }
 
     #[test]

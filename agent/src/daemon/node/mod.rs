@@ -19,7 +19,7 @@ use crate::{
 use node_loop::{Command, NodeLoop, STOPPING};
 use std::time::Duration;
 use swarm_protocol::ManagerStatus;
-use swarm_types::{InitRequest, JoinRequest, NodeId};
+use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
@@ -28,7 +28,7 @@ use tokio::{
 /// Further callers wait.
 const QUEUED_COMMANDS_MAX: usize = 16;
 
-/// Time for an unlocked manager to become ready. Same as in Docker.
+/// Time for an unlocked node to become active. Same as in Docker.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A handle to the node loop.
@@ -96,9 +96,10 @@ impl Membership for Node {
         Box::pin(async move {
             supervisor::unlock(&self.paths.manager_socket, &key).await?;
             let mut view = self.view.clone();
-            let ready = view.wait_for(|view| matches!(view.manager, ManagerView::Ready | ManagerView::None));
+            let ready = view
+                .wait_for(|view| matches!(view.manager, ManagerView::Ready | ManagerView::None) && view.state != LocalNodeState::Pending);
             if timeout(UNLOCK_TIMEOUT, ready).await.is_err() {
-                tracing::info!("the manager was unlocked and is not ready yet");
+                tracing::info!("the manager was unlocked, and the node is not active yet");
             }
             Ok(())
         })

@@ -338,3 +338,23 @@ fn a_root_whose_name_cannot_be_kept_signs_nothing() {
     let error = ca.sign_csr(&csr, subject, NODE_VALIDITY_DEFAULT, SystemTime::now()).unwrap_err();
     assert!(matches!(error, SignError::IssuerName), "{error}");
 }
+
+#[test]
+fn root_keys_in_openssls_traditional_formats_sign() {
+    let world = World::new();
+    for (generate, label) in
+        [("ecparam -genkey -name prime256v1", "EC"), ("ecparam -genkey -noout -name secp384r1", "EC"), ("genrsa -traditional", "RSA")]
+    {
+        world.openssl(&format!("{generate} -out own.key"));
+        assert!(world.read("own.key").contains(&format!("BEGIN {label} PRIVATE KEY")));
+        world.openssl("req -x509 -key own.key -out own.crt -days 4000 -subj /CN=own");
+        let ca = RootCa::from_pem(&world.read("own.crt"), &world.read("own.key")).unwrap();
+        world.ca.cross_sign(ca.roots(), SystemTime::now()).unwrap();
+        let stored = World { ca: RootCa::from_pem(ca.cert_pem(), ca.key_pem()).unwrap(), dir: tempfile::tempdir().unwrap() };
+        world.write("node.crt", stored.node(Role::Worker).chain_pem());
+        world.openssl("verify -CAfile own.crt node.crt");
+
+        world.openssl("pkey -in own.key -traditional -aes256 -passout pass:secret -out locked.key");
+        assert!(matches!(RootCa::from_pem(ca.cert_pem(), &world.read("locked.key")), Err(CaError::Key)));
+    }
+}

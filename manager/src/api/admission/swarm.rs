@@ -72,7 +72,9 @@ impl StatefulSteps for UpdateSwarm {
     }
 
     fn check(&self, _: &Context, _: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
-        if self.version == cluster.api.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
+        // A cluster that an earlier release stored has no `spec_version`.
+        let oldest = if cluster.spec_version == Version::default() { cluster.api.version } else { cluster.spec_version };
+        if (oldest..=cluster.api.version).contains(&self.version) { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
     fn plan(&self, _: &State, mut cluster: Cluster) -> ApiResult<WritePlan<()>> {
@@ -83,6 +85,7 @@ impl StatefulSteps for UpdateSwarm {
         // Docker's client drops this field, because it does not know it.
         spec.dispatcher.join_timeout = spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
         cluster.api.spec = spec;
+        cluster.spec_version = Version::default();
         cluster.api.updated_at = Context::now();
         rotate_tokens(&mut cluster.api, self.rotate_worker_token, self.rotate_manager_token)?;
         update_unlock_key(&mut cluster, self.rotate_unlock_key);

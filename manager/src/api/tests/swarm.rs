@@ -36,6 +36,19 @@ async fn an_update_is_a_whole_spec_and_names_the_version() {
     assert_eq!((status, message(&body)), (StatusCode::INTERNAL_SERVER_ERROR, "rpc error: code = Unknown desc = update out of sequence"));
 }
 
+#[tokio::test]
+async fn a_renewed_certificate_does_not_outdate_the_clients_version() {
+    let world = World::new();
+    let mut cluster = (**world.store.state().cluster().unwrap()).clone();
+    cluster.certificates_until = crate::now();
+    let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
+    world.store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.unwrap();
+    for (version, status) in [(9, 500), (1, 200), (2, 500)] {
+        assert_eq!(world.post(&format!("/swarm/update?version={version}"), &json!({})).await.0, status, "{version}");
+    }
+    assert!(!world.store.state().cluster().unwrap().certificates_until.is_zero());
+}
+
 /// Docker's client sends back only what it knows of the spec.
 #[tokio::test]
 async fn an_update_without_the_join_timeout_keeps_it() {
@@ -77,12 +90,6 @@ async fn invalid_updates_are_rejected() {
             format!("{rpc}heartbeat time period cannot be a negative duration"),
         ),
         ("version=1", json!([]), 400, "invalid JSON: cannot unmarshal array into struct SwarmSpec".into()),
-        (
-            "version=1",
-            json!({"CAConfig": {"ExternalCAs": [{"Protocol": "cfssl"}]}}),
-            400,
-            format!("{rpc}there must be at least one valid, reachable external CA corresponding to the current CA certificate"),
-        ),
         (
             "version=1",
             json!({"CAConfig": {"SigningCAKey": "x"}}),
