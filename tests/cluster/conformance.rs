@@ -39,6 +39,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("logs", |setup| setup.compare(include_str!("conformance/cases/logs.txt"))),
                 ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
                 ("networks of containers", |setup| setup.compare(include_str!("conformance/cases/container_networks.txt"))),
+                ("stack files", |setup| setup.compare(include_str!("conformance/cases/stack_files.txt"))),
                 ("events", |setup| setup.compare(include_str!("conformance/cases/events.txt"))),
                 ("certificates", |setup| setup.compare(include_str!("conformance/cases/certificates.txt"))),
             ],

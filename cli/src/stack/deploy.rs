@@ -177,6 +177,10 @@ impl PayloadIds {
         for config in &mut container.configs {
             let id = self.configs.get(&config.config_name).ok_or_else(|| missing("config", &config.config_name))?;
             config.config_id.clone_from(id);
+            let credentials = container.privileges.as_mut().and_then(|privileges| privileges.credential_spec.as_mut());
+            if let Some(credentials) = credentials.filter(|_| config.runtime.is_some()) {
+                credentials.config.clone_from(id);
+            }
         }
         Ok(())
     }

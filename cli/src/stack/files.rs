@@ -4,7 +4,7 @@ use crate::error::{CliError, CliResult};
 use crate::service::environment::{open_error, process_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use swarm_compose::{LoadOptions, Project, Source, load};
+use swarm_compose::{LoadOptions, Project, Source, decode_text, load};
 
 /// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
@@ -57,12 +57,13 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 fn source(file: &str, first: bool) -> CliResult<Source> {
     let here = std::env::current_dir()?;
     if file == "-" && first {
-        let mut text = String::new();
-        std::io::stdin().read_to_string(&mut text)?;
+        let mut bytes = Vec::new();
+        std::io::stdin().read_to_end(&mut bytes)?;
+        let text = decode_text(bytes).map_err(|error| CliError::new(format!("failed to parse stdin: {error}")))?;
         return Ok(Source { name: "stdin".into(), dir: here, text });
     }
     let bytes = std::fs::read(file).map_err(|error| CliError::new(open_error(file, &error)))?;
-    let text = String::from_utf8(bytes).map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;
+    let text = decode_text(bytes).map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;
     let dir = here.join(Path::new(file).parent().unwrap_or(Path::new("")));
     Ok(Source { name: file.to_owned(), dir: dir.components().collect::<PathBuf>(), text })
 }

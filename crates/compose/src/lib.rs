@@ -4,6 +4,7 @@
 //! is ignored silently: an option without effect causes a warning, and an option that is unsafe to ignore causes an error. The caller
 //! provides all access to files and environment variables.
 
+mod decode;
 pub mod env_file;
 mod error;
 mod interpolate;
@@ -19,6 +20,7 @@ pub mod short;
 mod stack;
 mod yaml;
 
+pub use decode::decode_text;
 pub use error::ComposeError;
 pub use interpolate::Lookup;
 pub use load::{Source, load};

@@ -33,17 +33,18 @@ pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> Result<Projec
             }
             Some((mut base, first)) => {
                 merge(&[], &mut base.tree, document.tree);
+                base.warnings.extend(document.warnings);
                 (base, first)
             }
         });
     }
     let (document, dir) = match (merged, sources.first()) {
         (Some((document, _)), Some(first)) => (document, first.dir.clone()),
-        _ => (Document { version: VERSION.to_owned(), tree: Mapping::new() }, PathBuf::new()),
+        _ => (Document { version: VERSION.to_owned(), tree: Mapping::new(), warnings: Vec::new() }, PathBuf::new()),
     };
     let mut tree = resolve_merge_tags(document.tree);
     apply_profiles(&mut tree, load_options.profiles)?;
-    Ok(Project { version: document.version, tree, dir })
+    Ok(Project { version: document.version, tree, dir, warnings: document.warnings })
 }
 
 /// Loads one file and resolves its `include` and `extends`. `visited` holds the including files, to detect cycles.
@@ -60,7 +61,8 @@ fn load_file(source: &Source, load_options: &LoadOptions<'_>, visited: &mut Vec<
         let mut base = Mapping::new();
         for path in included(&Node::new("include", &include))? {
             let inner = open(source, &path, load_options)?;
-            let mut part = load_file(&inner, load_options, visited)?.tree;
+            let Document { tree: mut part, warnings, .. } = load_file(&inner, load_options, visited)?;
+            document.warnings.extend(warnings);
             rebase(&mut part, Path::new(&path).parent().unwrap_or(Path::new("")));
             merge(&[], &mut base, part);
         }
@@ -88,7 +90,7 @@ fn included(node: &Node<'_>) -> Result<Vec<String>> {
 fn open(source: &Source, path: &str, load_options: &LoadOptions<'_>) -> Result<Source> {
     let full = source.dir.join(path);
     let text = (load_options.read)(&full)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(|error| error.to_string()))
+        .and_then(crate::decode::decode_text)
         .map_err(|reason| ComposeError::Unreadable { path: full.clone(), reason })?;
     let dir = full.parent().unwrap_or(Path::new("")).to_owned();
     Ok(Source { name: full.display().to_string(), dir, text })

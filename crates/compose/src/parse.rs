@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
-use crate::{ComposeError, normalize};
+use crate::{ComposeError, decode, normalize};
 use serde_norway::{Mapping, Value};
 
 /// The newest schema version, and the default.
@@ -21,12 +21,13 @@ pub(crate) struct Document {
     pub(crate) version: String,
     /// Contains every section as a map.
     pub(crate) tree: Mapping,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Without `lookup`, variables are not interpolated.
 pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Result<Document> {
     let yaml = |error: serde_norway::Error| ComposeError::Yaml { file: file.to_owned(), reason: error.to_string() };
-    let mut value: Value = serde_norway::from_str(text).map_err(yaml)?;
+    let (mut value, has_more) = decode::first_document(text).map_err(yaml)?;
     apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml { file: file.to_owned(), reason: reason.to_owned() })?;
     let Value::Mapping(tree) = &value else {
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
@@ -49,7 +50,11 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Resul
         }
         tree.insert(section.into(), part);
     }
-    Ok(Document { version, tree })
+    if let (Some(include), Some(lookup)) = (tree.get_mut("include"), lookup) {
+        interpolate("include", include, lookup)?;
+    }
+    let warnings = has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")).into_iter().collect();
+    Ok(Document { version, tree, warnings })
 }
 
 /// Applies YAML merge keys (`<<`). A map's own keys win, then the keys of earlier merged maps.

@@ -13,6 +13,7 @@ pub struct Project {
     pub(crate) tree: Mapping,
     /// The base of relative paths.
     pub(crate) dir: PathBuf,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Project {

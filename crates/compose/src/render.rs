@@ -2,6 +2,7 @@
 
 use crate::error::Result;
 use crate::node::{Node, scalar};
+use crate::short::volume::IGNORED_OPTIONS;
 use crate::stack::{context::external, environment, unsupported};
 use crate::{LoadOptions, Project, yaml};
 use serde_norway::{Mapping, Value};
@@ -71,6 +72,7 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
     }
     // These options have no effect, and older parsers reject them.
     for mount in items(service, "volumes") {
+        mount.remove(IGNORED_OPTIONS);
         for section in ["bind", "volume"] {
             let Some(Value::Mapping(options)) = mount.get_mut(section) else { continue };
             options.remove("selinux");

@@ -129,6 +129,7 @@ fn is_ambiguous(text: &str) -> bool {
     is_plain
         && (is_sexagesimal
             || is_octal
+            || crate::decode::number_text(text).is_some()
             || BOOLEANS.iter().any(|boolean| text.eq_ignore_ascii_case(boolean))
             || !matches!(serde_norway::from_str(text), Ok(Value::String(_))))
 }

@@ -3,7 +3,11 @@
 use std::path::{Path, PathBuf};
 use swarm_compose::{LoadOptions, Source, Stack, load};
 
-const FILES: &[(&str, &str)] = &[("/app/web.env", "# a comment\nA=file\nC=\"quoted\"\nHOME\nGONE\n"), ("/app/key.txt", "s3cret")];
+const FILES: &[(&str, &str)] = &[
+    ("/app/web.env", "# a comment\nA=file\nC=\"quoted\"\nHOME\nGONE\n"),
+    ("/app/key.txt", "s3cret"),
+    ("/app/part2.yml", "services: {b: {image: x}}"),
+];
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let name = path.to_string_lossy();
@@ -259,4 +263,51 @@ proptest::proptest! {
         let _ = stack(&text);
         let _ = with(&[&text], |project, load_options| project.to_yaml(load_options).map(drop));
     }
+}
+
+#[test]
+fn the_first_document_counts_in_any_encoding() {
+    let text = "\u{feff}version: '3.8'\nservices: {a: {image: x}}\n---\n";
+    assert!(stack(text).expect("the file is valid").warnings.is_empty());
+    for rest in ["services: {b: {image: x}}", "{"] {
+        let stack = stack(&format!("{text}{rest}")).expect("the first document is valid");
+        assert_eq!(
+            (stack.services.len(), stack.warnings),
+            (1, vec!["Ignoring the YAML documents after the first one in 0.yml".to_owned()])
+        );
+    }
+    for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        assert_eq!(swarm_compose::decode_text(text.encode_utf16().flat_map(to_bytes).collect()).as_deref(), Ok(text));
+    }
+    assert!(swarm_compose::decode_text(vec![0xff, 0xfe, 0]).is_err());
+    assert_eq!(error(""), "(root) Top-level object must be a mapping");
+}
+
+#[test]
+fn unquoted_numbers_get_dockers_text_also_after_rendering() {
+    let cases = "1e3=1000,1.10=1.1,1.0=1,022=18,089=89,-1_000=-1000,0x1F=31,1000000.0=1e+06,0.00001=1e-05,1e=1e,1.2.3=1.2.3,\
+                 '1e3'=1e3,\"022\"=022,'1_0'=1_0,!!str 022=022";
+    for (written, expected) in cases.split(',').filter_map(|case| case.split_once('=')) {
+        let text = format!("x-é: &e {{A: {written}}}\nservices: {{a: {{image: x, command: [0755], environment: {{<<: *e}}, labels: *e}}}}");
+        let rendered = with(&[&text], |project, options| project.to_yaml(options)).expect("loads").expect("renders");
+        for text in [text, rendered] {
+            let spec = stack(&text).expect("the file is valid").services.remove(0).spec.task_template.container_spec.expect("a container");
+            assert_eq!([&spec.env[0][2..], &spec.labels["A"], &spec.args[0]], [expected, expected, "0755"], "{text}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_mount_option_is_only_reported() {
+    let with_mount =
+        |mount: &str| stack(&format!("services: {{a: {{image: x, volumes: ['{mount}']}}}}\nvolumes: {{data: }}")).expect("valid");
+    assert_eq!(with_mount("data:/x:/y").warnings, ["Ignoring unsupported options: volumes./y\n"]);
+    for mount in ["data:/x:/y", "data:/x:ro,rw"] {
+        assert_eq!(with_mount(mount).services[0].spec, with_mount("data:/x").services[0].spec);
+    }
+}
+
+#[test]
+fn included_paths_are_interpolated() {
+    assert_eq!(stack("include: ['part${TAG}.yml']").expect("the file is valid").services[0].key, "b");
 }

@@ -4,6 +4,8 @@ use crate::ComposeError;
 use crate::node::Node;
 use serde_norway::{Mapping, Value};
 
+/// The key of the long syntax that holds the options without effect, for the warning.
+pub(crate) const IGNORED_OPTIONS: &str = "x-ignored-options";
 const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
 /// Converts a mount entry to the long syntax.
@@ -15,8 +17,8 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts[..] {
         [target] => ("", target, ""),
-        [source, target] if target.starts_with('/') => (source, target, ""),
-        [target, options] => ("", target, options),
+        [target, options] if target.starts_with('/') && !options.contains(['/', '{']) => ("", target, options),
+        [source, target] => (source, target, ""),
         [source, target, options] => (source, target, options),
         _ => return Err(node.invalid(format!("invalid spec: {text}: too many colons"))),
     };
@@ -30,7 +32,7 @@ pub(crate) fn to_long_syntax(node: &Node<'_>) -> Result<Value, ComposeError> {
         map.insert("source".into(), source.into());
     }
     map.insert("target".into(), target.into());
-    options.split(',').filter(|option| !option.is_empty()).try_for_each(|option| apply(node, &mut map, bind, option))?;
+    options.split(',').filter(|option| !option.is_empty()).for_each(|option| apply(&mut map, bind, option));
     Ok(map.into())
 }
 
@@ -39,7 +41,7 @@ pub(crate) fn is_path(source: &str) -> bool {
     source.starts_with(['.', '/', '~'])
 }
 
-fn apply(node: &Node<'_>, map: &mut Mapping, bind: bool, option: &str) -> Result<(), ComposeError> {
+fn apply(map: &mut Mapping, bind: bool, option: &str) {
     let mut within = |section: &str, key: &str, value: Value| {
         let mut inner = map.get(section).and_then(Value::as_mapping).cloned().unwrap_or_default();
         inner.insert(key.into(), value);
@@ -47,16 +49,15 @@ fn apply(node: &Node<'_>, map: &mut Mapping, bind: bool, option: &str) -> Result
     };
     match option {
         "ro" => drop(map.insert("read_only".into(), true.into())),
-        "rw" => {}
+        "rw" => drop(map.remove("read_only")),
         "nocopy" if !bind => within("volume", "nocopy", true.into()),
         propagation if bind && PROPAGATIONS.contains(&propagation) => within("bind", "propagation", propagation.into()),
         // An SELinux relabelling option.
         label @ ("z" | "Z") => within(if bind { "bind" } else { "volume" }, "selinux", label.into()),
         // Docker ignores these in the short syntax. Keeping them would change the spec and restart the tasks.
         "cached" | "delegated" | "consistent" => {}
-        other => return Err(node.invalid(format!("unknown mount option: {other}"))),
+        other => within(IGNORED_OPTIONS, other, Value::Null),
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -80,7 +81,7 @@ mod tests {
         assert_eq!(read("db:/data:nocopy"), "type: volume source: db target: /data volume:   nocopy: true");
         assert_eq!(read("db:/data:z"), "type: volume source: db target: /data volume:   selinux: z");
         assert_eq!(read("./src:/src:cached,ro"), "type: bind source: ./src target: /src read_only: true");
-        assert_eq!(read("a:/b:xx"), "v unknown mount option: xx");
+        assert_eq!(read("a:/b:xx"), "type: volume source: a target: /b x-ignored-options:   xx: null");
         assert_eq!(read("a:/b:c:d"), "v invalid spec: a:/b:c:d: too many colons");
     }
 }

@@ -4,6 +4,7 @@ use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
+use crate::short::volume::IGNORED_OPTIONS;
 use swarm_types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 
 pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<Mount>> {
@@ -29,6 +30,9 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
         ignored
     };
     let mut ignored: Vec<String> = mounts.iter().flat_map(of_mount).collect();
+    for options in mounts.iter().filter_map(|mount| mount.get(IGNORED_OPTIONS)) {
+        ignored.extend(options.entries()?.into_keys().map(|option| format!("volumes.{option}")));
+    }
     for item in service.get("tmpfs").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
         ignored.extend(tmpfs(&item)?.1.iter().map(|option| format!("tmpfs.{option}")));
     }

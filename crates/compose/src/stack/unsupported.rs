@@ -163,7 +163,7 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<Vec<String>> {
     if !forbidden.is_empty() {
         return Err(ComposeError::Forbidden { keys: forbidden.into_iter().map(|(key, reason)| format!("{key}: {reason}")).collect() });
     }
-    let mut warnings = Vec::new();
+    let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
         warnings.push(format!("Ignoring unsupported options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
     }
