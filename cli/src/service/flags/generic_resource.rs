@@ -30,18 +30,18 @@ pub(crate) fn parse(given: &[String]) -> CliResult<Vec<GenericResource>> {
     given.iter().map(one).collect()
 }
 
-/// Adds or replaces resource kinds, then removes kinds. Fails if a kind to remove is not reserved.
+/// Removes resource kinds, then adds or replaces kinds. Fails if a kind to remove is not reserved.
 pub(crate) fn merge(reserved: &mut Vec<GenericResource>, add: &[String], remove: &[String]) -> CliResult {
     let kind = |resource: &GenericResource| match resource {
         GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. } => kind.clone(),
     };
     let mut by_kind: BTreeMap<String, GenericResource> = reserved.drain(..).map(|resource| (kind(&resource), resource)).collect();
-    by_kind.extend(parse(add)?.into_iter().map(|resource| (kind(&resource), resource)));
     for removed in remove {
         if by_kind.remove(removed).is_none() {
             return Err(CliError::new(format!("could not find generic-resource `{removed}` to remove it")));
         }
     }
+    by_kind.extend(parse(add)?.into_iter().map(|resource| (kind(&resource), resource)));
     *reserved = by_kind.into_values().collect();
     Ok(())
 }

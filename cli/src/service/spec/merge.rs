@@ -1,4 +1,6 @@
 //! Applies the flags of `service update` to an existing spec. Fields without a flag stay unchanged.
+//!
+//! Removals apply before additions, so one command can replace an entry. The docker CLI loses the new entry for some flags.
 
 use super::build::{ports, reject_update_config_for_jobs};
 use super::fields::{default_restart_policy, pairs, set_if_some};
@@ -75,8 +77,8 @@ fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {
 fn placement(flags: &UpdateFlags, task: &mut TaskSpec) {
     if !flags.constraint_add.is_empty() || !flags.constraint_rm.is_empty() {
         let placement = task.placement.get_or_insert_with(Placement::default);
-        placement.constraints.extend_from_slice(&flags.constraint_add);
         remove_items(&mut placement.constraints, &flags.constraint_rm);
+        placement.constraints.extend_from_slice(&flags.constraint_add);
         // Sorted, so that the same constraints in another order change nothing.
         placement.constraints.sort_unstable();
     }
@@ -117,9 +119,8 @@ fn endpoint(flags: &UpdateFlags, spec: &mut ServiceSpec) {
     let added = ports(&flags.publish_add);
     let endpoint = spec.endpoint_spec.get_or_insert_with(EndpointSpec::default);
     let mut kept = without_duplicates(std::mem::take(&mut endpoint.ports));
-    // An existing port is not added again, even if the same command removes it.
-    let added: Vec<PortConfig> = added.into_iter().filter(|port| !kept.contains(port)).collect();
     kept.retain(|port| !is_removed(flags, port));
+    let added: Vec<PortConfig> = added.into_iter().filter(|port| !kept.contains(port)).collect();
     kept.extend(added);
     kept.sort_by_key(port_text);
     endpoint.ports = kept;

@@ -47,7 +47,7 @@ pub(super) fn merge(flags: &UpdateFlags, container: &mut ContainerSpec, lookup: 
     Ok(())
 }
 
-/// Merges by target. An added mount replaces an existing one, and removal wins over addition.
+/// Merges by target. An added mount replaces an existing one.
 fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> CliResult {
     if flags.mount_add.is_empty() && flags.mount_rm.is_empty() {
         return Ok(());
@@ -58,10 +58,10 @@ fn mounts(flags: &UpdateFlags, mounts: &mut Vec<Mount>) -> CliResult {
             return Err("duplicate mount target".into());
         }
     }
-    for mount in mounts.drain(..) {
+    for mount in mounts.drain(..).filter(|mount| !flags.mount_rm.contains(&mount.target)) {
         by_target.entry(mount.target.clone()).or_insert(mount);
     }
-    *mounts = by_target.into_values().filter(|mount| !flags.mount_rm.contains(&mount.target)).collect();
+    *mounts = by_target.into_values().collect();
     mounts.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     Ok(())
 }

@@ -27,13 +27,12 @@ pub(super) fn without_duplicates<T: PartialEq>(items: Vec<T>) -> Vec<T> {
     kept
 }
 
-/// Adds items, drops duplicates, removes items, and sorts, so that the order of flags changes nothing.
+/// Removes items, adds items, drops duplicates, and sorts, so that the order of flags changes nothing.
 pub(super) fn merge_sorted(items: &mut Vec<String>, remove: &[String], add: &[String]) {
+    remove_items(items, remove);
     items.extend_from_slice(add);
-    let mut kept = without_duplicates(std::mem::take(items));
-    remove_items(&mut kept, remove);
-    kept.sort_unstable();
-    *items = kept;
+    items.sort_unstable();
+    items.dedup();
 }
 
 /// Removes variables by name, then adds or replaces others in place; new ones go to the end.

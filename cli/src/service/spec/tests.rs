@@ -228,6 +228,23 @@ fn an_update_without_flags_changes_nothing() {
 }
 
 #[test]
+fn one_update_removes_an_entry_and_adds_it_again() {
+    for (flag, removed, added) in [
+        ("mount", "/data", "src=new,dst=/data"),
+        ("generic-resource", "GPU", "GPU=2"),
+        ("dns", "1.1.1.1", "1.1.1.1"),
+        ("dns-search", "c.com", "c.com"),
+        ("dns-option", "rotate", "rotate"),
+        ("group", "g3", "g3"),
+        ("constraint", "e==f", "e==f"),
+        ("publish", "90", "9090:90"),
+    ] {
+        let expected = update(&format!("--{flag}-add {added}"), "");
+        assert_eq!(updated_from(expected.clone(), &format!("--{flag}-rm {removed} --{flag}-add {added}")), Ok(expected), "{flag}");
+    }
+}
+
+#[test]
 fn update_flags_of_the_container() {
     for (line, key, expected) in [
         ("--env-add B=4 --env-add D=5 --env-add HOME --env-rm A", "Env", json!(["B=4", "C=3", "D=5", "HOME=/root"])),
