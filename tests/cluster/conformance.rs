@@ -37,6 +37,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("tasks", |setup| setup.compare(include_str!("conformance/cases/tasks.txt"))),
                 ("task containers", |setup| setup.compare(include_str!("conformance/cases/task_containers.txt"))),
                 ("logs", |setup| setup.compare(include_str!("conformance/cases/logs.txt"))),
+                ("node-local networks", |setup| setup.compare(include_str!("conformance/cases/node_local_networks.txt"))),
                 ("stacks", |setup| setup.compare(include_str!("conformance/cases/stacks.txt"))),
                 ("networks of containers", |setup| setup.compare(include_str!("conformance/cases/container_networks.txt"))),
                 ("stack files", |setup| setup.compare(include_str!("conformance/cases/stack_files.txt"))),

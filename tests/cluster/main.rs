@@ -20,6 +20,7 @@ mod ipv6;
 mod jobs;
 mod joining;
 mod logs;
+mod macvlan;
 mod nat;
 mod network_changes;
 mod network_views;
@@ -68,6 +69,7 @@ fn main() -> ExitCode {
         ipv6::scenarios,
         external_ca::scenarios,
         nat::scenarios,
+        macvlan::scenarios,
         restarts::scenarios,
         logs::scenarios,
         bad_input::scenarios,

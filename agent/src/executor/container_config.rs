@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::{AssignedTask, NetworkView, SharedSpec};
+use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment};
 use swarm_template::{Functions, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeId, Platform, PortConfig, PublishMode,
@@ -67,6 +67,8 @@ pub struct ContainerConfig {
     pub network: Option<String>,
     /// The ingress network comes first.
     pub attachments: Vec<Attachment>,
+    /// The endpoints on node-local networks. Their aliases are the names that the engine resolves.
+    pub node_local: Vec<TaskAttachment>,
     /// The host-mode ports that the engine publishes. The engine chooses the number for port zero.
     pub host_ports: Vec<PortConfig>,
     /// The host-mode ports that the agent publishes, because the task is on the ingress network.
@@ -78,7 +80,7 @@ pub struct ContainerConfig {
     pub registry_auth: Option<Arc<RegistryAuth>>,
 }
 
-/// A container's endpoint on a cluster network.
+/// A container's endpoint on an overlay network.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Attachment {
     pub network: NetworkId,
@@ -124,7 +126,8 @@ impl ContainerConfig {
             spec,
             resources: shared.template.resources.clone(),
             log_driver: shared.template.log_driver.clone().or_else(|| node.task_defaults.log_driver.clone()),
-            network: engine_network(shared, attachments.is_empty())?,
+            network: engine_network(shared, task.attachments.is_empty())?,
+            node_local: node_local_attachments(task, shared, networks),
             attachments,
             host_ports,
             mesh_ports,
@@ -139,13 +142,13 @@ impl ContainerConfig {
     /// Returns the engine network that the container joins in addition to its cluster networks.
     #[must_use]
     pub fn extra_engine_network(&self) -> Option<&str> {
-        self.network.as_deref().filter(|_| !self.attachments.is_empty())
+        self.network.as_deref().filter(|_| !self.attachments.is_empty() || !self.node_local.is_empty())
     }
 
     /// Does not count the engine's default network.
     #[must_use]
     pub fn network_count(&self) -> usize {
-        self.attachments.len() + usize::from(self.extra_engine_network().is_some())
+        self.attachments.len() + self.node_local.len() + usize::from(self.extra_engine_network().is_some())
     }
 }
 
@@ -184,7 +187,7 @@ fn resource_variables(resources: &[GenericResource]) -> Vec<String> {
 
 fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attachment>, ContainerConfigError> {
     let mut attachments = Vec::new();
-    for assigned in &task.attachments {
+    for assigned in task.attachments.iter().filter(|assigned| assigned.node_local.is_none()) {
         let table = networks.tables.get(&assigned.network).ok_or_else(|| ContainerConfigError::Network(assigned.network.to_string()))?;
         let network = &table.network;
         let no_address = || ContainerConfigError::NoAddress(network.name.clone());
@@ -216,6 +219,18 @@ fn attachments(task: &AssignedTask, networks: &NetworkView) -> Result<Vec<Attach
         attachments.insert(if network.ingress { 0 } else { attachments.len() }, attachment);
     }
     Ok(attachments)
+}
+
+/// The engine's DNS server responds first and knows only this host's tasks. It therefore gets no name that an overlay network serves.
+fn node_local_attachments(task: &AssignedTask, shared: &SharedSpec, networks: &NetworkView) -> Vec<TaskAttachment> {
+    let names = |attachment: &TaskAttachment| [std::slice::from_ref(&shared.service_name), &attachment.aliases].concat();
+    let overlays = task.attachments.iter().filter(|a| networks.tables.get(&a.network).is_some_and(|table| !table.network.ingress));
+    let overlay_names: Vec<String> = overlays.flat_map(names).collect();
+    let with_names = |attachment: &TaskAttachment| TaskAttachment {
+        aliases: names(attachment).into_iter().filter(|name| !overlay_names.contains(name)).collect(),
+        ..attachment.clone()
+    };
+    task.attachments.iter().filter(|attachment| attachment.node_local.is_some()).map(with_names).collect()
 }
 
 fn slot_text(task: &AssignedTask, node_id: NodeId) -> String {

@@ -6,11 +6,13 @@
 use super::{Gateway, Target, status::ApiError};
 use crate::{
     error_chain::chain,
-    network::{Networks, OPTION_NETWORK},
+    network::{LABEL_NODE_LOCAL, Networks, OPTION_NETWORK},
 };
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use serde::Deserialize as _;
 use serde_json::Value;
+use swarm_types::{Ipam, Network};
 
 pub(super) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
 
@@ -19,6 +21,8 @@ pub(super) struct BackingNetwork {
     pub(super) engine_id: String,
     pub(super) engine_name: String,
     pub(super) cluster_id: String,
+    /// A node-local network with the settings of this host. The node has no table for it.
+    pub(super) node_local: Option<Network>,
 }
 
 impl BackingNetwork {
@@ -26,7 +30,9 @@ impl BackingNetwork {
     pub(super) fn of(network: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let cluster_id = network["Options"][OPTION_NETWORK].as_str()?.to_owned();
-        Some(Self { engine_id: text(&network["Id"]), engine_name: text(&network["Name"]), cluster_id })
+        let described = serde_json::from_str(&text(&network["Labels"][LABEL_NODE_LOCAL])).ok();
+        let node_local = described.map(|described| Network { ipam: Ipam::deserialize(&network["IPAM"]).unwrap_or_default(), ..described });
+        Some(Self { engine_id: text(&network["Id"]), engine_name: text(&network["Name"]), cluster_id, node_local })
     }
 }
 
@@ -38,6 +44,16 @@ pub(super) struct BackingNetworks {
 }
 
 impl BackingNetworks {
+    pub(super) fn node_local(&self) -> impl Iterator<Item = &Network> {
+        self.listed.iter().filter_map(|network| network.node_local.as_ref())
+    }
+
+    /// Finds a node-local network by name, or else by id prefix.
+    pub(super) fn find_node_local(&self, reference: &str) -> Option<&Network> {
+        let named = self.node_local().filter(|network| network.name == reference).max_by_key(|network| network.created);
+        named.or_else(|| self.node_local().find(|network| network.id.starts_with(reference)))
+    }
+
     pub(super) fn cluster_id(&self, engine_id: &str) -> Option<String> {
         let listed = self.listed.iter().find(|network| network.engine_id == engine_id).map(|network| network.cluster_id.clone());
         listed.or_else(|| Some(self.networks.as_ref()?.cluster_id_of(engine_id)?.to_string()))

@@ -51,11 +51,18 @@ impl Gateway {
         for requested in networks_of(&config) {
             if let Some(network) = self.cluster_network(networks, &requested).await? {
                 let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(&requested, &error))?;
-                found.push((requested, reservation.name.clone(), network));
+                rename_network(&mut config, &requested, &reservation.name);
+                // The engine manages the addresses and names of a node-local network.
+                if network.node_local().is_none() {
+                    found.push((requested, reservation.name.clone(), network));
+                }
                 reservations.push(reservation);
             }
         }
-        let Some((first, ..)) = found.first() else { return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?)) };
+        let Some((first, ..)) = found.first() else {
+            let bytes = if reservations.is_empty() { bytes } else { config.to_string().into() };
+            return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?));
+        };
         let (name, query) = ensure_name(&target.query);
         let attachment = AttachRequest {
             container: format!("{:032x}", rand::random::<u128>()),
@@ -65,13 +72,10 @@ impl Gateway {
         };
         // The DNS server of any one network answers for all networks of the container.
         let mode = text(&config["HostConfig"]["NetworkMode"]);
-        let (requested, _, network) = found.iter().find(|(requested, ..)| *requested == mode).unwrap_or(&found[0]);
+        let (requested, _, network) = found.iter().find(|(_, name, _)| *name == mode).unwrap_or(&found[0]);
         let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
         tracing::debug!(container = attachment.name, network = first, "creating a container on a cluster network");
         // A request may refer to one network both by name and by id.
-        for (requested, name, _) in &found {
-            rename_network(&mut config, requested, name);
-        }
         for name in found.iter().map(|(_, name, _)| name).collect::<BTreeSet<_>>() {
             let endpoint = &mut config["NetworkingConfig"]["EndpointsConfig"][name];
             *endpoint = with_driver_options(endpoint.take(), attachment.clone());
@@ -114,7 +118,8 @@ impl Gateway {
                 format!("{} is already attached to network {}", attachment.name, network.name),
             ));
         }
-        let endpoint = with_driver_options(config["EndpointConfig"].clone(), attachment);
+        let endpoint = without_network_id(config["EndpointConfig"].clone());
+        let endpoint = if network.node_local().is_some() { endpoint } else { with_driver_options(endpoint, attachment) };
         let body = Bytes::from(json!({"Container": container, "EndpointConfig": endpoint}).to_string());
         let [connect, disconnect] = ["connect", "disconnect"].map(|action| target.at(format!("/networks/{}/{action}", reservation.name)));
         let mut response = self.fetch_from_engine(Method::POST, &connect, body.clone()).await?;
@@ -234,11 +239,19 @@ fn spec_of(config: &Value) -> ContainerSpec {
 fn rename_network(config: &mut Value, requested: &str, name: &str) {
     let endpoints = object(object(config, "NetworkingConfig"), "EndpointsConfig");
     if let Some(endpoint) = endpoints.as_object_mut().and_then(|endpoints| endpoints.remove(requested)) {
-        endpoints[name] = endpoint;
+        endpoints[name] = without_network_id(endpoint);
     }
     if text(&config["HostConfig"]["NetworkMode"]) == requested {
         config["HostConfig"]["NetworkMode"] = name.into();
     }
+}
+
+/// A client may copy the settings of an inspected container. The engine would look up the cluster's id.
+fn without_network_id(mut endpoint: Value) -> Value {
+    if let Some(fields) = endpoint.as_object_mut() {
+        fields.remove("NetworkID");
+    }
+    endpoint
 }
 
 /// Moves addresses and aliases into a driver option. The engine would otherwise check the addresses against its own subnets and resolve the
@@ -246,8 +259,6 @@ fn rename_network(config: &mut Value, requested: &str, name: &str) {
 fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
     let fields = endpoint.as_object_mut().expect("the value is an object");
-    // A client may copy the settings of an inspected container. The engine would look up the cluster's id.
-    fields.remove("NetworkID");
     let (aliases, ipam) = (fields.remove("Aliases").unwrap_or_default(), fields.remove("IPAMConfig").unwrap_or_default());
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
     let addresses = given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();

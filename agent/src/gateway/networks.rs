@@ -67,7 +67,8 @@ impl Gateway {
             Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(response)),
             _ => {
                 let filters = Filters::of(&target.query).unwrap_or_default();
-                node_networks::list(&self.network_view(), &filters).into_iter().map(|network| json!(network)).collect()
+                let (view, backing) = (self.network_view(), self.backing_networks().await?);
+                node_networks::list(&view, backing.node_local(), &filters).into_iter().map(|network| json!(network)).collect()
             }
         };
         list.extend(read_list(&engine.body)?.into_iter().filter(|network| !is_backing_network(network)));
@@ -94,6 +95,10 @@ impl Gateway {
         };
         let cluster = match &response {
             Some(response) => parse_success::<NetworkInspection>(response),
+            None if table.is_none() && local.is_none() && !is_local_only => {
+                let network = self.backing_networks().await?.find_node_local(name).cloned();
+                network.map(|network| NetworkInspection { network, ..NetworkInspection::default() })
+            }
             None => table.and_then(|table| node_networks::inspect(table, target.version.unwrap_or(NEWEST))),
         };
         let global = cluster.as_ref().map(|cluster| NetworkRef { id: &cluster.network.id, name: &cluster.network.name });
@@ -124,6 +129,7 @@ impl Gateway {
     async fn with_node_details(&self, mut cluster: NetworkInspection, target: &Target) -> Result<NetworkInspection, ApiError> {
         let backing = self.backing_networks().await?.listed.into_iter().find(|backing| backing.cluster_id == cluster.network.id);
         if let Some(backing) = backing {
+            cluster.network = backing.node_local.unwrap_or(cluster.network);
             // The list omits the attached containers.
             let response =
                 self.fetch_from_engine(Method::GET, &target.at(format!("/networks/{}", backing.engine_id)), Bytes::new()).await?;
@@ -156,7 +162,7 @@ impl Gateway {
         // The backends reject predefined names with their own message.
         let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
         let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
-        if !is("Driver", "overlay") && !is("Scope", "swarm") {
+        if spec.get("ConfigOnly") == Some(&Value::Bool(true)) || (!is("Driver", "overlay") && !is("Scope", "swarm")) {
             if let Some(name) = name {
                 if self.is_name_in_cluster(name, target).await {
                     return Err(taken(name));

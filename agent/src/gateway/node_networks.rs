@@ -16,7 +16,7 @@ use swarm_types::{
 const PEER_NAME_CHARACTERS: usize = 12;
 
 /// Applies the filters of `GET /networks`, which the engine has validated. Every network of a node is in use, so none is dangling.
-pub(super) fn list<'a>(view: &'a NetworkView, filters: &Filters) -> Vec<&'a Network> {
+pub(super) fn list<'a>(view: &'a NetworkView, node_local: impl Iterator<Item = &'a Network>, filters: &Filters) -> Vec<&'a Network> {
     let accepts = |key: &str, is_match: &dyn Fn(&str) -> bool| {
         let words = filters.words(key);
         words.is_empty() || words.into_iter().any(is_match)
@@ -31,7 +31,7 @@ pub(super) fn list<'a>(view: &'a NetworkView, filters: &Filters) -> Vec<&'a Netw
             && accepts("dangling", &|word| matches!(word, "0" | "false"))
             && has_all(&json!(network.labels), &filters.words("label"))
     };
-    view.tables.values().filter_map(|table| table.network.api.as_deref()).filter(is_match).collect()
+    view.tables.values().filter_map(|table| table.network.api.as_deref()).chain(node_local).filter(is_match).collect()
 }
 
 /// Returns what a manager would respond, except that the addresses of tasks without a node do not count.

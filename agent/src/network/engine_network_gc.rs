@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// How long an endpoint may be missing from dockerd's list. dockerd does not list the endpoints of a starting container.
 const START_GRACE: Duration = Duration::from_secs(60);
 
-/// Operations on the dockerd networks that use this agent's driver.
+/// Operations on the dockerd networks that this agent has created.
 pub trait EngineNetworks: Send + Sync + 'static {
     fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks>;
     /// Removes a network and returns whether it is gone. A missing network is not an error; a network in use is.
@@ -57,6 +57,7 @@ pub struct ObservedNetwork {
     pub id: String,
     /// The cluster network, or `None` if the driver option is missing or invalid.
     pub network: Option<NetworkId>,
+    pub is_node_local: bool,
 }
 
 /// The progress of removing dockerd's networks after the host has left the cluster.
@@ -167,7 +168,8 @@ impl EngineNetworkGc {
 
     /// Adds the dockerd networks that are missing from the driver's state.
     fn restore_networks(&self, observed: &ObservedNetworks) {
-        for (id, network) in observed.networks.iter().filter_map(|engine_network| Some((&engine_network.id, engine_network.network?))) {
+        let overlays = observed.networks.iter().filter(|engine_network| !engine_network.is_node_local);
+        for (id, network) in overlays.filter_map(|engine_network| Some((&engine_network.id, engine_network.network?))) {
             let mut state = self.driver.state();
             if state.network(id).is_none()
                 && let Err(error) = state.add_network(id, network)
@@ -264,7 +266,7 @@ mod tests {
         let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), known.subscribe(), NameServers::default());
         let driver = Driver::new(state, requests, attachments);
         let network = NetworkId::from_random([1; 16]);
-        let engine_network = ObservedNetwork { id: "n".into(), network: Some(network) };
+        let engine_network = ObservedNetwork { id: "n".into(), network: Some(network), is_node_local: false };
         let engine = Arc::new(ScriptedNetworks(
             Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into() }),
             Mutex::default(),

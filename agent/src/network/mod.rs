@@ -35,7 +35,7 @@ pub use dataplane_loop::NetworkStatus;
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
 pub use options::AttachRequest;
-pub(crate) use options::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK};
+pub(crate) use options::{LABEL_NODE_LOCAL, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK};
 pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;

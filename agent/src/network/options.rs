@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 /// Network option: the id of the cluster network that an engine network represents.
 pub(crate) const OPTION_NETWORK: &str = "swarm.network";
+/// Label of the engine network of a node-local network: the cluster network with the settings of this host, as JSON.
+pub(crate) const LABEL_NODE_LOCAL: &str = "com.docker.swarm.network.node-local";
 /// Endpoint option of a task: its IPv4 address in CIDR notation.
 pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
 /// Endpoint option of a task: its IPv6 address in CIDR notation, if the network has IPv6.

@@ -27,6 +27,7 @@ mod netns;
 mod nf_tables;
 mod nft;
 mod port_reservation;
+mod reply_routes;
 mod report;
 mod routes;
 mod rules;
@@ -42,6 +43,7 @@ pub use desired::{DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Su
 pub use error::Error;
 pub use names::{Prefix, task_mac};
 pub use netns::Netns;
+pub use reply_routes::ensure_reply_routes;
 pub use report::Report;
 pub use tunnel::{PrivateKey, UserspaceTunnel, run_userspace_tunnel};
 pub use veth::{TaskAddresses, rename_container_link};

@@ -40,6 +40,14 @@ pub struct NodeNetwork {
     pub api: Option<Box<swarm_types::Network>>,
 }
 
+impl NodeNetwork {
+    /// Returns the description of a network that each engine implements with a driver of its own.
+    #[must_use]
+    pub fn node_local(&self) -> Option<&swarm_types::Network> {
+        self.api.as_deref().filter(|network| network.driver != swarm_types::DRIVER_OVERLAY)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskAttachment {
     /// The node receives the network's table no later than the task.
@@ -50,6 +58,9 @@ pub struct TaskAttachment {
     pub aliases: Vec<String>,
     #[serde(default)]
     pub driver_opts: BTreeMap<String, String>,
+    /// Describes a node-local network. Such a network has no table, and the engine chooses the addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_local: Option<Box<swarm_types::Network>>,
 }
 
 /// A task on a network, as all nodes see it.

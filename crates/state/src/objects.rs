@@ -264,7 +264,7 @@ pub struct Task {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub network: NetworkId,
-    /// One address per address family, with the prefix length of its subnet.
+    /// One address per address family, with the prefix length of its subnet. Empty on a node-local network.
     pub addresses: Vec<IpNet>,
 }
 
@@ -280,7 +280,7 @@ pub struct Network {
     pub created_at: Timestamp,
     pub spec: NetworkSpec,
     pub subnets: Vec<Subnet>,
-    /// The VXLAN network identifier, unique among the networks.
+    /// The VXLAN network identifier, unique among the overlay networks. A node-local network has zero, and no subnets.
     pub vni: u32,
     /// The last allocated address of each subnet. The search for a free address starts after it, so released addresses are reused late.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

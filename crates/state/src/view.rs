@@ -77,11 +77,12 @@ impl Network {
             ipam: api::Ipam {
                 driver: spec.ipam_options.driver.name.clone(),
                 options: Some(spec.ipam_options.driver.options.clone()).filter(|options| !options.is_empty()),
-                config: self.subnets.iter().map(api::Subnet::to_api).collect(),
+                config: self.ipam_configs(),
             },
             internal: spec.internal,
             attachable: spec.attachable,
             ingress: spec.ingress,
+            config_from: spec.config_from.clone(),
             options: self.driver_options(),
             labels: spec.labels.clone(),
             ..api::Network::default()
@@ -99,16 +100,23 @@ impl Network {
             updated_at: self.created_at,
             spec: self.spec.clone(),
             driver_state: api::NetworkDriver { name: driver.name.clone(), options: self.driver_options() },
-            ipam_options: api::IpamOptions {
-                driver: self.spec.ipam_options.driver.clone(),
-                configs: self.subnets.iter().map(api::Subnet::to_api).collect(),
-            },
+            ipam_options: api::IpamOptions { driver: self.spec.ipam_options.driver.clone(), configs: self.ipam_configs() },
+        }
+    }
+
+    fn ipam_configs(&self) -> Vec<api::IpamConfig> {
+        if self.spec.is_node_local() {
+            self.spec.ipam_options.configs.clone()
+        } else {
+            self.subnets.iter().map(api::Subnet::to_api).collect()
         }
     }
 
     fn driver_options(&self) -> std::collections::BTreeMap<String, String> {
         let mut options = self.spec.driver_configuration.options.clone();
-        options.insert(api::OPTION_VXLAN_IDS.to_owned(), self.vni.to_string());
+        if !self.spec.is_node_local() {
+            options.insert(api::OPTION_VXLAN_IDS.to_owned(), self.vni.to_string());
+        }
         options
     }
 }

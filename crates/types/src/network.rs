@@ -45,7 +45,7 @@ pub struct Network {
     pub attachable: bool,
     /// The network carries the routing mesh.
     pub ingress: bool,
-    /// Always empty for cluster networks.
+    /// The config-only network from which each host takes the settings.
     pub config_from: ConfigSource,
     /// Always false for cluster networks.
     pub config_only: bool,
@@ -115,7 +115,7 @@ pub struct NetworkCreate {
     pub ingress: bool,
     /// Only for local networks.
     pub config_only: bool,
-    /// Only for local networks.
+    /// Not for overlay networks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_from: Option<ConfigSource>,
     #[serde(deserialize_with = "null_is_empty")]
@@ -164,7 +164,17 @@ pub struct NetworkSpec {
     pub ingress: bool,
     #[serde(rename = "IPAMOptions")]
     pub ipam_options: IpamOptions,
+    #[serde(skip_serializing_if = "is_default")]
+    pub config_from: ConfigSource,
     pub scope: String,
+}
+
+impl NetworkSpec {
+    /// Whether each engine implements the network with a driver of its own, such as macvlan. The managers then allocate nothing.
+    #[must_use]
+    pub fn is_node_local(&self) -> bool {
+        !matches!(self.driver_configuration.name.as_str(), "" | DRIVER_OVERLAY)
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -173,6 +173,14 @@ pub struct EngineDescription {
     pub unresponsive: bool,
 }
 
+impl EngineDescription {
+    /// `name` may omit the tag `latest`.
+    #[must_use]
+    pub fn has_plugin(&self, kind: &str, name: &str) -> bool {
+        self.plugins.iter().any(|p| p.kind == kind && (p.name == name || p.name.strip_suffix(":latest") == Some(name)))
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PluginDescription {

@@ -160,7 +160,7 @@ pub struct PortStatus {
 pub struct NetworkAttachment {
     pub network: crate::AttachedNetwork,
     /// In CIDR form.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
 }
 

@@ -189,5 +189,10 @@ pub(super) fn address_shortage_warnings(state: &State, id: ServiceId) -> Vec<Str
             None
         }
     };
-    required_networks(state, spec).unwrap_or_default().into_iter().filter_map(short).collect()
+    required_networks(state, spec)
+        .unwrap_or_default()
+        .into_iter()
+        .filter(|network| !network.spec.is_node_local())
+        .filter_map(short)
+        .collect()
 }

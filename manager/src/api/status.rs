@@ -244,6 +244,8 @@ impl ApiError {
                 InvalidNetwork::WithoutIpv4 => WireFormat::Plain(StatusCode::BAD_REQUEST),
                 InvalidNetwork::PredefinedLabel => WireFormat::Rpc(PermissionDenied),
                 InvalidNetwork::IngressDriver => WireFormat::Rpc(Unimplemented),
+                InvalidNetwork::ConfigFromConflict(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
+                InvalidNetwork::PluginNotFound(_) => WireFormat::Plain(StatusCode::NOT_FOUND),
                 _ => WireFormat::Rpc(InvalidArgument),
             },
             Self::CreateNetwork(error) => match error {

@@ -2,7 +2,7 @@
 //!
 //! Such a feature is rejected by name, never ignored or partly applied. Remove its row when you implement it.
 
-use swarm_types::{ENGINE_NETWORKS, MountType, NetworkAttachmentConfig, NetworkCreate, PublishMode, SCOPE_SWARM, ServiceSpec};
+use swarm_types::{DRIVER_OVERLAY, ENGINE_NETWORKS, MountType, NetworkAttachmentConfig, NetworkCreate, ServiceSpec};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is not supported by this version of Swarm yet")]
@@ -18,10 +18,6 @@ pub(super) const SERVICE: &[Rule<ServiceSpec>] = &[
     ("an option for one of the engine's own networks (TaskTemplate.Networks.DriverOpts)", |s| {
         engine_networks(s).any(|n| !n.driver_opts.is_empty())
     }),
-    ("a port published in ingress mode by a service on the engine's network \"bridge\" (TaskTemplate.Networks)", |s| {
-        engine_networks(s).any(|n| n.target == "bridge")
-            && s.endpoint_spec.iter().flat_map(|e| &e.ports).any(|p| p.publish_mode == PublishMode::Ingress)
-    }),
     ("\"--mount type=cluster\" (TaskTemplate.ContainerSpec.Mounts)", |s| {
         s.task_template.container_spec.as_ref().is_some_and(|c| c.mounts.iter().any(|m| m.kind == MountType::Cluster))
     }),
@@ -29,8 +25,9 @@ pub(super) const SERVICE: &[Rule<ServiceSpec>] = &[
 
 pub(super) const NETWORK: &[Rule<NetworkCreate>] = &[
     ("\"--config-only\" (ConfigOnly) in the scope of the swarm", |n| n.config_only),
-    ("\"--config-from\" (ConfigFrom) in the scope of the swarm", |n| n.config_from.as_ref().is_some_and(|from| !from.network.is_empty())),
-    ("a network of the swarm with a driver other than overlay", |n| n.scope == SCOPE_SWARM && !matches!(n.driver.as_str(), "" | "overlay")),
+    ("\"--config-from\" (ConfigFrom) with the overlay driver", |n| {
+        matches!(n.driver.as_str(), "" | DRIVER_OVERLAY) && n.config_from.as_ref().is_some_and(|from| !from.network.is_empty())
+    }),
 ];
 
 /// Fails with the first feature in `rules` that `spec` uses.

@@ -162,7 +162,7 @@ impl SentAssignments {
         let mut removal = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
         let mut tasks = Vec::new();
         for task in desired.values_mut() {
-            let serves = task.recorded_state == TaskState::Running && !task.attachments.is_empty();
+            let serves = task.recorded_state == TaskState::Running && task.attachments.iter().any(|a| a.node_local.is_none());
             if !serves || task.desired_state <= TaskState::Complete || self.drained.contains(&task.id) {
                 continue;
             }

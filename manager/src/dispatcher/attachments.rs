@@ -73,6 +73,7 @@ fn attached(plan: AttachPlan, requested: &ContainerAttachment) -> AttachResponse
         addresses: plan.attachment.addresses,
         aliases: requested.aliases.clone(),
         driver_opts: std::collections::BTreeMap::new(),
+        node_local: None,
     };
     AttachResponse::Attached { task: plan.task, attachment, network: Box::new(networks::node_network(&plan.network)) }
 }

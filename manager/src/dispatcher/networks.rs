@@ -92,10 +92,10 @@ impl ChangedRows {
     }
 }
 
-/// The networks a node needs: those of its tasks that have not ended, and the ingress network.
+/// The overlay networks a node needs: those of its tasks that have not ended, and the ingress network.
 pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
     let tasks = state.tasks_of_node(node).filter(|t| !t.status.state.is_terminal());
-    let of_tasks = tasks.flat_map(|t| &t.attachments).map(|a| a.network);
+    let of_tasks = tasks.flat_map(|t| &t.attachments).filter(|a| !a.addresses.is_empty()).map(|a| a.network);
     of_tasks.chain(state.ingress().map(|n| n.id)).filter(|id| state.network(*id).is_some()).collect()
 }
 
@@ -154,6 +154,7 @@ pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
             addresses: a.addresses.clone(),
             aliases: config.map(|c| c.aliases.clone()).unwrap_or_default(),
             driver_opts: config.map(|c| c.driver_opts.clone()).unwrap_or_default(),
+            node_local: state.network(a.network).filter(|n| n.spec.is_node_local()).map(|n| Box::new(n.to_api())),
         }
     });
     attached.collect()

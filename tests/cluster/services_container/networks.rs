@@ -30,7 +30,6 @@ pub(crate) fn predefined_networks(cluster: &Cluster) -> Result<()> {
     for (flags, reported) in [
         ("--network host --network beside", "network host cannot be used together with other networks"),
         ("--network host --publish 80:80", "can't be used with network host; publish with mode=host"),
-        ("--network name=bridge,alias=x", "network-scoped alias is supported only for containers in user defined networks"),
     ] {
         expect_failure(cluster, &format!("service create --detach --no-resolve-image {flags} {SLEEP}"), 1, reported)?;
     }

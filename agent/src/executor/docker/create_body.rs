@@ -21,7 +21,7 @@ pub(super) const MULTI_NETWORK_CREATE_API: ApiVersion = ApiVersion::new(1, 44);
 
 #[derive(Debug, Default)]
 pub(super) struct NetworkSetup {
-    /// The engine's networks, in the order of the attachments.
+    /// The engine's networks, in the order of the attachments. Node-local networks come last.
     pub(super) names: Vec<String>,
     /// `None` for a container without cluster networks.
     pub(super) resolver: Option<Resolver>,
@@ -55,22 +55,24 @@ pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: A
 
 /// Older engines accept only one network here. The executor connects the others before the start.
 fn networking(config: &ContainerConfig, networks: &[String], api: ApiVersion) -> Option<NetworkingConfig> {
-    let initial = initial_attachments(config, api).iter().zip(networks);
-    let extra = config
-        .extra_engine_network()
-        .filter(|_| api >= MULTI_NETWORK_CREATE_API)
-        .map(|name| (name.to_owned(), EndpointSettings::default()));
-    let endpoints: HashMap<_, _> = initial.map(|(attachment, name)| (name.clone(), endpoint(attachment))).chain(extra).collect();
+    let count = if api < MULTI_NETWORK_CREATE_API { 1 } else { usize::MAX };
+    let endpoints: HashMap<_, _> = endpoints(config, networks).into_iter().take(count).collect();
     (!endpoints.is_empty()).then_some(NetworkingConfig { endpoints_config: Some(endpoints) })
 }
 
-fn initial_attachments(config: &ContainerConfig, api: ApiVersion) -> &[Attachment] {
-    let count = if api < MULTI_NETWORK_CREATE_API { 1 } else { config.attachments.len() };
-    &config.attachments[..count.min(config.attachments.len())]
+/// Pairs the names of the engine's networks with the container's settings on them.
+pub(super) fn endpoints(config: &ContainerConfig, networks: &[String]) -> Vec<(String, EndpointSettings)> {
+    let node_local = config.node_local.iter().map(|attachment| EndpointSettings {
+        aliases: list(attachment.aliases.clone()),
+        driver_opts: map(&attachment.driver_opts),
+        ..EndpointSettings::default()
+    });
+    let extra = config.extra_engine_network().map(|name| (name.to_owned(), EndpointSettings::default()));
+    networks.iter().cloned().zip(config.attachments.iter().map(endpoint).chain(node_local)).chain(extra).collect()
 }
 
 /// Passes the addresses to our driver. Aliases are omitted, because the engine's DNS server would answer them itself.
-pub(super) fn endpoint(attachment: &Attachment) -> EndpointSettings {
+fn endpoint(attachment: &Attachment) -> EndpointSettings {
     let ipv4 = (OPTION_ADDRESS.to_owned(), attachment.address.to_string());
     let ipv6 = attachment.ipv6.map(|address| (OPTION_ADDRESS_IPV6.to_owned(), address.to_string()));
     let own = std::iter::once(ipv4).chain(ipv6);

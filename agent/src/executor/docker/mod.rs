@@ -14,6 +14,7 @@ mod files;
 mod image;
 mod logs;
 mod networks;
+mod node_local;
 
 pub use client::InvalidEngineAddress;
 pub(crate) use container_state::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
@@ -329,6 +330,9 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             let engine = self.client.engine().await?;
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
+            if let Some(inspected) = &inspected {
+                node_local::ensure_mesh_replies(inspected).await;
+            }
             Ok(inspected.as_ref().and_then(container_state::container))
         })
     }

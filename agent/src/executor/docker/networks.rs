@@ -1,6 +1,6 @@
 //! Creates the engine network that backs a cluster network when the first local container needs it.
 //!
-//! These networks use our network driver and the `null` IPAM driver. The managers assign the addresses, several agents can share one
+//! Overlay networks use our network driver and the `null` IPAM driver. The managers assign the addresses, several agents can share one
 //! engine, and the engine's own subnets cannot conflict. The `null` driver rejects IPv6, so IPv6 is off on the engine network and our
 //! driver assigns IPv6 addresses itself.
 
@@ -8,7 +8,8 @@ use super::{
     DockerExecutor,
     client::{Engine, status_of},
     container_state::LABEL_TASK_ID,
-    create_body::{NetworkSetup, endpoint},
+    create_body::{NetworkSetup, endpoints},
+    node_local::{self, LABEL_OWNER},
 };
 use crate::{
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
@@ -16,13 +17,12 @@ use crate::{
 };
 use bollard::{
     models::{
-        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, EndpointSettings, Ipam, Network,
+        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, Ipam, Network,
         NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
     },
     query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions},
 };
 use std::{
-    collections::HashMap,
     hash::{DefaultHasher, Hash as _, Hasher as _},
     path::PathBuf,
     sync::atomic::{AtomicU64, Ordering},
@@ -40,7 +40,7 @@ impl DockerExecutor {
     /// Creates the engine networks and the `resolv.conf` that a container needs.
     pub(super) async fn ensure_network_setup(&self, engine: &Engine, config: &ContainerConfig) -> Result<NetworkSetup, ExecutorError> {
         let names = self.ensure_networks(engine, config).await?;
-        let Some(first) = config.attachments.first() else { return Ok(NetworkSetup::default()) };
+        let Some(first) = config.attachments.first() else { return Ok(NetworkSetup { names, ..NetworkSetup::default() }) };
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
         let resolv_conf = match &resolver.file {
@@ -91,14 +91,20 @@ impl DockerExecutor {
     /// Returns the names of the engine networks in the order of the attachments.
     async fn ensure_networks(&self, engine: &Engine, config: &ContainerConfig) -> Result<Vec<String>, ExecutorError> {
         let mut names = Vec::new();
-        if config.attachments.is_empty() {
+        if config.network_count() == 0 {
             return Ok(names);
         }
         // The engine allows duplicate names, so creations are serialized.
         let _guard = self.network_lock.lock().await;
         let present = self.list_networks(engine).await?;
         for Attachment { network, name, internal, .. } in &config.attachments {
-            names.push(self.ensure_one(engine, DesiredNetwork { id: *network, name, internal: *internal }, &present).await?);
+            names.push(
+                self.ensure_one(engine, DesiredNetwork { id: *network, name, internal: *internal, node_local: None }, &present).await?,
+            );
+        }
+        for (id, network) in config.node_local.iter().filter_map(|a| Some((a.network, a.node_local.as_deref()?))) {
+            let desired = DesiredNetwork { id, name: &network.name, internal: network.internal, node_local: Some(network) };
+            names.push(self.ensure_one(engine, desired, &present).await?);
         }
         Ok(names)
     }
@@ -107,7 +113,21 @@ impl DockerExecutor {
         let ours = present.iter().find(|network| self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id)));
         match ours.and_then(|network| network.name.clone()) {
             Some(name) => Ok(name),
+            None if desired.node_local.is_some() => {
+                self.remove_predecessors(engine, desired.name, present).await;
+                self.create_uniquely_named(engine, desired, &self.list_networks(engine).await?).await
+            }
             None => self.create_uniquely_named(engine, desired, present).await,
+        }
+    }
+
+    /// A removed node-local network of the same name would keep its subnet and its parent interface from the new one.
+    async fn remove_predecessors(&self, engine: &Engine, name: &str, present: &[Network]) {
+        let namesakes = present.iter().filter(|network| network.name.as_deref().and_then(|name| name.split('.').next()) == Some(name));
+        for old in namesakes.filter_map(|network| self.as_managed(network)).filter(|managed| managed.is_node_local) {
+            if let Err(error) = engine.docker().remove_network(&old.id).await {
+                tracing::info!(network = name, %error, "could not remove the previous network of this name");
+            }
         }
     }
 
@@ -134,15 +154,17 @@ impl DockerExecutor {
 
     /// Returns the id of the new network.
     async fn create_network(&self, engine: &Engine, desired: &DesiredNetwork<'_>, name: &str) -> Result<String, ExecutorError> {
-        let request = NetworkCreateRequest {
-            name: name.to_owned(),
-            driver: Some(self.driver.clone()),
-            internal: Some(desired.internal),
-            ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
-            options: Some(HashMap::from([(OPTION_NETWORK.to_owned(), desired.id.to_string())])),
-            labels: Some(HashMap::from([(LABEL.to_owned(), desired.id.to_string())])),
-            ..NetworkCreateRequest::default()
+        let mut request = match desired.node_local {
+            Some(network) => node_local::create_request(network, &self.driver, &self.list_networks(engine).await?)?,
+            None => NetworkCreateRequest {
+                driver: Some(self.driver.clone()),
+                ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
+                ..NetworkCreateRequest::default()
+            },
         };
+        (request.name, request.internal) = (name.to_owned(), Some(desired.internal));
+        request.options.get_or_insert_default().insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
+        request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
         match engine.docker().create_network(request).await {
             Ok(created) => Ok(created.id),
             Err(error) => Err(self.client.classify_error(engine, error)),
@@ -163,14 +185,12 @@ impl DockerExecutor {
         }
         let settings = present.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
         let id = present.id.clone().unwrap_or_default();
-        let ours = config.attachments.iter().zip(names).map(|(attachment, name)| (name.as_str(), endpoint(attachment)));
-        let extra = config.extra_engine_network().map(|name| (name, EndpointSettings::default()));
-        for (name, endpoint) in ours.chain(extra) {
-            if settings.is_some_and(|networks| networks.contains_key(name)) {
+        for (name, endpoint) in endpoints(config, names) {
+            if settings.is_some_and(|networks| networks.contains_key(&name)) {
                 continue;
             }
             let request = NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
-            match engine.docker().connect_network(name, request).await {
+            match engine.docker().connect_network(&name, request).await {
                 Ok(()) => {}
                 Err(error) => return Err(self.client.classify_error(engine, error)),
             }
@@ -200,13 +220,14 @@ impl DockerExecutor {
         engine.docker().list_networks(None::<ListNetworksOptions>).await.map_err(|error| self.client.classify_error(engine, error))
     }
 
-    /// Returns `None` unless the network uses this agent's driver.
+    /// Returns `None` unless this agent has created the network.
     fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
-        if network.driver.as_ref() != Some(&self.driver) {
+        let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER)) == Some(&self.driver);
+        if !is_node_local && network.driver.as_ref() != Some(&self.driver) {
             return None;
         }
         let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));
-        Some(ObservedNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()) })
+        Some(ObservedNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()), is_node_local })
     }
 }
 
@@ -236,7 +257,8 @@ impl EngineNetworks for DockerExecutor {
             let engine = self.client.engine().await?;
             let _guard = self.network_lock.lock().await;
             let present = self.list_networks(&engine).await?;
-            let desired = DesiredNetwork { id: network.id, name: &network.name, internal: network.internal };
+            let desired =
+                DesiredNetwork { id: network.id, name: &network.name, internal: network.internal, node_local: network.node_local() };
             self.ensure_one(&engine, desired, &present).await
         })
     }
@@ -267,6 +289,7 @@ struct DesiredNetwork<'a> {
     id: NetworkId,
     name: &'a str,
     internal: bool,
+    node_local: Option<&'a swarm_types::Network>,
 }
 
 /// Whether the container is standalone and is attached to the network, or will be when it starts.

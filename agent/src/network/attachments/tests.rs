@@ -91,7 +91,13 @@ impl AttachmentApi for FakeManagers {
             });
             self.allocated.lock().expect("the lock is not poisoned").insert(task, (request.container, address));
             self.publish();
-            let attachment = TaskAttachment { network: network(), addresses: vec![address], aliases: vec![], driver_opts: BTreeMap::new() };
+            let attachment = TaskAttachment {
+                network: network(),
+                addresses: vec![address],
+                aliases: vec![],
+                driver_opts: BTreeMap::new(),
+                node_local: None,
+            };
             Ok(AttachResponse::Attached { task, attachment, network: Box::new(node_network()) })
         })
     }

@@ -65,9 +65,7 @@ pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<
 
 /// Adds the service's key as an alias, except on predefined networks.
 fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: BTreeMap<String, String>) -> NetworkAttachmentConfig {
-    if PREDEFINED_NETWORKS.contains(&target.as_str()) {
-        aliases.clear();
-    } else {
+    if !PREDEFINED_NETWORKS.contains(&target.as_str()) {
         aliases.push(key.to_owned());
     }
     NetworkAttachmentConfig { target, aliases, driver_opts }

@@ -63,27 +63,7 @@ pub fn new_network(
     if let Some(present) = state.ingress().filter(|_| spec.ingress) {
         return Err(CreateNetworkError::IngressPresent(present.id));
     }
-    let mut subnets = checked.subnets.clone();
-    let taken = |subnet: &Subnet| state.live_networks().flat_map(|n| &n.subnets).any(|other| overlap(&other.subnet, &subnet.subnet));
-    if subnets.iter().any(taken) {
-        return Err(CreateNetworkError::Overlap);
-    }
-    if !subnets.iter().any(|s| s.subnet.addr().is_ipv4()) {
-        subnets.insert(
-            0,
-            with_default_gateway(choose_subnet(state, &subnets, ipv4_pools(state)).ok_or(CreateNetworkError::NoSubnet("IPv4"))?),
-        );
-    }
-    if spec.ipv6_enabled && !subnets.iter().any(|s| s.subnet.addr().is_ipv6()) {
-        subnets.push(with_default_gateway(choose_subnet(state, &subnets, ipv6_pool(state)).ok_or(CreateNetworkError::NoSubnet("IPv6"))?));
-    }
-    let vni = match checked.vni {
-        Some(vni) => match state.live_networks().find(|n| n.vni == vni) {
-            Some(other) => return Err(CreateNetworkError::VniTaken { vni, name: other.spec.name.clone() }),
-            None => vni,
-        },
-        None => choose_vni(state).ok_or(CreateNetworkError::NoVni)?,
-    };
+    let (subnets, vni) = if spec.is_node_local() { (Vec::new(), 0) } else { allocate_overlay(state, checked)? };
     let id = NetworkId::from_random(ids.random());
     let network = Network {
         id,
@@ -99,6 +79,32 @@ pub fn new_network(
     // Two concurrent requests may choose the same subnet or VNI.
     let guards = vec![Guard::Unchanged(Table::Networks, state.changed(Table::Networks))];
     Ok((id, guards, vec![Change::create(Object::Network(Arc::new(network)))]))
+}
+
+/// Returns the subnets and the VNI of a new overlay network.
+fn allocate_overlay(state: &State, checked: &CheckedNetwork) -> Result<(Vec<Subnet>, u32), CreateNetworkError> {
+    let mut subnets = checked.subnets.clone();
+    let taken = |subnet: &Subnet| state.live_networks().flat_map(|n| &n.subnets).any(|other| overlap(&other.subnet, &subnet.subnet));
+    if subnets.iter().any(taken) {
+        return Err(CreateNetworkError::Overlap);
+    }
+    if !subnets.iter().any(|s| s.subnet.addr().is_ipv4()) {
+        subnets.insert(
+            0,
+            with_default_gateway(choose_subnet(state, &subnets, ipv4_pools(state)).ok_or(CreateNetworkError::NoSubnet("IPv4"))?),
+        );
+    }
+    if checked.spec.ipv6_enabled && !subnets.iter().any(|s| s.subnet.addr().is_ipv6()) {
+        subnets.push(with_default_gateway(choose_subnet(state, &subnets, ipv6_pool(state)).ok_or(CreateNetworkError::NoSubnet("IPv6"))?));
+    }
+    let vni = match checked.vni {
+        Some(vni) => match state.live_networks().find(|n| n.vni == vni) {
+            Some(other) => return Err(CreateNetworkError::VniTaken { vni, name: other.spec.name.clone() }),
+            None => vni,
+        },
+        None => choose_vni(state).ok_or(CreateNetworkError::NoVni)?,
+    };
+    Ok((subnets, vni))
 }
 
 /// Returns the guards and changes that mark a network as removed. Tasks that are stopping may still use it. Propose as `Actor::Operator`.
@@ -117,12 +123,14 @@ pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Resul
             Key::Task(task) => state.task(task),
             _ => None,
         });
+        // The tasks of a node-local network hold no addresses.
+        let unindexed = network.spec.is_node_local().then(|| state.tasks().filter(|t| t.attachments.iter().any(|a| a.network == id)));
         // The planner is about to stop the tasks of a deleted service. The removal of a stack does not wait for that.
         let is_active = |t: &&Arc<swarm_state::Task>| {
             let is_kept = t.service_id.is_none_or(|id| state.service(id).is_some());
             is_kept && t.desired_state <= TaskState::Running && t.status.state <= TaskState::Running
         };
-        if let Some(task) = holders.into_iter().find(is_active) {
+        if let Some(task) = holders.chain(unindexed.into_iter().flatten()).find(is_active) {
             return Err(NetworkInUse::Task(id, task.id));
         }
     }

@@ -3,7 +3,7 @@
 use super::loads::{Loads, NodeLoad};
 use crate::{predicates::is_ready, template::Template};
 use swarm_state::{Node, State};
-use swarm_types::{GenericResource, NodeId, Platform, ServiceId};
+use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId};
 
 /// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,17 +21,21 @@ const FILTERS: [Filter; 7] =
     [Filter::Ready, Filter::Resource, Filter::Plugin, Filter::Constraint, Filter::Platform, Filter::HostPort, Filter::MaxReplicas];
 
 /// The requirements of a group of identical tasks.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct PlacementRequest<'a> {
     pub(crate) service: ServiceId,
     pub(crate) template: &'a Template,
     pub(crate) default_log_driver: Option<&'a str>,
+    /// The drivers of the node-local networks.
+    network_drivers: Vec<&'a str>,
 }
 
 impl<'a> PlacementRequest<'a> {
     pub(crate) fn of(state: &'a State, service: ServiceId, template: &'a Template) -> Self {
         let driver = state.cluster().and_then(|c| c.api.spec.task_defaults.log_driver.as_ref()).map(|d| d.name.as_str());
-        Self { service, template, default_log_driver: driver.filter(|name| !name.is_empty()) }
+        let networks = template.spec.template.networks.iter().filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
+        let network_drivers = networks.filter(|n| n.spec.is_node_local()).map(|n| n.spec.driver_configuration.name.as_str()).collect();
+        Self { service, template, network_drivers, default_log_driver: driver.filter(|name| !name.is_empty()) }
     }
 
     /// Checks that the node fits one more task. Returns the task's generic resources, or the filter that fails.
@@ -73,16 +77,16 @@ impl<'a> PlacementRequest<'a> {
     }
 
     fn has_plugins(&self, node: &Node) -> bool {
-        let plugins = &node.api.description.engine.plugins;
-        let has = |kind: &str, name: &str| {
-            plugins.iter().any(|p| p.kind == kind && (p.name == name || p.name.strip_suffix(":latest") == Some(name)))
-        };
-        if !self.template.volume_drivers.iter().all(|driver| has("Volume", driver)) {
+        let engine = &node.api.description.engine;
+        let has = |kind: &str, name: &str| engine.has_plugin(kind, name);
+        if !self.template.volume_drivers.iter().all(|driver| has("Volume", driver))
+            || !self.network_drivers.iter().all(|driver| has("Network", driver))
+        {
             return false;
         }
         match self.template.log_driver.as_deref().or(self.default_log_driver) {
             // An engine that lists no log drivers may still have this one.
-            Some(driver) if driver != "none" => has("Log", driver) || !plugins.iter().any(|p| p.kind == "Log"),
+            Some(driver) if driver != "none" => has("Log", driver) || !engine.plugins.iter().any(|p| p.kind == "Log"),
             _ => true,
         }
     }

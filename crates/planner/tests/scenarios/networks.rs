@@ -303,3 +303,15 @@ fn address_allocation_does_not_change_the_network_version() {
     assert!(!after.cursors.is_empty());
     assert_eq!((Some(after.version), world.state.changed(Table::Networks)), (version, changed));
 }
+
+#[test]
+fn a_node_local_network_needs_its_driver_on_the_node() {
+    let mut world = World::with_nodes(1);
+    let create = swarm_types::NetworkCreate { name: "lan".into(), driver: "weave".into(), ..Default::default() };
+    let checked = swarm_types::validate::check_network(create).expect("the request is valid");
+    let (id, _, changes) = swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16]).expect("the name is free");
+    world.commit(Actor::Operator, changes);
+    let world = world.service_with("web", 1, on(id)).settled();
+    assert_eq!(world.state.tasks().next().expect("a task").status.err, "no suitable node (missing plugin on 1 node)");
+    assert_eq!(in_use(&world, id), 0);
+}

@@ -10,9 +10,6 @@ const BRIDGE: &str = "bridge";
 pub fn check_engine_networks(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
     let networks = &spec.task_template.networks;
     let mut own = networks.iter().filter(|n| ENGINE_NETWORKS.contains(&n.target.as_str()));
-    if own.clone().any(|n| !n.aliases.is_empty()) {
-        return Err(InvalidSpec::EngineNetworkAlias);
-    }
     let publishes = spec.endpoint_spec.iter().flat_map(|e| &e.ports).any(|p| p.publish_mode == PublishMode::Ingress);
     match own.find(|n| n.target != BRIDGE) {
         Some(exclusive) if networks.len() > 1 => Err(InvalidSpec::EngineNetworkCombined(exclusive.target.clone())),
@@ -45,6 +42,6 @@ mod tests {
         assert_eq!(check(&["bridge", "host"], &[], host), Err(InvalidSpec::EngineNetworkCombined("host".into())));
         assert_eq!(check(&["none", "net"], &[], host), Err(InvalidSpec::EngineNetworkCombined("none".into())));
         assert_eq!(check(&["host"], &[], ingress), Err(InvalidSpec::EngineNetworkIngress("host".into())));
-        assert_eq!(check(&["bridge"], &["a"], host), Err(InvalidSpec::EngineNetworkAlias));
+        assert_eq!(check(&["host"], &["a"], host), Ok(()));
     }
 }

@@ -94,8 +94,6 @@ pub enum InvalidSpec {
     EngineNetworkCombined(String),
     #[error("ports published with ingress mode can't be used with network {0}; publish with mode=host")]
     EngineNetworkIngress(String),
-    #[error("network-scoped alias is supported only for containers in user defined networks")]
-    EngineNetworkAlias,
     #[error(transparent)]
     PortInUse(#[from] PortInUse),
 }

@@ -36,7 +36,11 @@ pub enum InvalidNetwork {
     InternalIngress,
     #[error("label {LABEL_PREDEFINED} is for internally created predefined networks and cannot be applied by users")]
     PredefinedLabel,
-    /// The network driver or the IPAM driver is unknown.
+    #[error("{0} are not supported if the network depends on a configuration network")]
+    ConfigFromConflict(&'static str),
+    #[error("plugin {0:?} not found")]
+    PluginNotFound(String),
+    /// The network driver or the IPAM driver cannot serve a cluster network.
     #[error("error during lookup of plugin {0}")]
     Driver(String),
     #[error("IPv4 cannot be disabled in a Swarm scoped network")]
@@ -104,22 +108,25 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
         return Err(InvalidNetwork::InternalIngress);
     }
     check_service_name(&create.name)?;
+    check_config_from(&create)?;
     if create.labels.contains_key(LABEL_PREDEFINED) {
         return Err(InvalidNetwork::PredefinedLabel);
     }
-    if !create.driver.is_empty() && create.driver != DRIVER_OVERLAY {
+    // An engine has only one network of each of these drivers.
+    if matches!(create.driver.as_str(), "host" | "null") {
         return Err(InvalidNetwork::Driver(create.driver));
     }
     if create.enable_ipv4 == Some(false) || create.options.get(OPTION_ENABLE_IPV4).is_some_and(|value| value == "false") {
         return Err(InvalidNetwork::WithoutIpv4);
     }
     let ipam = create.ipam.unwrap_or_default();
-    if !ipam.driver.is_empty() && ipam.driver != IPAM_DEFAULT {
+    let driver = if create.driver.is_empty() { DRIVER_OVERLAY.to_owned() } else { create.driver };
+    if driver == DRIVER_OVERLAY && !ipam.driver.is_empty() && ipam.driver != IPAM_DEFAULT {
         return Err(InvalidNetwork::Driver(ipam.driver));
     }
     let ipv6 = create.enable_ipv6.unwrap_or_default();
     let subnets = check_subnets(&ipam.config, ipv6)?;
-    let vni = check_options(&create.options, ipv6)?;
+    let vni = if driver == DRIVER_OVERLAY { check_options(&create.options, ipv6)? } else { None };
     match create.options.get(OPTION_PRESERVE_CLIENT_IP).map(String::as_str) {
         Some(_) if !create.ingress => return Err(InvalidNetwork::PreserveClientIp),
         None | Some("true" | "false") => {}
@@ -128,19 +135,36 @@ pub fn check_network(create: NetworkCreate) -> Result<CheckedNetwork, InvalidNet
     let spec = NetworkSpec {
         name: create.name,
         labels: create.labels,
-        driver_configuration: NetworkDriver { name: DRIVER_OVERLAY.to_owned(), options: create.options },
+        driver_configuration: NetworkDriver { name: driver, options: create.options },
         ipv6_enabled: ipv6,
         internal: create.internal,
         attachable: create.attachable,
         ingress: create.ingress,
         ipam_options: options_of(ipam),
+        config_from: create.config_from.unwrap_or_default(),
         scope: SCOPE_SWARM.to_owned(),
     };
     Ok(CheckedNetwork { spec, subnets, vni })
 }
 
+fn check_config_from(create: &NetworkCreate) -> Result<(), InvalidNetwork> {
+    if create.config_from.as_ref().is_none_or(|source| source.network.is_empty()) {
+        return Ok(());
+    }
+    let is_set = |ipam: &Ipam| {
+        !matches!(ipam.driver.as_str(), "" | IPAM_DEFAULT)
+            || !ipam.config.is_empty()
+            || ipam.options.as_ref().is_some_and(|options| !options.is_empty())
+    };
+    if create.ipam.as_ref().is_some_and(is_set) || create.enable_ipv6 == Some(true) || !create.labels.is_empty() {
+        return Err(InvalidNetwork::ConfigFromConflict("user specified configurations"));
+    }
+    if create.options.is_empty() { Ok(()) } else { Err(InvalidNetwork::ConfigFromConflict("network driver options")) }
+}
+
 fn options_of(ipam: Ipam) -> IpamOptions {
-    let driver = NetworkDriver { name: IPAM_DEFAULT.to_owned(), options: ipam.options.unwrap_or_default() };
+    let name = if ipam.driver.is_empty() { IPAM_DEFAULT.to_owned() } else { ipam.driver };
+    let driver = NetworkDriver { name, options: ipam.options.unwrap_or_default() };
     IpamOptions { driver, configs: ipam.config }
 }
 
@@ -299,7 +323,7 @@ mod tests {
             (|c| c.name = "host".into(), "host is a pre-defined network and cannot be created"),
             (|c| c.name = String::new(), "meta: name must be provided"),
             (|c| c.name = "a b".into(), "name must be valid as a DNS name component"),
-            (|c| c.driver = "macvlan".into(), "error during lookup of plugin macvlan"),
+            (|c| c.driver = "host".into(), "error during lookup of plugin host"),
             (|c| (c.ingress, c.driver) = (true, "bridge".into()), "only overlay driver is currently supported for ingress network"),
             (|c| (c.ingress, c.attachable) = (true, true), "ingress network cannot be attachable"),
             (|c| c.ipam = Some(Ipam { driver: "x".into(), ..Ipam::default() }), "error during lookup of plugin x"),

@@ -6,7 +6,7 @@ use swarm_planner::new_network;
 use swarm_state::State;
 use swarm_types::{
     NetworkCreate, NetworkId,
-    validate::{CheckedNetwork, check_network},
+    validate::{CheckedNetwork, InvalidNetwork, check_network},
 };
 use tokio::sync::Mutex;
 
@@ -35,7 +35,11 @@ impl StatefulSteps for CheckedNetwork {
         Some(&context.networks_lock)
     }
 
-    fn resolve(&self, _: &State, _: &str) -> ApiResult<()> {
+    fn resolve(&self, state: &State, _: &str) -> ApiResult<()> {
+        let driver = &self.spec.driver_configuration.name;
+        if self.spec.is_node_local() && !state.nodes().any(|node| node.api.description.engine.has_plugin("Network", driver)) {
+            return Err(InvalidNetwork::PluginNotFound(driver.clone()).into());
+        }
         Ok(())
     }
 

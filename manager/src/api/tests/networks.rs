@@ -84,6 +84,7 @@ async fn invalid_networks_get_dockers_errors() {
     let cases = [
         (overlay("Blue"), 409, "network with name Blue already exists".to_owned()),
         (overlay("bridge"), 403, "bridge is a pre-defined network and cannot be created".to_owned()),
+        (with(overlay("x"), "/Driver", json!("nothing")), 404, "plugin \"nothing\" not found".to_owned()),
         (overlay("-"), 400, rpc("InvalidArgument", "name must be valid as a DNS name component")),
         (
             with(overlay("x"), "/Labels", json!({"com.docker.swarm.predefined": "true"})),

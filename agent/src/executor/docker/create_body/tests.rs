@@ -23,6 +23,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         log_driver: None,
         network: None,
         attachments: vec![],
+        node_local: vec![],
         host_ports: vec![],
         mesh_ports: vec![],
         files: vec![],
