@@ -1,0 +1,45 @@
+//! Tests the kernel features that cluster networks need by using them in a temporary namespace.
+
+use std::net::IpAddr;
+
+use nix::sched::{CloneFlags, unshare};
+use rtnetlink::LinkVxlan;
+
+use crate::desired::Family;
+use crate::error::Error;
+use crate::kernel::Kernel;
+use crate::names::VXLAN;
+use crate::netns::Netns;
+use crate::{conntrack, nft};
+
+/// Uses the expressions of the load balancers, which are separate kernel modules.
+const SAMPLE_RULES: &str = "add table ip sample
+add chain ip sample pre { type nat hook prerouting priority dstnat; }
+add rule ip sample pre fib daddr type local ct mark 0 dnat to numgen inc mod 1 map { 0 : 192.0.2.1 }
+";
+
+#[derive(Debug)]
+pub struct KernelFeatures {
+    pub nftables: Result<(), Error>,
+    pub vxlan: Result<(), Error>,
+    pub conntrack: Result<(), Error>,
+}
+
+impl KernelFeatures {
+    /// Blocks. Fails if the process cannot create a network namespace. The namespace has no name, so it ends with its thread.
+    pub fn observe() -> Result<Self, Error> {
+        Netns::current()?.enter(|| {
+            unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| Error::Run { program: "unshare", source: errno.into() })?;
+            let vxlan = Kernel::with_connection(async |kernel| {
+                let device = LinkVxlan::new(VXLAN, 1).build();
+                kernel.handle.link().add(device).execute().await.map_err(Error::netlink("create a VXLAN device"))
+            });
+            Ok(Self { nftables: nft::apply(SAMPLE_RULES), vxlan, conntrack: conntrack::purge(Family::V4, |_| false).map(drop) })
+        })
+    }
+}
+
+/// Returns the MTU of the device that has `address` in the calling thread's namespace, if there is one. Blocks.
+pub fn observe_mtu(address: IpAddr) -> Result<Option<u32>, Error> {
+    Netns::current()?.enter(|| Kernel::with_connection(async |kernel| kernel.mtu_of(address).await))
+}
