@@ -15,6 +15,7 @@ mod watch_ext;
 pub use backend::{Endpoint, InvalidEndpoint};
 pub use swarm_types::error_chain::{self, chain};
 
+mod doctor;
 pub mod executor;
 pub mod gateway;
 pub mod identity;

@@ -20,7 +20,7 @@ use swarm_protocol::{
     DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay, paths,
 };
 use swarm_rpc::RpcError;
-use swarm_types::{NetworkId, NodeDiagnosis, NodeId, RemoteManager, SubscriptionId, Timestamp};
+use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, SubscriptionId, Timestamp};
 
 /// The time that a former leader has to respond to a forwarded request.
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
@@ -188,9 +188,8 @@ impl NodeNotifier for LeaderClient {
 }
 
 impl api::Forwarder for LeaderClient {
-    fn diagnose(&self, network: Option<NetworkId>) -> api::DiagnosesFuture<'_> {
+    fn diagnose(&self, request: DiagnoseRequest) -> api::DiagnosesFuture<'_> {
         Box::pin(async move {
-            let request = DiagnoseRequest { network };
             let others = self.store.peers().into_iter().filter(|p| p.node_id != self.node_id);
             let others = others.map(|other| async move {
                 let response = self.peers.call::<_, Vec<NodeDiagnosis>>(&other.addr, paths::DISPATCH_DIAGNOSE, &request).await;

@@ -85,6 +85,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::NETWORKS_FIND, Permission::Node, post(dispatcher_routes::find_network).with_state(dispatcher.clone())),
         route(paths::NETWORKS_ATTACH, Permission::Node, post(dispatcher_routes::attach).with_state(dispatcher.clone())),
         route(paths::NETWORKS_DETACH, Permission::Node, post(dispatcher_routes::detach).with_state(dispatcher.clone())),
+        route(paths::CONNECTED_NODES, Permission::Node, post(dispatcher_routes::connected_nodes).with_state(dispatcher.clone())),
         route(paths::LOGS, Permission::Node, post(logs_routes::stream_logs).with_state(handlers.logs.clone())),
         route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(dispatcher.clone())),
         route(

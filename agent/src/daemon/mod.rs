@@ -15,6 +15,7 @@ pub use node::NodeStartError;
 use crate::{
     chain,
     config::{Config, LogFormat, LogLevel},
+    doctor::Doctor,
     executor::DockerExecutor,
     gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, server_tls},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
@@ -130,11 +131,19 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         description,
     };
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
-    let host = HostContext { config: config.clone(), paths: paths.clone(), executor, networks: networks.clone(), description: described };
+    let doctor = Arc::new(Doctor::new(config.hostname.clone(), config.docker_host.clone(), paths.state_dir.clone()));
+    let host = HostContext {
+        doctor: Arc::clone(&doctor),
+        config: config.clone(),
+        paths: paths.clone(),
+        executor,
+        networks: networks.clone(),
+        description: described,
+    };
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 
-    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone()).with_networks(networks);
+    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone()).with_networks(networks).with_doctor(doctor);
     for listener in listeners {
         critical_loops.push(loops.spawn(listener.serve(gateway.clone(), stop.clone())));
     }

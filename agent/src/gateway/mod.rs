@@ -13,6 +13,7 @@ mod body;
 mod container_filter;
 mod container_networks;
 mod containers;
+mod doctor;
 mod engine;
 mod engine_swarm;
 mod events;
@@ -42,6 +43,7 @@ pub use tls::{ServerTlsError, server_tls};
 use crate::error_chain::chain;
 use crate::{
     backend::BackendError,
+    doctor::Doctor,
     membership::{ManagerView, Membership},
     network::Networks,
 };
@@ -66,6 +68,7 @@ pub struct Gateway {
     membership: Arc<dyn Membership>,
     manager: ManagerClient,
     networks: Option<Networks>,
+    doctor: Option<Arc<Doctor>>,
     /// Whether the last network query found the cluster without a leader.
     is_leaderless: Arc<AtomicBool>,
     /// Upgraded connections, which outlive their requests.
@@ -76,13 +79,17 @@ impl Gateway {
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf) -> Self {
         let manager = ManagerClient::new(manager_socket);
-        Self { engine, membership, manager, networks: None, is_leaderless: Arc::default(), upgrades: TaskTracker::new() }
+        Self { engine, membership, manager, networks: None, doctor: None, is_leaderless: Arc::default(), upgrades: TaskTracker::new() }
     }
 
     /// Lets standalone containers attach to cluster networks.
     #[must_use]
     pub fn with_networks(self, networks: Networks) -> Self {
         Self { networks: Some(networks), ..self }
+    }
+
+    pub(crate) fn with_doctor(self, doctor: Arc<Doctor>) -> Self {
+        Self { doctor: Some(doctor), ..self }
     }
 
     pub(crate) async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
@@ -123,6 +130,7 @@ impl Gateway {
             Route::Containers => self.list_containers(&target).await,
             Route::Container => self.inspect_container(&target).await,
             Route::DiskUsage => self.disk_usage(&target).await,
+            Route::Doctor => self.doctor(&target.query).await,
             Route::Init => self.init(request).await,
             Route::Join => self.join(request).await,
             Route::Restore => self.restore(request, &target.query).await,

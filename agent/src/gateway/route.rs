@@ -25,6 +25,7 @@ pub enum Route {
     Reconnect,
     Leave,
     Unlock,
+    Doctor,
     /// Forwarded to the local manager.
     Manager,
     /// The gateway serves the path, but not with this method.
@@ -46,6 +47,7 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/_ping" => Route::NotFound,
         "/info" => only(&Method::GET, Route::Info),
         "/events" => only(&Method::GET, Route::Events),
+        "/swarm/doctor" => only(&Method::GET, Route::Doctor),
         "/swarm/init" => only(&Method::POST, Route::Init),
         "/swarm/join" => only(&Method::POST, Route::Join),
         "/swarm/restore" => only(&Method::POST, Route::Restore),

@@ -149,7 +149,7 @@ fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAd
 
 /// Returns the only global unicast address of the physical interfaces. A host without one (a container, a network namespace) uses its
 /// virtual interfaces, except Docker's bridges.
-pub(super) fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
+pub(crate) fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     let up = || interfaces.iter().filter(|i| i.is_up);
     let has_physical = up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
     if has_physical {

@@ -64,7 +64,7 @@ pub struct NetworkStatus {
 }
 
 impl NetworkStatus {
-    pub(super) fn problems(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &String> {
         self.errors.iter().chain(&self.warnings)
     }
 }

@@ -6,8 +6,6 @@ use super::{
     dataplane_loop::{NetworkStatus, Request},
     dns::DnsService,
 };
-use crate::session::NetworkInspector;
-use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_dataplane::{Comparison, EntryDiff};
 use swarm_protocol::NetworkTable;
@@ -17,31 +15,19 @@ use tokio::sync::oneshot;
 /// Limits the entries listed per kind and network. The counts are not limited.
 const LISTED_MAX: usize = 20;
 
-impl NetworkInspector for Networks {
-    fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis> {
-        Box::pin(async move {
-            let (reply, reply_rx) = oneshot::channel();
-            let sent = self.requests.send(Request::Compare(network, reply)).await;
-            let compared = match sent {
-                Ok(()) => reply_rx.await.unwrap_or_default(),
-                Err(_) => BTreeMap::new(),
-            };
-            let status = self.status.borrow().clone();
-            let config = self.config.borrow().clone();
-            let diagnosis = config.member().map(|member| diagnosis(member, network, &compared, &status, &self.dns));
-            diagnosis.unwrap_or_default()
-        })
-    }
-
-    fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>> {
-        let mut status = self.status.clone();
-        Box::pin(async move {
-            let problems = status.wait_for(|status| status.warnings != reported).await.map(|status| status.warnings.clone());
-            match problems {
-                Ok(problems) => problems,
-                Err(_) => std::future::pending().await,
-            }
-        })
+impl Networks {
+    /// `None` selects all networks.
+    pub(crate) async fn diagnose(&self, network: Option<NetworkId>) -> NodeDiagnosis {
+        let (reply, reply_rx) = oneshot::channel();
+        let sent = self.requests.send(Request::Compare(network, reply)).await;
+        let compared = match sent {
+            Ok(()) => reply_rx.await.unwrap_or_default(),
+            Err(_) => BTreeMap::new(),
+        };
+        let status = self.status.borrow().clone();
+        let config = self.config.borrow().clone();
+        let diagnosis = config.member().map(|member| diagnosis(member, network, &compared, &status, &self.dns));
+        diagnosis.unwrap_or_default()
     }
 }
 

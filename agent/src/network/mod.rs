@@ -36,6 +36,7 @@ pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
 pub use options::AttachRequest;
 pub(crate) use options::{LABEL_NODE_LOCAL, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK};
+pub(crate) use plan::vxlan_port;
 pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;

@@ -54,6 +54,10 @@ pub(super) fn data_path_identity(node: NodeId, view: &NetworkView) -> Result<(u1
     index(own).map(|index| (index, own.vtep)).ok_or(PlanError::NotInDataPath)
 }
 
+pub(crate) fn vxlan_port(view: &NetworkView) -> u16 {
+    u16::try_from(view.data_path_port).ok().filter(|port| *port != 0).unwrap_or(DATA_PATH_PORT)
+}
+
 pub(super) fn needs_tunnel(view: &NetworkView) -> bool {
     view.tables.values().any(|table| table.network.encrypted)
 }
@@ -86,7 +90,7 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
             }
         }
     }
-    let data_port = u16::try_from(view.data_path_port).ok().filter(|port| *port != 0).unwrap_or(DATA_PATH_PORT);
+    let data_port = vxlan_port(view);
     let (tunnel, key_error) = match tunnel {
         _ if !needs_tunnel(view) => (None, None),
         Ok(end) => (Some(tunnel_config(node, view, underlay_mtu, end)), None),

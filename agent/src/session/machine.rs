@@ -3,10 +3,11 @@
 use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
 use swarm_protocol::{
-    Assignment, CloseReason, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION, StatusReport, encode,
+    Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION,
+    StatusReport, encode,
 };
 use swarm_types::{
-    Nanos, NetworkId, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
+    Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
     limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, truncate_status_text},
 };
 
@@ -51,10 +52,10 @@ pub enum Effect {
     Acknowledged(Vec<StatusReport>),
     Configure(NodeConfig),
     ReadLogs(LogSubscription),
-    /// Diagnoses one network or all of them, and sends the result.
+    /// Runs a diagnosis and sends the result.
     Diagnose {
         request_id: u64,
-        network: Option<NetworkId>,
+        request: DiagnoseRequest,
     },
     End(SessionEnd),
 }
@@ -181,7 +182,9 @@ impl SessionMachine {
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
-            FromManager::Diagnose { request_id, network } => vec![Effect::Diagnose { request_id, network }],
+            FromManager::Diagnose { request_id, network, run_checks } => {
+                vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]
+            }
             FromManager::HeartbeatPeriod(nanos) => vec![Effect::HeartbeatPeriod(period(nanos))],
             FromManager::Welcome { .. } => self.end(SessionEnd::TryAnotherManager("the manager accepted the session twice".to_owned())),
             FromManager::Close(reason) => self.end(closed(reason)),

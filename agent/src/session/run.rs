@@ -14,10 +14,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::ClockFault;
-use swarm_protocol::{FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode};
-use swarm_types::{
-    NetworkId, NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX,
-};
+use swarm_protocol::{DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode};
+use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
@@ -54,10 +52,9 @@ pub struct SessionState {
     pub clock_fault: Option<ClockFault>,
 }
 
-/// Compares the observed state of this host's cluster networks with the desired state.
+/// Diagnoses this host and its cluster networks.
 pub trait NetworkInspector: Send + Sync + 'static {
-    /// `None` selects all networks.
-    fn diagnose(&self, network: Option<NetworkId>) -> BoxFuture<'_, NodeDiagnosis>;
+    fn diagnose(&self, request: DiagnoseRequest) -> BoxFuture<'_, NodeDiagnosis>;
     /// Waits until the host's problems differ from `reported`, and returns them. Cancel-safe.
     fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>>;
 }
@@ -391,12 +388,12 @@ impl<T: TaskWorker> Session<T> {
                 }
                 Ok(None)
             }
-            Effect::Diagnose { request_id, network } => {
+            Effect::Diagnose { request_id, request } => {
                 if let Some(network_inspector) = self.network_inspector.clone() {
                     // A diagnosis is slow and must not block the session.
                     let outgoing = outgoing.clone();
                     tokio::spawn(async move {
-                        let response = diagnosis_message(request_id, network_inspector.diagnose(network).await);
+                        let response = diagnosis_message(request_id, network_inspector.diagnose(request).await);
                         // The response is not needed after the session has ended.
                         drop(send(&outgoing, &response).await);
                     });

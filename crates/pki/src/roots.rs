@@ -144,6 +144,11 @@ impl RootBundle {
         self.digest
     }
 
+    /// Returns the expiry of the first root, which signs the certificates.
+    pub fn not_after(&self) -> SystemTime {
+        x509::system_time(x509::parse(&self.certificates[0]).expect("checked when the bundle was read").validity().not_after)
+    }
+
     pub fn trust(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.trust)
     }

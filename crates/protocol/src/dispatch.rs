@@ -2,7 +2,10 @@
 
 use crate::{AttachRequest, AttachResponse, CloseReason, DetachRequest, LogSubscription, StatusReport};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 use swarm_types::{NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint};
 
 /// A manager's report to the leader about its agents.
@@ -34,6 +37,8 @@ pub enum LeaderMessage {
     Detach { node_id: NodeId, request: DetachRequest },
     /// A node ran `swarm leave`.
     NodeLeft { node_id: NodeId },
+    /// Queries which of these nodes have a session. It writes nothing.
+    ConnectedNodes(BTreeSet<NodeId>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -49,6 +54,8 @@ pub enum LeaderResponse {
     /// All resulting writes are committed.
     Done,
     Attached(Box<AttachResponse>),
+    /// The host names of the nodes that have a session.
+    ConnectedNodes(BTreeMap<NodeId, String>),
     /// The sender must close the session.
     Refused(CloseReason),
     NotLeader,
@@ -61,6 +68,9 @@ pub enum LeaderResponse {
 pub struct DiagnoseRequest {
     /// `None` selects all networks.
     pub network: Option<NetworkId>,
+    /// The nodes run the checks of `swarm doctor` instead of comparing their networks.
+    #[serde(default)]
+    pub run_checks: bool,
 }
 
 /// Endpoints on these networks were removed from DNS and load balancing, at or before this log index.

@@ -19,6 +19,8 @@ pub const SESSION: &str = "/session";
 pub const LOGS: &str = "/logs";
 /// No body: the calling node leaves the cluster.
 pub const LEAVE: &str = "/leave";
+/// A set of `NodeId` → the host names of those nodes that have a session, by id.
+pub const CONNECTED_NODES: &str = "/connected-nodes";
 /// `FindNetworkRequest` → `FindNetworkResponse`.
 pub const NETWORKS_FIND: &str = "/networks/find";
 /// `AttachRequest` → `AttachResponse`. Idempotent.

@@ -128,10 +128,12 @@ pub enum FromManager {
     StatusesAcked {
         seq: u64,
     },
-    /// Requests a diagnosis of one cluster network, or of all for `None`.
+    /// Relays a [`DiagnoseRequest`](crate::DiagnoseRequest).
     Diagnose {
         request_id: u64,
         network: Option<NetworkId>,
+        #[serde(default)]
+        run_checks: bool,
     },
     HeartbeatPeriod(Nanos),
     /// Repeated until the node connects. The agent ignores duplicates.

@@ -1,7 +1,7 @@
 //! Defines the response of `GET /swarm/networks/diagnose`, which compares the observed and desired network state of each node. Docker has
 //! no such endpoint.
 
-use crate::{NetworkId, NodeId};
+use crate::{Finding, NetworkId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -19,6 +19,9 @@ pub struct NodeDiagnosis {
     /// The number of externally changed entries that the agent has repaired since it started.
     pub repaired: u64,
     pub networks: Vec<NetworkDiagnosis>,
+    /// Only for `swarm doctor`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 /// One network on one node.

@@ -6,7 +6,8 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use std::{sync::Arc, time::SystemTime};
 use swarm_pki::ClockFault;
-use swarm_types::{NetworkId, NodeDiagnosis, NodeId, RemoteManager, Timestamp};
+use swarm_protocol::DiagnoseRequest;
+use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, Timestamp};
 use tokio::sync::Mutex;
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
@@ -22,8 +23,8 @@ pub trait Forwarder: Send + Sync {
     /// Returns the response unchanged, including error statuses.
     fn forward<'a>(&'a self, to: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a>;
 
-    /// Collects the nodes' diagnoses of one network or of all, from the sessions on every manager.
-    fn diagnose(&self, _network: Option<NetworkId>) -> DiagnosesFuture<'_> {
+    /// Collects the nodes' diagnoses from the sessions on every manager.
+    fn diagnose(&self, _request: DiagnoseRequest) -> DiagnosesFuture<'_> {
         Box::pin(std::future::ready(Vec::new()))
     }
 }

@@ -9,6 +9,7 @@ use super::{
 };
 use http::StatusCode;
 use std::collections::BTreeMap;
+use swarm_protocol::DiagnoseRequest;
 use swarm_state::{Node, State};
 use swarm_types::{NodeDiagnosis, NodeId, NodeState};
 
@@ -19,7 +20,7 @@ pub(super) async fn networks(context: &Context, request: &ApiRequest, state: &St
         "" => None,
         input => Some(networks::resolve_network(state, input)?.id),
     };
-    let responses = context.forward.diagnose(network).await;
+    let responses = context.forward.diagnose(DiagnoseRequest { network, run_checks: false }).await;
     let mut responses: BTreeMap<NodeId, NodeDiagnosis> =
         responses.into_iter().filter_map(|response| Some((response.node_id?, response))).collect();
     let mut diagnoses: Vec<NodeDiagnosis> = state.nodes().map(|node| node_diagnosis(node, responses.remove(&node.id()))).collect();

@@ -1,10 +1,10 @@
 //! Lists the API's endpoints, and matches requests against them. To add an endpoint, add a row to [`ENDPOINTS`].
 
 use super::{
-    ApiError::PageNotFound, Context, backup, diagnose, events, logs, networks, nodes, payloads, request::ApiRequest, services,
+    ApiError::PageNotFound, Context, backup, diagnose, doctor, events, logs, networks, nodes, payloads, request::ApiRequest, services,
     status::ApiResult, swarm, tasks,
 };
-use Handler::{FanOutRead, LeaderRead, Read, Stream, Write};
+use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Permission::{LocalSocket, Managers};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
@@ -15,6 +15,7 @@ const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm", Managers, Read(swarm::inspect)),
     endpoint("GET", "/swarm/unlockkey", Managers, Read(swarm::unlock_key)),
     endpoint("GET", "/swarm/networks/diagnose", Managers, FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
+    endpoint("GET", "/swarm/doctor", Managers, LeaderFanOutRead(|c, _, s| doctor::check_cluster(c, s).boxed())),
     endpoint("POST", "/swarm/update", Managers, Write(|c, r| swarm::update(c, r).boxed())),
     endpoint("POST", "/swarm/backup", LocalSocket, Read(backup::stream)),
     endpoint("GET", "/events", Managers, Stream(events::stream)),
@@ -75,6 +76,8 @@ pub(super) enum Handler {
     FanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a State) -> BoxFuture<'a, ApiResult>),
     /// Runs on the leader, on a linearizable state.
     LeaderRead(fn(&Context, &ApiRequest, &State) -> ApiResult),
+    /// Like `LeaderRead`, and also waits for responses from the nodes.
+    LeaderFanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a State) -> BoxFuture<'a, ApiResult>),
     /// Runs on the leader. It is never retried if it may have reached the leader.
     Write(for<'a> fn(&'a Context, &'a ApiRequest) -> BoxFuture<'a, ApiResult>),
 }

@@ -17,6 +17,7 @@ mod serve;
 mod status;
 
 mod diagnose;
+mod doctor;
 mod events;
 mod logs;
 mod networks;

@@ -42,7 +42,7 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
         return Err(ApiError::PageNotFound);
     }
     let request = ApiRequest::read(request, target, path_version).await?;
-    let needs_leader = matches!(endpoint.handler, Handler::LeaderRead(_) | Handler::Write(_));
+    let needs_leader = matches!(endpoint.handler, Handler::LeaderRead(_) | Handler::LeaderFanOutRead(_) | Handler::Write(_));
     let mut leadership_rx = context.store.leadership();
     let leader_deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
@@ -76,6 +76,7 @@ async fn run_locally(context: &Context, request: &ApiRequest, handler: Handler, 
         Handler::Read(handle) => handle(context, request, &state.await?),
         Handler::FanOutRead(handle) => handle(context, request, &state.await?).await,
         Handler::LeaderRead(handle) => handle(context, request, &linearizable_state(&context.store).await?),
+        Handler::LeaderFanOutRead(handle) => handle(context, request, &linearizable_state(&context.store).await?).await,
         Handler::Write(handle) => handle(context, request).await,
     }
 }

@@ -6,8 +6,8 @@ use swarm_protocol::DiagnoseRequest;
 use swarm_types::{NodeDiagnosis, NodeId};
 use tokio::sync::mpsc;
 
-/// Shorter than the timeout of the request from another manager.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Longer than the checks of a node whose packets are all lost, and shorter than the timeout of the request from another manager.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 /// Limits the queued requests per session. Further requests skip that node.
 pub(super) const REQUESTS_QUEUED_MAX: usize = 4;
 
@@ -35,7 +35,7 @@ pub(super) async fn diagnose_local(shared: &DispatcherState, request: DiagnoseRe
     };
     let (responses_tx, mut responses_rx) = mpsc::channel(nodes.len().max(1));
     shared.diagnoses.0.lock().expect("the lock is not poisoned").insert(request_id, responses_tx);
-    let mut outstanding = nodes.iter().filter(|(_, diagnose_tx)| diagnose_tx.try_send((request_id, request.network)).is_ok()).count();
+    let mut outstanding = nodes.iter().filter(|(_, diagnose_tx)| diagnose_tx.try_send((request_id, request)).is_ok()).count();
     let mut diagnoses = Vec::new();
     let collected = async {
         while outstanding > 0 {

@@ -322,6 +322,12 @@ impl LeaderTerm {
             }
             LeaderMessage::Attach { node_id, request } => attachments::attach(self.store.clone(), node_id, request, response_tx),
             LeaderMessage::Detach { node_id, request } => attachments::detach(self.store.clone(), node_id, request, response_tx),
+            LeaderMessage::ConnectedNodes(nodes) => {
+                let state = self.store.state();
+                let connected = nodes.into_iter().filter(|id| self.liveness.is_down(*id) == Some(false));
+                let names = connected.filter_map(|id| Some((id, state.node(id)?.api.description.hostname.clone())));
+                drop(response_tx.send(LeaderResponse::ConnectedNodes(names.collect())));
+            }
             LeaderMessage::NodeLeft { node_id } => {
                 let changes = self.liveness.left(node_id, grace, at);
                 self.record(changes);

@@ -40,6 +40,7 @@ use axum::{body::Body, response::Response};
 use digests::send_digests;
 use shared::{DispatcherState, LeaderStatus};
 use std::{
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
@@ -137,6 +138,18 @@ impl Dispatcher {
     /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do not respond in time.
     pub async fn diagnose(&self, request: DiagnoseRequest) -> Vec<NodeDiagnosis> {
         diagnostics::diagnose_local(&self.shared, request).await
+    }
+
+    /// Returns the host names of those `nodes` that have a session. The stored state of a node can lag behind by more than a minute.
+    pub async fn connected_nodes(&self, mut nodes: BTreeSet<NodeId>) -> Result<BTreeMap<NodeId, String>, LinkError> {
+        // Invented ids must not take memory in the leader's queue.
+        let state = self.shared.store.state();
+        nodes.retain(|id| state.node(*id).is_some());
+        match self.shared.link.send(LeaderMessage::ConnectedNodes(nodes)).await? {
+            LeaderResponse::ConnectedNodes(names) => Ok(names),
+            LeaderResponse::NotLeader => Err(LinkError::NoLeader),
+            other => Err(LinkError::Failed(format!("{other:?}"))),
+        }
     }
 
     /// Asks the leader to attach a standalone container to a network.

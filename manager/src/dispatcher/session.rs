@@ -20,8 +20,8 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
-    PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
+    Assignment, CloseReason, ClosedSession, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage,
+    LeaderResponse, PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
 };
 use swarm_state::State;
 use swarm_types::{
@@ -187,7 +187,7 @@ impl Session {
             tunnel: hello.tunnel,
         };
         match self.shared.link.send(message).await {
-            Ok(LeaderResponse::Done | LeaderResponse::Attached(_)) => Ok(()),
+            Ok(LeaderResponse::Done | LeaderResponse::Attached(_) | LeaderResponse::ConnectedNodes(_)) => Ok(()),
             Ok(LeaderResponse::Refused(reason)) => Err(SessionEnd::Close(reason)),
             Ok(LeaderResponse::NotLeader) => Err(SessionEnd::Close(CloseReason::TryAnotherManager("the leader is changing".into()))),
             Ok(LeaderResponse::Failed(reason)) | Err(LinkError::Failed(reason)) => {
@@ -245,8 +245,8 @@ impl Session {
                         }
                     }
                 },
-                Some((request_id, network)) = diagnose_rx.recv() => {
-                    if let Err(end) = self.send(&FromManager::Diagnose { request_id, network }).await {
+                Some((request_id, DiagnoseRequest { network, run_checks })) = diagnose_rx.recv() => {
+                    if let Err(end) = self.send(&FromManager::Diagnose { request_id, network, run_checks }).await {
                         return end;
                     }
                 }

@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
 };
-use swarm_protocol::{CloseReason, ClosedSession, LogSubscription};
+use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, LogSubscription};
 use swarm_types::{NetworkId, NodeId, SessionId};
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -40,8 +40,8 @@ pub(super) struct DispatcherState {
     pub(super) stopping: watch::Sender<bool>,
 }
 
-/// Carries a request id and the network to diagnose; `None` means all networks.
-pub(super) type DiagnoseSender = mpsc::Sender<(u64, Option<NetworkId>)>;
+/// Carries a request and its id.
+pub(super) type DiagnoseSender = mpsc::Sender<(u64, DiagnoseRequest)>;
 
 /// Controls a session on this manager.
 pub(super) struct SessionHandle {
@@ -59,7 +59,7 @@ pub(super) struct SessionHandle {
 pub(super) struct SessionInbox {
     pub(super) wake: Arc<Notify>,
     pub(super) closing: watch::Receiver<Option<CloseReason>>,
-    pub(super) diagnose_rx: mpsc::Receiver<(u64, Option<NetworkId>)>,
+    pub(super) diagnose_rx: mpsc::Receiver<(u64, DiagnoseRequest)>,
     pub(super) log_subscriptions: mpsc::Receiver<LogSubscription>,
 }
 

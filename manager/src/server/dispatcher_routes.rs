@@ -6,12 +6,13 @@ use crate::{
 };
 use axum::{Extension, body::Body, extract::State, response::Response};
 use http::StatusCode;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_pki::Peer;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
     LeaderMessage, LeaderResponse, LogSubscriptionRelay,
 };
-use swarm_types::NodeDiagnosis;
+use swarm_types::{NodeDiagnosis, NodeId};
 
 /// Bounds the memory of a decoded attach request, which stays queued for the leader even after its caller disconnects.
 const ATTACH_BYTES_MAX: usize = 64 << 10;
@@ -77,6 +78,13 @@ pub(super) async fn detach(
 ) -> Result<Msgpack<()>, CallError> {
     let result = dispatcher.detach(node_of(caller(&peer)?)?, request).await;
     result.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+}
+
+pub(super) async fn connected_nodes(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(nodes): Msgpack<BTreeSet<NodeId>>,
+) -> Result<Msgpack<BTreeMap<NodeId, String>>, CallError> {
+    dispatcher.connected_nodes(nodes).await.map(Msgpack).map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
 pub(super) async fn endpoints_removed(

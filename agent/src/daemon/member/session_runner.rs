@@ -4,6 +4,7 @@ use super::attachment_client::AttachmentClient;
 use crate::{
     chain,
     daemon::host::HostContext,
+    doctor::ManagerChecks,
     logs::LogReader,
     network::{AttachmentApi, Networks},
     session::{HintListener, Session, SessionState, TlsDialer},
@@ -76,12 +77,19 @@ impl SessionRunner {
             session: self.state.subscribe(),
             hint_tx: self.hint_tx,
         };
+        let manager_checks = ManagerChecks {
+            identity: Arc::clone(&self.identity),
+            roots: self.roots.clone(),
+            managers: self.managers.clone(),
+            session: self.state.subscribe(),
+        };
+        let checks = self.host.doctor.add_member_checks(self.node_id, manager_checks, self.host.networks.clone());
         let session = Session {
             tunnel,
             node_id: self.node_id,
             data_path_addr: self.data_path_addr,
             applied_generation: Some(self.host.networks.applied_generation()),
-            network_inspector: Some(Arc::new(self.host.networks.clone())),
+            network_inspector: Some(Arc::clone(&checks) as _),
             tasks: worker,
             log_subscriptions_tx: Some(log_subscriptions_tx),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
@@ -101,6 +109,7 @@ impl SessionRunner {
             () = session.run() => {}
             () = accepted => {}
             () = hints.run() => {}
+            () = checks.monitor_paths() => {}
             () = logs.run(log_subscriptions_rx) => {}
         }
     }

@@ -264,9 +264,9 @@ async fn a_node_reports_its_diagnosis_and_problems() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     let dispatcher = world.dispatcher.clone();
-    let pending = tokio::spawn(async move { dispatcher.diagnose(DiagnoseRequest { network: None }).await });
+    let pending = tokio::spawn(async move { dispatcher.diagnose(DiagnoseRequest { network: None, run_checks: true }).await });
     let request_id = loop {
-        if let FromManager::Diagnose { request_id, network: None } = agent.receive().await {
+        if let FromManager::Diagnose { request_id, network: None, run_checks: true } = agent.receive().await {
             break request_id;
         }
     };

@@ -1,0 +1,208 @@
+//! Checks the engine, the kernel, the disks, the clock and the address of this host.
+
+use crate::{
+    backend::{self, BackendError, Endpoint},
+    chain,
+    identity::{address::system_address, interfaces::interfaces},
+};
+use http::Method;
+use nix::sys::statvfs::statvfs;
+use serde_json::Value;
+use std::{
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use swarm_dataplane::KernelFeatures;
+use swarm_pki::ClockFault;
+use swarm_template::human;
+use swarm_types::{Finding, Severity};
+
+/// Shorter than the time for which a manager waits for the findings.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(8);
+const INFO_BYTES_MAX: usize = 16 << 20;
+/// Docker Engine 20.10 is the only release with this major version.
+const ENGINE_MAJOR_MIN: u32 = 20;
+/// A manager rejects additions below this.
+const DISK_BYTES_MIN: u64 = 64 << 20;
+/// A large image no longer fits below this.
+const DISK_BYTES_LOW: u64 = 1 << 30;
+/// IPv6 needs 1280 bytes, and VXLAN inside WireGuard adds 130.
+const MTU_LOW: u32 = 1410;
+
+#[derive(Clone)]
+pub(super) struct HostChecks {
+    pub(super) engine: Endpoint,
+    pub(super) state_dir: PathBuf,
+}
+
+impl HostChecks {
+    pub(super) async fn check(&self) -> Vec<Finding> {
+        let (info, kernel) = tokio::join!(self.fetch_engine_info(), blocking(check_kernel));
+        let mut dirs = vec![self.state_dir.clone()];
+        dirs.extend(info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from));
+        // The engine's directory is absent if the engine runs in another mount namespace.
+        let disks: Vec<_> = blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
+        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks].concat()
+    }
+
+    pub(super) async fn errors(&self) -> Vec<Finding> {
+        self.check().await.into_iter().filter(|finding| finding.severity == Severity::Error).collect()
+    }
+
+    async fn fetch_engine_info(&self) -> Result<Value, Box<Finding>> {
+        let failed = |reason: String| Box::new(Finding::error("engine", reason, "Start dockerd, or correct --docker-host of swarm-agent"));
+        match backend::fetch(&self.engine, Method::GET, "/info", ENGINE_TIMEOUT, INFO_BYTES_MAX).await {
+            Ok(response) if !response.status.is_success() => Err(failed(format!("{} responds with {}", self.engine, response.status))),
+            Ok(response) => {
+                serde_json::from_slice(&response.body).map_err(|error| failed(format!("the engine's info is invalid: {error}")))
+            }
+            Err(error @ BackendError::Timeout { .. }) => {
+                Err(Box::new(Finding::warning("engine", error.to_string(), "Restart dockerd if the host is not overloaded")))
+            }
+            Err(error) => Err(failed(chain(&error))),
+        }
+    }
+}
+
+pub(super) async fn blocking<T: Send + 'static>(check: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(check).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+fn check_engine(info: &Value) -> Finding {
+    let version = info["ServerVersion"].as_str().unwrap_or_default();
+    let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
+    if major.is_some_and(|major| major < ENGINE_MAJOR_MIN) {
+        return Finding::error("engine", format!("Docker Engine {version} is too old"), "Install 20.10 or later");
+    }
+    match info["Swarm"]["LocalNodeState"].as_str() {
+        None | Some("" | "inactive") => Finding::ok("engine", format!("Docker Engine {version} runs outside its own swarm mode")),
+        Some(_) => Finding::error(
+            "engine",
+            "dockerd is in its own swarm mode, which uses the same ports",
+            "Run `docker swarm leave` on the socket of dockerd",
+        ),
+    }
+}
+
+fn check_kernel() -> Vec<Finding> {
+    let features = match KernelFeatures::observe() {
+        Ok(features) => features,
+        Err(error) => return vec![Finding::error("networks", chain(&error), "Run swarm-agent as root")],
+    };
+    let read = |name| fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse::<u64>().ok();
+    let conntrack = match read("count").zip(read("max")) {
+        Some((count, max)) => check_conntrack_usage(count, max),
+        None => Finding::ok("conntrack", "the kernel tracks connections"),
+    };
+    let checks = [
+        (features.nftables, Finding::ok("nft", "nft loads NAT rules"), "Install the package nftables, and a kernel with its NAT modules"),
+        (features.vxlan, Finding::ok("vxlan", "the kernel creates VXLAN devices"), "Install the kernel module vxlan"),
+        (features.conntrack, conntrack, "Install the kernel module nf_conntrack_netlink"),
+    ];
+    Vec::from(checks.map(|(result, finding, advice)| match result {
+        Ok(()) => finding,
+        Err(error) => Finding::error(&finding.check, chain(&error), advice),
+    }))
+}
+
+fn check_conntrack_usage(count: u64, max: u64) -> Finding {
+    const ADVICE: &str = "Raise the sysctl net.netfilter.nf_conntrack_max, because a full table drops new connections";
+    let message = format!("the kernel tracks {count} of at most {max} connections");
+    match (count * 100).checked_div(max) {
+        Some(99..) => Finding::error("conntrack", message, ADVICE),
+        Some(80..) => Finding::warning("conntrack", message, ADVICE),
+        _ => Finding::ok("conntrack", message),
+    }
+}
+
+fn observe_disk(dir: &Path) -> Finding {
+    match statvfs(dir) {
+        Ok(disk) if disk.blocks() == 0 => Finding::ok("disk", format!("{} has no size limit", dir.display())),
+        Ok(disk) if disk.files() > 0 && disk.files_available() == 0 => {
+            Finding::error("disk", format!("{} has no free inodes", dir.display()), "Remove files")
+        }
+        Ok(disk) => check_free_space(dir, disk.blocks_available().saturating_mul(disk.fragment_size())),
+        Err(error) => {
+            Finding::error("disk", format!("could not read the free space of {}: {error}", dir.display()), "Check the file system")
+        }
+    }
+}
+
+fn check_free_space(dir: &Path, free_bytes: u64) -> Finding {
+    const ADVICE: &str = "Free some space, for example with `docker image prune`";
+    let message = format!("{} has {} free", dir.display(), human::bytes(free_bytes as f64));
+    match free_bytes {
+        ..DISK_BYTES_MIN => Finding::error("disk", message, ADVICE),
+        DISK_BYTES_MIN..DISK_BYTES_LOW => Finding::warning("disk", message, ADVICE),
+        _ => Finding::ok("disk", message),
+    }
+}
+
+pub(super) fn check_clock(fault: Option<ClockFault>) -> Finding {
+    match fault {
+        Some(fault) => Finding::error("clock", fault.to_string(), "Enable NTP on all hosts"),
+        None => Finding::ok("clock", "no manager or certificate contradicts the clock"),
+    }
+}
+
+/// Checks the address that `swarm init` would advertise.
+pub(super) fn check_default_address() -> Finding {
+    match interfaces().and_then(|interfaces| system_address(&interfaces)) {
+        Ok(address) => Finding::ok("address", format!("the default address is {address}")),
+        Err(error) => Finding::warning("address", error.to_string(), "Pass --advertise-addr to `swarm init`"),
+    }
+}
+
+/// `mtu` is the MTU of the interface that has the data path address, if there is one.
+pub(super) fn check_data_path_address(address: IpAddr, mtu: Option<u32>) -> Vec<Finding> {
+    const ADVICE: &str = "Run `swarm reconnect --data-path-addr` with an address of this host that the other nodes reach";
+    let Some(mtu) = mtu else {
+        return vec![Finding::error("address", format!("no interface has the data path address {address}"), ADVICE)];
+    };
+    let (of_address, of_mtu) = (format!("the data path address is {address}"), format!("the interface of {address} has an MTU of {mtu}"));
+    vec![
+        if address.is_loopback() { Finding::warning("address", of_address, ADVICE) } else { Finding::ok("address", of_address) },
+        if mtu < MTU_LOW {
+            Finding::warning("mtu", of_mtu, format!("Raise it to {MTU_LOW} if networks use IPv6"))
+        } else {
+            Finding::ok("mtu", of_mtu)
+        },
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Severity::{Error, Ok, Warning};
+
+    #[test]
+    fn an_old_engine_and_its_own_swarm_mode_are_errors() {
+        let check =
+            |(version, state)| check_engine(&serde_json::json!({"ServerVersion": version, "Swarm": {"LocalNodeState": state}})).severity;
+        assert_eq!([("20.10.24+dfsg1", "inactive"), ("29.0.1", "inactive"), ("dev", "")].map(check), [Ok; 3]);
+        assert_eq!([("19.03.15", "inactive"), ("29.0.1", "active"), ("29.0.1", "locked")].map(check), [Error; 3]);
+    }
+
+    #[test]
+    fn a_resource_is_a_warning_before_it_runs_out() {
+        assert_eq!([79, 80, 100].map(|count| check_conntrack_usage(count, 100).severity), [Ok, Warning, Error]);
+        assert_eq!(check_conntrack_usage(5, 0).severity, Ok);
+        assert_eq!([2 << 30, 500 << 20, 1 << 20].map(|free| check_free_space(Path::new("/"), free).severity), [Ok, Warning, Error]);
+    }
+
+    #[test]
+    fn the_data_path_needs_a_local_address_with_a_sufficient_mtu() {
+        let check =
+            |address: [u8; 4], mtu| Vec::from_iter(check_data_path_address(address.into(), mtu).iter().map(|finding| finding.severity));
+        assert_eq!(check([192, 0, 2, 1], None), [Error]);
+        assert_eq!(check([192, 0, 2, 1], Some(1280)), [Ok, Warning]);
+        assert_eq!(check([127, 0, 0, 1], Some(65_536)), [Warning, Ok]);
+    }
+}

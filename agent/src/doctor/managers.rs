@@ -1,0 +1,122 @@
+//! Checks this node's certificate, its session, and the TCP port of each manager.
+
+use super::host::check_clock;
+use crate::session::SessionState;
+use futures_util::future::join_all;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+use swarm_pki::{LiveIdentity, NodeIdentity, Role, RootBundle};
+use swarm_protocol::paths;
+use swarm_rpc::{ConnectOptions, Connection, RpcError};
+use swarm_types::{Finding, NodeId, RemoteManager, Severity};
+use tokio::{sync::watch, time::timeout};
+
+/// The same as for opening a session.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct ManagerChecks {
+    pub(crate) identity: Arc<LiveIdentity>,
+    pub(crate) roots: watch::Receiver<RootBundle>,
+    pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
+    pub(crate) session: watch::Receiver<SessionState>,
+}
+
+impl ManagerChecks {
+    /// Returns the host names of those `nodes` that have a session.
+    pub(super) async fn connected_nodes(&self, nodes: BTreeSet<NodeId>) -> Result<BTreeMap<NodeId, String>, String> {
+        let addr = self.session.borrow().manager.clone().ok_or("this node has no session")?;
+        let call = async { self.connect(&addr).await?.call_msgpack(paths::CONNECTED_NODES, &nodes).await };
+        let response = timeout(REQUEST_TIMEOUT, call).await;
+        response.unwrap_or(Err(RpcError::Timeout { addr })).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn check_session(&self) -> Vec<Finding> {
+        let state = self.session.borrow().clone();
+        let session = match state.manager {
+            Some(addr) => Finding::ok("session", format!("the agent has a session with {addr}")),
+            None => Finding::error(
+                "session",
+                format!("the agent has no session: {}", state.error).trim_end_matches(": "),
+                "Fix the other findings first. If the managers moved, run `swarm reconnect MANAGER`",
+            ),
+        };
+        vec![session, check_clock(state.clock_fault), check_certificate(self.identity.current().identity(), SystemTime::now())]
+    }
+
+    /// Opens new connections, because an established session survives a new firewall rule.
+    pub(super) async fn check_ports(&self, own: NodeId) -> Vec<Finding> {
+        let is_worker = self.identity.current().identity().role == Role::Worker;
+        // A manager behind a NAT has two entries, and the first is the address that this node uses.
+        let addrs: BTreeMap<_, _> = self.managers.borrow().iter().rev().map(|manager| (manager.node_id, manager.addr.clone())).collect();
+        let mut findings = join_all(addrs.iter().filter(|(id, _)| **id != own).map(|(_, addr)| self.check_port(addr))).await;
+        // One reachable manager is enough for a worker.
+        if is_worker && findings.iter().any(|finding| finding.severity == Severity::Ok) {
+            findings.iter_mut().for_each(|finding| finding.severity = finding.severity.min(Severity::Warning));
+        }
+        findings
+    }
+
+    async fn check_port(&self, addr: &str) -> Finding {
+        const CHECK: &str = "manager-path";
+        let connected = timeout(REQUEST_TIMEOUT, self.connect(addr)).await;
+        match connected.unwrap_or_else(|_| Err(RpcError::Timeout { addr: addr.to_owned() })) {
+            Ok(_) => Finding::ok(CHECK, format!("the manager at {addr} accepts connections")),
+            Err(error @ (RpcError::Tls { .. } | RpcError::Clock(_))) => Finding::error(
+                CHECK,
+                error.to_string(),
+                "Check the clocks, the MTU, and that this address belongs to a manager of this swarm",
+            ),
+            Err(error) => {
+                let port = addr.rsplit(':').next().unwrap_or(addr);
+                Finding::error(CHECK, error.to_string(), format!("Start that manager, or open TCP {port} to it"))
+            }
+        }
+    }
+
+    async fn connect(&self, addr: &str) -> Result<Connection, RpcError> {
+        let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
+        Connection::open(addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await
+    }
+}
+
+fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {
+    let Ok(left) = identity.not_after.duration_since(now) else {
+        return Finding::error(
+            "certificate",
+            "the node's certificate has expired",
+            "If the clock is right, leave the swarm and join again",
+        );
+    };
+    let message = format!("the node's certificate has {} days left", left.as_secs() / 86_400);
+    if now > identity.renew_at(1.0) {
+        return Finding::warning("certificate", message, "Read in the log of swarm-agent why the renewal fails");
+    }
+    Finding::ok("certificate", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_a_warning_once_its_renewal_is_overdue() {
+        let day = |day: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
+        let identity = NodeIdentity {
+            node_id: String::new(),
+            role: Role::Worker,
+            cluster_id: String::new(),
+            not_before: day(0),
+            not_after: day(90),
+            issuer: Vec::new(),
+            issued_from: None,
+        };
+        assert_eq!(
+            [70, 75, 91].map(|now| check_certificate(&identity, day(now)).severity),
+            [Severity::Ok, Severity::Warning, Severity::Error]
+        );
+        assert_eq!(check_certificate(&identity, day(75)).message, "the node's certificate has 15 days left");
+    }
+}

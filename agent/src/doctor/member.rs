@@ -1,0 +1,203 @@
+//! Runs the checks that need a swarm, and the loop of the path monitor. The session reports their results.
+
+use super::{
+    host::{HostChecks, blocking, check_data_path_address},
+    managers::ManagerChecks,
+    monitor::{PathMonitor, ROUND},
+    paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_transport, describe_failed, list_paths},
+    prober::{Prober, SMALL_BYTES},
+    published_ports::check_published_ports,
+};
+use crate::{
+    chain,
+    network::{NetworkConfig, Networks},
+    session::NetworkInspector,
+    watch_ext::send_if_changed,
+};
+use futures_util::future::BoxFuture;
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use swarm_protocol::{DiagnoseRequest, NetworkView};
+use swarm_types::{Finding, NodeDiagnosis, NodeId, Severity};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// Attempts before the leader is queried. They cover the delay with which the other nodes learn of a new node.
+const FIRST_ATTEMPTS: u32 = 3;
+/// Attempts after the leader has confirmed the node. They take four seconds, so an overloaded agent can reply.
+const FINAL_ATTEMPTS: u32 = 16;
+/// A new node receives its data path address shortly after its session opens.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct MemberChecks {
+    node_id: NodeId,
+    host: HostChecks,
+    managers: ManagerChecks,
+    networks: Networks,
+    config: watch::Receiver<NetworkConfig>,
+    prober: Prober,
+    failed_paths: watch::Sender<NamedPaths>,
+}
+
+impl MemberChecks {
+    pub(super) fn new(node_id: NodeId, host: HostChecks, managers: ManagerChecks, networks: Networks) -> Self {
+        let config = networks.config_tx().subscribe();
+        Self { node_id, host, managers, networks, config, prober: Prober::new(), failed_paths: watch::Sender::default() }
+    }
+
+    /// Sends and answers probes until it is dropped. The session must run in the same future: an agent that is too slow to reply then also
+    /// loses its session.
+    pub(crate) async fn monitor_paths(&self) {
+        let rounds = async {
+            let mut monitor = PathMonitor::new(rand::random::<u16>().into());
+            loop {
+                tokio::join!(self.run_round(&mut monitor), sleep(ROUND));
+            }
+        };
+        tokio::join!(self.prober.serve(true, &self.config), self.prober.serve(false, &self.config), rounds);
+    }
+
+    async fn run_round(&self, monitor: &mut PathMonitor) {
+        let small = |path: &PeerPath| (*path, SMALL_BYTES);
+        let mut paths = list_paths(self.node_id, &self.view());
+        paths.retain(|path| path.is_used);
+        let probed = monitor.plan_round(&paths);
+        let replies = self.prober.exchange(&Vec::from_iter(probed.iter().map(small)), 1, ROUND).await;
+        let suspects = monitor.record_round(&probed, &replies);
+        if !suspects.is_empty() {
+            match self.confirm_failures(suspects.iter().map(small).collect(), &mut ReplySizes::new()).await {
+                Ok(failed) => monitor.record_query(&suspects, failed),
+                Err(error) => tracing::debug!(error, "could not query whether silent nodes are down"),
+            }
+        }
+        if send_if_changed(&self.failed_paths, monitor.failed.clone()) {
+            match self.path_problems().join("; ") {
+                problem if problem.is_empty() => tracing::info!("no path to a connected node fails any more"),
+                problem => tracing::warn!(problem, "a path to another node failed; check the firewalls, or run `swarm doctor`"),
+            }
+        }
+    }
+
+    /// Probes the paths to connected nodes again, adds the replies to `sizes`, and returns the paths that stay below their size.
+    async fn confirm_failures(&self, mut paths: Vec<(PeerPath, u16)>, sizes: &mut ReplySizes) -> Result<NamedPaths, String> {
+        paths.retain(|(path, bytes)| sizes.get(path) < Some(bytes));
+        if paths.is_empty() {
+            return Ok(NamedPaths::new());
+        }
+        let names = self.managers.connected_nodes(paths.iter().map(|(path, _)| path.node).collect()).await?;
+        paths.retain(|(path, _)| names.contains_key(&path.node));
+        sizes.extend(self.prober.probe(&paths, FINAL_ATTEMPTS).await);
+        Ok(paths.iter().filter(|(path, bytes)| sizes.get(path) < Some(bytes)).map(|(path, _)| (*path, names[&path.node].clone())).collect())
+    }
+
+    pub(super) async fn check_node(&self) -> Vec<Finding> {
+        let data_path = async {
+            let (mut findings, peers) = self.check_data_path().await;
+            let view = self.view();
+            if let Some(own) = view.nodes.get(&self.node_id) {
+                // The nodes form a ring, so each receives connections from one other.
+                let next = peers.range(own.vtep..).chain(&peers).next().copied();
+                findings.extend(check_published_ports(&view, own.vtep, next).await);
+            }
+            findings
+        };
+        let (host, managers, data_path) = tokio::join!(self.host.check(), self.managers.check_ports(self.node_id), data_path);
+        [host, self.managers.check_session(), self.check_networks(), managers, data_path].concat()
+    }
+
+    /// Returns the errors of the host, and all problems of its paths.
+    pub(super) async fn check_setup(&self) -> Vec<Finding> {
+        let (host, managers, (data_path, _)) =
+            tokio::join!(self.host.errors(), self.managers.check_ports(self.node_id), self.check_data_path());
+        let clock = self.managers.check_session().into_iter().filter(|finding| finding.check == "clock").collect();
+        let mut findings = [host, clock, managers, data_path].concat();
+        findings.retain(|finding| finding.severity >= if finding.check.ends_with("-path") { Severity::Warning } else { Severity::Error });
+        findings
+    }
+
+    fn check_networks(&self) -> Vec<Finding> {
+        const ADVICE: &str = "Remove the cause, and the agent retries by itself";
+        let status = self.networks.status().borrow().clone();
+        let errors = status.errors.iter().map(|error| Finding::error("networks", error, ADVICE));
+        let findings: Vec<_> = errors.chain(status.warnings.iter().map(|warning| Finding::warning("networks", warning, ADVICE))).collect();
+        if findings.is_empty() { vec![Finding::ok("networks", "the agent has configured all networks")] } else { findings }
+    }
+
+    /// Also returns the addresses of the nodes that replied.
+    async fn check_data_path(&self) -> (Vec<Finding>, BTreeSet<IpAddr>) {
+        let (address, mtu) = match self.observe_address().await {
+            Ok(observed) => observed,
+            Err(reason) => return (vec![Finding::warning("address", reason, "Run the check again")], BTreeSet::new()),
+        };
+        let mut findings = check_data_path_address(address, mtu);
+        let Some(mtu) = mtu else { return (findings, BTreeSet::new()) };
+        let view = self.view();
+        let packet_bytes = |transport: Transport| transport.packet_bytes_max(&view, mtu);
+        let paths: Vec<_> = list_paths(self.node_id, &view).into_iter().map(|path| (path, packet_bytes(path.transport))).collect();
+        let mut sizes = self.prober.probe(&paths, FIRST_ATTEMPTS).await;
+        match self.confirm_failures(paths, &mut sizes).await {
+            Ok(failed) => findings.extend(Transport::ALL.into_iter().flat_map(|of| check_transport(of, packet_bytes(of), &failed, &sizes))),
+            Err(reason) => findings.push(Finding::warning(
+                "session",
+                format!("some nodes do not reply to probes, and may be down: {reason}"),
+                "Run the check again when this node reaches a leader",
+            )),
+        }
+        (findings, sizes.keys().map(|path| path.remote.ip()).collect())
+    }
+
+    /// Returns the data path address and the MTU of its interface.
+    async fn observe_address(&self) -> Result<(IpAddr, Option<u32>), String> {
+        let address_in = |config: &NetworkConfig| Some(config.member()?.view.nodes.get(&self.node_id)?.vtep);
+        let mut config = self.config.clone();
+        let assigned = async { config.wait_for(|config| address_in(config).is_some()).await.ok().and_then(|config| address_in(&config)) };
+        let address = timeout(ADDRESS_TIMEOUT, assigned).await.ok().flatten().ok_or("the node has no data path address yet")?;
+        Ok((address, blocking(move || swarm_dataplane::observe_mtu(address)).await.map_err(|error| chain(&error))?))
+    }
+
+    fn view(&self) -> NetworkView {
+        self.config.borrow().member().map(|member| member.view.clone()).unwrap_or_default()
+    }
+
+    fn path_problem(&self, transport: Transport) -> Option<String> {
+        describe_failed(transport, &self.failed_paths.borrow()).map(|finding| finding.message)
+    }
+
+    fn path_problems(&self) -> Vec<String> {
+        Transport::ALL.into_iter().filter_map(|transport| self.path_problem(transport)).collect()
+    }
+}
+
+impl NetworkInspector for MemberChecks {
+    fn diagnose(&self, request: DiagnoseRequest) -> BoxFuture<'_, NodeDiagnosis> {
+        Box::pin(async move {
+            if request.run_checks {
+                return NodeDiagnosis { findings: self.check_node().await, ..NodeDiagnosis::default() };
+            }
+            let (mut diagnosis, view) = (self.networks.diagnose(request.network).await, self.view());
+            for network in diagnosis.networks.iter_mut().filter(|network| network.error.is_empty()) {
+                network.error = network.id.and_then(|id| self.path_problem(Transport::of(view.tables.get(&id)?))).unwrap_or_default();
+            }
+            diagnosis
+        })
+    }
+
+    fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>> {
+        let (mut status, mut failed_paths) = (self.networks.status(), self.failed_paths.subscribe());
+        Box::pin(async move {
+            loop {
+                let mut problems = self.path_problems();
+                problems.extend(status.borrow_and_update().problems().cloned());
+                if problems != reported {
+                    return problems;
+                }
+                // Both are cancel-safe.
+                tokio::select! {
+                    Ok(()) = status.changed() => {}
+                    _ = failed_paths.changed() => {}
+                }
+            }
+        })
+    }
+}

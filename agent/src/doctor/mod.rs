@@ -1,0 +1,74 @@
+//! Runs this host's checks of `swarm doctor`, and monitors the paths to the other nodes.
+//!
+//! A *path* is the VXLAN or the WireGuard port of another node. It works if a probe and its reply both arrive.
+//!
+//! Invariants:
+//! - The checks change nothing on the host or in the cluster.
+//! - A path counts as failed only if the leader confirms that the other node has a session.
+//! - The packet rate of the monitor does not depend on the number of nodes.
+
+mod host;
+mod managers;
+mod member;
+mod monitor;
+mod paths;
+mod prober;
+mod published_ports;
+
+pub(crate) use managers::ManagerChecks;
+
+use crate::{backend::Endpoint, network::Networks};
+use host::HostChecks;
+use member::MemberChecks;
+use std::{
+    path::PathBuf,
+    sync::{Arc, Weak},
+    time::SystemTime,
+};
+use swarm_pki::ClockFault;
+use swarm_types::{Finding, NodeId};
+use tokio::sync::watch;
+
+pub(crate) struct Doctor {
+    hostname: String,
+    host: HostChecks,
+    member: watch::Sender<Weak<MemberChecks>>,
+}
+
+impl Doctor {
+    pub(crate) fn new(hostname: String, engine: Endpoint, state_dir: PathBuf) -> Self {
+        Self { hostname, host: HostChecks { engine, state_dir }, member: watch::Sender::default() }
+    }
+
+    pub(crate) fn hostname(&self) -> &str {
+        &self.hostname
+    }
+
+    /// Includes the checks of a swarm member until the result is dropped.
+    pub(crate) fn add_member_checks(&self, node_id: NodeId, managers: ManagerChecks, networks: Networks) -> Arc<MemberChecks> {
+        let member = Arc::new(MemberChecks::new(node_id, self.host.clone(), managers, networks));
+        self.member.send_replace(Arc::downgrade(&member));
+        member
+    }
+
+    pub(crate) async fn check_node(&self) -> Vec<Finding> {
+        if let Some(member) = self.member() {
+            return member.check_node().await;
+        }
+        let mut findings = self.host.check().await;
+        findings.extend([host::check_clock(ClockFault::before_first_swarm(SystemTime::now())), host::check_default_address()]);
+        findings
+    }
+
+    /// Returns the problems that the operator must know after an init or a join.
+    pub(crate) async fn check_setup(&self) -> Vec<Finding> {
+        match self.member() {
+            Some(member) => member.check_setup().await,
+            None => self.host.errors().await,
+        }
+    }
+
+    fn member(&self) -> Option<Arc<MemberChecks>> {
+        self.member.borrow().upgrade()
+    }
+}

@@ -1,0 +1,136 @@
+//! Lists the paths of this node, and turns the results of their probes into findings. Does no I/O.
+
+use crate::network::vxlan_port;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+use swarm_protocol::{DataPathNode, NetworkTable, NetworkView};
+use swarm_types::{Finding, NodeId, OPTION_MTU, Severity};
+
+/// A message counts further nodes without naming them.
+const NAMED_NODES_MAX: usize = 5;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Transport {
+    Vxlan,
+    Wireguard,
+}
+
+impl Transport {
+    pub(super) const ALL: [Self; 2] = [Self::Vxlan, Self::Wireguard];
+
+    pub(super) fn of(table: &NetworkTable) -> Self {
+        if table.network.encrypted { Self::Wireguard } else { Self::Vxlan }
+    }
+
+    pub(super) fn endpoint(self, view: &NetworkView, node: &DataPathNode) -> Option<SocketAddr> {
+        let port = match self {
+            Self::Vxlan => vxlan_port(view),
+            Self::Wireguard => node.tunnel?.port,
+        };
+        Some((node.vtep, port).into())
+    }
+
+    /// Returns the size of the largest packet that the networks of this node send to other hosts.
+    pub(super) fn packet_bytes_max(self, view: &NetworkView, interface_mtu: u32) -> u16 {
+        let mtu = |table: &NetworkTable| table.network.mtu.unwrap_or(interface_mtu);
+        let largest = self.tables(view).map(mtu).max().or_else(|| view.tables.values().map(|table| mtu(table)).max());
+        u16::try_from(largest.unwrap_or(interface_mtu).min(interface_mtu)).unwrap_or(u16::MAX)
+    }
+
+    fn tables(self, view: &NetworkView) -> impl Iterator<Item = &NetworkTable> {
+        view.tables.values().map(|table| &**table).filter(move |table| Self::of(table) == self)
+    }
+
+    fn check(self) -> &'static str {
+        match self {
+            Self::Vxlan => "vxlan-path",
+            Self::Wireguard => "wireguard-path",
+        }
+    }
+
+    fn networks(self) -> &'static str {
+        match self {
+            Self::Vxlan => "overlay networks",
+            Self::Wireguard => "encrypted networks",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct PeerPath {
+    pub(super) transport: Transport,
+    pub(super) node: NodeId,
+    pub(super) local: SocketAddr,
+    pub(super) remote: SocketAddr,
+    /// Whether the two nodes share a network with this transport.
+    pub(super) is_used: bool,
+}
+
+/// Paths with the host name of the other node.
+pub(super) type NamedPaths = BTreeMap<PeerPath, String>;
+/// The size of the largest probe that got a reply. Paths without any reply are absent.
+pub(super) type ReplySizes = BTreeMap<PeerPath, u16>;
+
+/// Returns the paths in ascending order. Omits nodes on this host or of another address family, which the data plane reports.
+pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
+    let Some(own) = view.nodes.get(&node) else { return Vec::new() };
+    let mut paths = Vec::new();
+    for transport in Transport::ALL {
+        let has_ingress = transport.tables(view).any(|table| table.network.ingress);
+        let endpoints = transport.tables(view).filter(|_| !has_ingress).flat_map(|table| table.endpoints.values());
+        let sharing: BTreeSet<_> = endpoints.map(|endpoint| endpoint.node).collect();
+        let peers = view.nodes.values().filter(|peer| peer.vtep != own.vtep && peer.vtep.is_ipv4() == own.vtep.is_ipv4());
+        paths.extend(peers.filter_map(|peer| {
+            let (local, remote) = (transport.endpoint(view, own)?, transport.endpoint(view, peer)?);
+            Some(PeerPath { transport, node: peer.node, local, remote, is_used: has_ingress || sharing.contains(&peer.node) })
+        }));
+    }
+    paths
+}
+
+/// Returns one finding for all `failed` paths of a transport.
+pub(super) fn describe_failed(transport: Transport, failed: &NamedPaths) -> Option<Finding> {
+    let paths: Vec<_> = failed.iter().filter(|(path, _)| path.transport == transport).collect();
+    let ports: BTreeSet<_> = paths.iter().flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()]).collect();
+    let ports = Vec::from_iter(ports).join(" and ");
+    let message = format!("{} cannot reach {} on UDP {ports}", transport.networks(), name_nodes(&paths));
+    finding_of(&paths, message, format!("Open UDP {ports} between these hosts, in both directions"))
+}
+
+/// `incomplete` has the paths to connected nodes that did not carry a packet of `packet_bytes`.
+pub(super) fn check_transport(transport: Transport, packet_bytes: u16, incomplete: &NamedPaths, sizes: &ReplySizes) -> Vec<Finding> {
+    let of_transport = incomplete.clone().into_iter().filter(|(path, _)| path.transport == transport);
+    let (narrow, failed): (NamedPaths, NamedPaths) = of_transport.partition(|(path, _)| sizes.contains_key(path));
+    let mut findings = Vec::from_iter(describe_failed(transport, &failed));
+    if let Some(passed) = narrow.keys().filter_map(|path| sizes.get(path)).min() {
+        let paths = Vec::from_iter(&narrow);
+        let message = format!("packets of {passed} bytes reach {}, but packets of {packet_bytes} bytes do not", name_nodes(&paths));
+        findings.extend(finding_of(
+            &paths,
+            message,
+            format!("Lower the MTU of the interface, or create the networks with --opt {OPTION_MTU}={passed}"),
+        ));
+    }
+    if findings.is_empty() {
+        let count = sizes.keys().filter(|path| path.transport == transport).count();
+        findings.push(Finding::ok(transport.check(), format!("packets of {packet_bytes} bytes reach all connected peers ({count})")));
+    }
+    findings
+}
+
+/// A path that no network uses is only a warning.
+fn finding_of(paths: &[(&PeerPath, &String)], message: String, advice: String) -> Option<Finding> {
+    let severity = if paths.iter().any(|(path, _)| path.is_used) { Severity::Error } else { Severity::Warning };
+    Some(Finding { severity, ..Finding::error(paths.first()?.0.transport.check(), message, advice) })
+}
+
+fn name_nodes(paths: &[(&PeerPath, &String)]) -> String {
+    let mut names: Vec<_> = paths.iter().map(|(path, name)| format!("{name} ({})", path.remote.ip())).collect();
+    names.sort();
+    match names.split_at_checked(NAMED_NODES_MAX) {
+        Some((named, others)) if !others.is_empty() => format!("{} and {} more", named.join(", "), others.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,0 +1,53 @@
+//! Defines the response of `GET /swarm/doctor`, which is a list of findings. Docker has no such endpoint.
+
+use crate::{NodeId, text_enum::text_enum};
+use serde::{Deserialize, Serialize};
+
+text_enum! {
+    #[derive(Default)]
+    Severity as "Severity" {
+        #[default] Ok = "ok",
+        /// The cluster works, but a failure is near or a feature is unavailable.
+        Warning = "warning",
+        Error = "error",
+    }
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Finding {
+    pub severity: Severity,
+    /// `None` for the whole cluster, and for a host outside a swarm.
+    #[serde(rename = "NodeID")]
+    pub node_id: Option<NodeId>,
+    /// Empty for the whole cluster.
+    pub hostname: String,
+    /// A stable name for scripts. `docs/troubleshooting.md` lists the names.
+    pub check: String,
+    pub message: String,
+    /// The action that the operator should take. Empty if the check passed.
+    pub advice: String,
+}
+
+impl Finding {
+    #[must_use]
+    pub fn ok(check: &str, message: impl Into<String>) -> Self {
+        Self { check: check.to_owned(), message: message.into(), ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn warning(check: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { severity: Severity::Warning, advice: advice.into(), ..Self::ok(check, message) }
+    }
+
+    #[must_use]
+    pub fn error(check: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { severity: Severity::Error, ..Self::warning(check, message, advice) }
+    }
+
+    #[must_use]
+    pub fn on_node(self, node_id: Option<NodeId>, hostname: &str) -> Self {
+        Self { node_id, hostname: hostname.to_owned(), ..self }
+    }
+}
