@@ -3,6 +3,7 @@
 use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
 use crate::command_line::{self, Invocation};
+use crate::doctor::{self, DoctorArgs};
 use crate::error::{CliError, CliResult};
 use crate::inspect_any::{self, InspectArgs};
 use crate::network::{self, NetworkCommand};
@@ -72,6 +73,9 @@ enum RootCommand {
     /// Change the addresses of this node, or point it to a manager that moved
     #[command(override_usage = "[OPTIONS] [MANAGER]")]
     Reconnect(ReconnectArgs),
+    /// Check the hosts, the cluster and the network paths between the nodes
+    #[command(override_usage = "[OPTIONS]")]
+    Doctor(DoctorArgs),
     /// Show the Swarm version information
     #[command(override_usage = "[OPTIONS]")]
     Version(FormatArgs),
@@ -168,6 +172,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Backup(args) => backup::run(&args, invocation, &cli).await,
             RootCommand::Restore(args) => swarm_cmd::restore(&args, invocation, &cli).await,
             RootCommand::Reconnect(args) => swarm_cmd::reconnect(args, invocation, &cli).await,
+            RootCommand::Doctor(args) => doctor::run(&args, invocation, &cli).await,
             RootCommand::Node(command) => node::run(command, invocation, &cli).await,
             RootCommand::Service(command) => service::run(command, invocation, &cli).await,
             RootCommand::Stack(command) => stack::run(command, invocation, &cli).await,

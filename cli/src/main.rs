@@ -8,6 +8,7 @@ mod cli;
 mod color;
 mod command;
 mod command_line;
+mod doctor;
 mod error;
 mod image;
 mod inspect;

@@ -10,6 +10,7 @@ mod clocks;
 mod conformance;
 mod docker_cli;
 mod docker_py;
+mod doctor;
 mod encrypted;
 mod examples;
 mod external_ca;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         nodes::scenarios,
         docker_cli::scenarios,
         swarm_cli::scenarios,
+        doctor::scenarios,
         clocks::scenarios,
         encrypted::scenarios,
         ipv6::scenarios,

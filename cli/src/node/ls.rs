@@ -3,9 +3,13 @@
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::list::{ListFlags, capitalized, print_rows};
+use crate::output::warn;
 use crate::query::Filters;
 use swarm_template::{Formats, Header, Row, natural};
-use swarm_types::{Node, SwarmInfo, TlsInfo};
+use swarm_types::{Node, NodeState, SwarmInfo, TlsInfo};
+
+/// Further nodes with problems are only counted.
+const WARNINGS_MAX: usize = 10;
 
 const FORMATS: Formats = Formats {
     table: "table {{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
@@ -22,7 +26,22 @@ pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
     let info = if nodes.is_empty() || flags.is_quiet() { SwarmInfo::default() } else { cli.api.swarm_info().await? };
     nodes.sort_by(|a, b| natural::compare(&a.description.hostname, &b.description.hostname));
     let format = flags.format(&cli.config.nodes_format);
-    print_rows(&FORMATS, format, flags.is_quiet(), &header(), nodes.iter().map(|node| row(node, &info)))
+    print_rows(&FORMATS, format, flags.is_quiet(), &header(), nodes.iter().map(|node| row(node, &info)))?;
+    if format.starts_with("table") && !flags.is_quiet() {
+        warn_of_problems(&nodes);
+    }
+    Ok(())
+}
+
+/// Writes to standard error, so that the table stays the same as Docker's.
+fn warn_of_problems(nodes: &[Node]) {
+    let degraded: Vec<_> = nodes.iter().filter(|node| node.status.state == NodeState::Ready && !node.status.message.is_empty()).collect();
+    for node in degraded.iter().take(WARNINGS_MAX) {
+        warn(&format!("WARNING: {}: {}", node.description.hostname, node.status.message));
+    }
+    if !degraded.is_empty() {
+        warn(&format!("{} of {} nodes report problems. Run 'swarm doctor' for advice.", degraded.len(), nodes.len()));
+    }
 }
 
 fn header() -> Header {

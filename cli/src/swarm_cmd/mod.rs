@@ -14,6 +14,7 @@ pub(crate) use restore::{RestoreArgs, restore};
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::command_line::values;
+use crate::doctor::warn_of_setup_problems;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
 use crate::query::escape;
@@ -175,6 +176,7 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     if request.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
+    warn_of_setup_problems(cli).await;
     Ok(())
 }
 
@@ -207,7 +209,9 @@ async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     cli.api.post_empty("/swarm/join", Some(&request)).await?;
     let info = cli.api.swarm_info().await?;
     let role = if info.control_available { "manager" } else { "worker" };
-    print_line(&format!("This node joined a swarm as a {role}."))
+    print_line(&format!("This node joined a swarm as a {role}."))?;
+    warn_of_setup_problems(cli).await;
+    Ok(())
 }
 
 async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, cli: &Cli) -> CliResult {

@@ -1,0 +1,95 @@
+//! `doctor`: prints the findings of the agent's checks, one per line.
+
+use crate::cli::Cli;
+use crate::color;
+use crate::command_line::{Invocation, values};
+use crate::error::{CliError, CliResult};
+use crate::output::{escape_control, print_line, print_raw, stdout_has_colors, warn};
+use crate::wording::reword_error;
+use std::collections::BTreeSet;
+use swarm_template::natural;
+use swarm_types::{Finding, Severity};
+
+/// The exit code if there are warnings and no errors.
+const EXIT_WARNINGS: u8 = 2;
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct DoctorArgs {
+    /// Also show the checks that passed
+    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    all: Option<bool>,
+    /// Format output: 'text' (default) or 'json' (one finding per line)
+    #[arg(long, value_name = "string")]
+    format: Option<String>,
+    /// Check only this host and its paths to the other nodes
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    local: Option<bool>,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.no_args(&args.args)?;
+    let is_json = match args.format.as_deref() {
+        None | Some("text") => false,
+        Some("json") => true,
+        Some(other) => return Err(CliError::flags(format!("invalid format {other:?}: use text or json"))),
+    };
+    let findings = fetch_findings(cli, if args.local == Some(true) { "local" } else { "cluster" }).await?;
+    let mut findings = findings.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
+    findings.sort_by(|a, b| natural::compare(&a.hostname, &b.hostname));
+    for finding in findings.iter().filter(|finding| args.all == Some(true) || finding.severity != Severity::Ok) {
+        if is_json {
+            print_line(&serde_json::to_string(finding).expect("a finding is plain JSON"))?;
+        } else {
+            print_finding(finding)?;
+        }
+    }
+    let [passed, warnings, errors] = [Severity::Ok, Severity::Warning, Severity::Error]
+        .map(|severity| findings.iter().filter(|finding| finding.severity == severity).count());
+    if !is_json {
+        let hosts = findings.iter().filter_map(|finding| finding.node_id).collect::<BTreeSet<_>>().len().max(1);
+        print_line(&format!("Hosts: {hosts}, passed: {passed}, warnings: {warnings}, errors: {errors}"))?;
+    }
+    match (errors, warnings) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(CliError::silent(EXIT_WARNINGS)),
+        _ => Err(CliError::silent(1)),
+    }
+}
+
+/// Prints the problems of a new node. They do not fail the command, because the node is in the swarm already.
+pub(crate) async fn warn_of_setup_problems(cli: &Cli) {
+    match fetch_findings(cli, "setup").await {
+        Ok(findings) => findings.iter().flatten().for_each(|finding| warn(&format_line(finding))),
+        Err(error) => warn(&format!("WARNING: could not check this node: {error}")),
+    }
+}
+
+/// Returns `None` if the daemon has no checks, as dockerd does.
+async fn fetch_findings(cli: &Cli, scope: &str) -> CliResult<Option<Vec<Finding>>> {
+    let text = cli.api.find_text(&format!("/swarm/doctor?scope={scope}")).await?;
+    text.map(|text| serde_json::from_str(&text)).transpose().map_err(|error| CliError::new(format!("Error reading JSON: {error}")))
+}
+
+fn print_finding(finding: &Finding) -> CliResult {
+    let line = format_line(finding);
+    let style = match finding.severity {
+        Severity::Warning if stdout_has_colors() => color::WARNING,
+        Severity::Error if stdout_has_colors() => color::ERROR,
+        _ => return print_line(&line),
+    };
+    print_raw(&format!("{}\n", color::paint(style, &escape_control(&line))))
+}
+
+fn format_line(finding: &Finding) -> String {
+    let subject = match &finding.node_id {
+        _ if !finding.hostname.is_empty() => finding.hostname.as_str(),
+        Some(id) => id.as_str(),
+        None => "cluster",
+    };
+    let advice = if finding.advice.is_empty() { String::new() } else { format!(" {}.", finding.advice) };
+    let (severity, message) = (finding.severity.as_str().to_uppercase(), reword_error(finding.message.trim_end_matches('.')));
+    // Errors of other programs may span several lines.
+    format!("{severity}: {subject}: {}: {message}.{advice}", finding.check).replace('\n', " ")
+}
