@@ -89,6 +89,8 @@ impl AgentFixture {
     }
 
     async fn start_command(&mut self, mut command: Command) {
+        // A child that a killed agent has just forked holds the old listener until it executes its program.
+        until("the old socket is closed", || std::os::unix::net::UnixStream::connect(&self.socket).is_err()).await;
         self.child = Some(command.spawn().expect("starts"));
         let socket = self.socket.clone();
         until("the agent's socket", || std::os::unix::net::UnixStream::connect(&socket).is_ok()).await;
