@@ -27,6 +27,10 @@ address() { awk -v host="$1" '$1 == host { print $2 }' "$scratch/hosts"; }
 swarm() { DOCKER_HOST=unix://$hosts/h1/run/swarm.sock "$bin/swarm" "$@"; }
 on_worker() { DOCKER_HOST=unix://$hosts/h2/run/swarm.sock "$@"; }
 get() { curl --silent --fail --noproxy '*' --unix-socket "$hosts/h1/swarm/manager.sock" "http://manager/$1" | jq --sort-keys .; }
+list() {
+	[ "$1" != tasks ] || set -- "tasks?filters=$(jq -rn '{runtime: ["container", "attachment"]} | @uri')"
+	get "$1"
+}
 create() { swarm service create --detach --no-resolve-image "$@"; }
 has_tasks() { get tasks | jq --exit-status "map(select(.Status.State == \"$2\")) | length == $1"; }
 has_snapshot() { ls "$hosts/h1/swarm/manager/snapshots" | grep -v tmp; }
@@ -100,11 +104,11 @@ on_worker docker run --detach --name standalone --network front swarm-test/sleep
 # The daemons still run, so the archives hold what a crash would leave. The pause lets the worker flush its records.
 record() {
 	kinds='swarm nodes services tasks networks secrets configs'
-	for kind in $kinds; do get "$kind" >"$out/api/$kind.json"; done
+	for kind in $kinds; do list "$kind" >"$out/api/$kind.json"; done
 	sleep 2
 	tar -czSf "$out/manager.tar.gz" -C "$hosts/h1/swarm/manager" . || return
 	(cd "$hosts/h2/swarm" && tar -czSf "$out/agent.tar.gz" node.json certificates worker network-driver*.json) || return
-	for kind in $kinds; do get "$kind" | cmp - "$out/api/$kind.json" || return; done
+	for kind in $kinds; do list "$kind" | cmp - "$out/api/$kind.json" || return; done
 }
 wait_until record
 echo 'golden passphrase' >"$out/passphrase"

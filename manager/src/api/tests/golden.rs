@@ -1,6 +1,6 @@
 //! Loads the manager directories of past releases. No loop runs and no certificate is verified, so the date has no effect.
 
-use super::{NoOtherManager, World};
+use super::{NoOtherManager, World, filter};
 use crate::{
     disk_space::DiskSpace,
     known_managers::KnownManagers,
@@ -24,8 +24,9 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
         assert_eq!(state.secret_named("password").unwrap().spec.data, b"password\n".to_vec().into());
         let world = World::with(state, Arc::new(NoOtherManager));
         for kind in ["swarm", "nodes", "services", "tasks", "networks", "secrets", "configs"] {
+            let query = if kind == "tasks" { filter(&[("runtime", "container"), ("runtime", "attachment")]) } else { String::new() };
             // `ManagerStatus` comes from a running Raft member.
-            golden.expect_objects(kind, world.get(&format!("/{kind}")).await.1, &["ManagerStatus"])?;
+            golden.expect_objects(kind, world.get(&format!("/{kind}?{query}")).await.1, &["ManagerStatus"])?;
         }
     }
     Ok(())
