@@ -98,7 +98,6 @@ async fn info_is_the_engines_with_our_swarm() {
     assert_eq!((status, info["Name"].as_str()), (200, Some("engine-host")));
     assert_eq!(info["Swarm"]["LocalNodeState"], "inactive");
     assert_eq!(info["Swarm"]["NodeID"], "");
-    assert_eq!(info["Swarm"]["NodeID"], "");
     assert_eq!(engine.requests().last().map(String::as_str), Some("GET /v1.41/info"));
 
     fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
