@@ -4,6 +4,7 @@
 set -eu
 
 to=$1
+mkdir -p "$to"
 # Several scenarios may run the script at the same time.
 exec 9>"$to.lock"
 flock 9
@@ -39,7 +40,6 @@ cd "$work/root/usr"
 # Fails if the binaries need newer libraries than the machine has.
 sbin/dockerd --version >/dev/null
 bin/containerd --version >/dev/null
-mkdir -p "$to"
 # dockerd comes last, because its presence marks the directory as complete. The machine provides the other dependencies.
 mv bin/containerd bin/containerd-shim-runc-v2 sbin/docker-proxy libexec/docker/cli-plugins/docker-compose "$to"
 cp sbin/dockerd "$to/dockerd.new"

@@ -18,7 +18,7 @@ use swarm_tests::{
 const PORT: u16 = 8080;
 const PUBLISHED_PORT: u16 = 18_082;
 /// The download is about sixty megabytes.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(90);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(240);
 
 const CHECKS: &[Check<Cluster>] = &[
     ("tasks of both engines reach each other on two networks, by address and name", tasks_reach_each_other),
