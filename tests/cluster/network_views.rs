@@ -119,7 +119,7 @@ fn container_keeps_its_settings(cluster: &Cluster) -> Result<()> {
     // Tools that update images create a container from the inspection of its predecessor.
     let copy = json!({"Image": SLEEP, "HostConfig": {"NetworkMode": id}, "NetworkingConfig": {"EndpointsConfig": {"named": endpoint}}});
     cluster.api(WORKER, &Request::post("/containers/create?name=one", &copy))?.ok()?;
-    docker(cluster, WORKER, "start one")?;
+    cluster.until("the predecessor's address is free", TIMEOUT, || docker(cluster, WORKER, "start one"))?;
     let address = text_at(endpoint, "/IPAddress").context("an address")?;
     cluster.until("the alias resolves", TIMEOUT, || {
         let found = docker(cluster, WORKER, "exec one nslookup uno")?;
