@@ -72,10 +72,12 @@ impl Networks {
     /// keep the network and its name.
     pub async fn remove_if_orphaned(&self, engine_id: &str) -> Result<(), NetworkSetupError> {
         let observed = self.engine.observe().await?.networks.into_iter().find(|network| network.id == engine_id);
+        // The managers do not know the standalone containers of a node-local network, which may still be serving.
+        let evict = observed.as_ref().is_some_and(|observed| !observed.is_node_local);
         if let Some(id) = observed.and_then(|observed| observed.network)
             && matches!(self.find_at_managers(id.as_str()).await, Ok(None))
         {
-            self.engine.remove_network(engine_id, &|| false, true).await?;
+            self.engine.remove_network(engine_id, &|| false, evict).await?;
         }
         Ok(())
     }
