@@ -10,6 +10,7 @@ pub mod config;
 pub mod membership;
 
 mod backend;
+mod socket_file;
 mod watch_ext;
 
 pub use backend::{Endpoint, InvalidEndpoint};

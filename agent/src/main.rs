@@ -2,11 +2,19 @@
 
 use clap::Parser as _;
 use std::process::ExitCode;
-use swarm_agent::{chain, config::Flags, daemon, network::TUNNEL_SUBCOMMAND};
+use swarm_agent::{
+    chain,
+    config::Flags,
+    daemon,
+    network::{STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_standby},
+};
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == TUNNEL_SUBCOMMAND) {
         return outcome(daemon::run_tunnel());
+    }
+    if std::env::args_os().nth(1).is_some_and(|word| word == STANDBY_SUBCOMMAND) {
+        return outcome(run_standby(std::env::args().skip(2)));
     }
     let config = match Flags::parse().config() {
         Ok(config) => config,

@@ -1,9 +1,13 @@
 //! Polls the engine for the node description, and decides when the engine counts as down.
 //!
 //! A node whose engine is down closes its session, so its tasks start on other nodes. With `live-restore` the node keeps its tasks and only
-//! receives no new ones.
+//! receives no new ones. A node also has no session while its engine cannot reach the agent's network driver.
 
-use crate::{chain, executor::Executor, watch_ext::send_if_changed};
+use crate::{
+    chain,
+    executor::{Executor, ExecutorError},
+    watch_ext::send_if_changed,
+};
 use std::{sync::Arc, time::Duration};
 use swarm_types::{GenericResource, Labels, NodeDescription};
 use tokio::{
@@ -29,14 +33,20 @@ pub(super) struct DescriptionLoop {
     pub(super) generic_resources: Vec<GenericResource>,
     /// `None` until the first response, and while the engine is down.
     pub(super) description: watch::Sender<Option<NodeDescription>>,
+    pub(super) driver_fault: watch::Sender<String>,
 }
 
 impl DescriptionLoop {
     pub(super) async fn run(mut self) {
         let mut last_response = Instant::now();
         let mut is_failing = false;
+        let mut has_reconnected = false;
         loop {
-            let mut described = self.executor.describe();
+            let (executor, force) = (Arc::clone(&self.executor), std::mem::take(&mut has_reconnected) || is_failing);
+            let mut described = std::pin::pin!(async move {
+                let description = executor.describe().await?;
+                executor.check_network_driver(force).await.map(|()| description)
+            });
             let result = match timeout_at(last_response + ENGINE_TIMEOUT, &mut described).await {
                 Ok(result) => result,
                 Err(_) => {
@@ -51,8 +61,19 @@ impl DescriptionLoop {
                         tracing::info!("the engine responds again");
                     }
                     last_response = Instant::now();
+                    if send_if_changed(&self.driver_fault, String::new()) {
+                        tracing::info!("the engine reaches the network driver again");
+                    }
                     self.publish(description);
                     REFRESH_INTERVAL
+                }
+                Err(error @ ExecutorError::DriverUnreachable(_)) => {
+                    last_response = Instant::now();
+                    if send_if_changed(&self.driver_fault, error.to_string()) {
+                        tracing::error!(error = %chain(&error), "this node is not ready for tasks");
+                    }
+                    send_if_changed(&self.description, None);
+                    RETRY_INTERVAL
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut is_failing, true) {
@@ -67,7 +88,7 @@ impl DescriptionLoop {
             // Both are cancel-safe.
             tokio::select! {
                 () = sleep(pause) => {}
-                Ok(()) = self.engine_disconnects_rx.changed() => {}
+                Ok(()) = self.engine_disconnects_rx.changed() => has_reconnected = true,
             }
         }
     }
@@ -115,6 +136,7 @@ mod tests {
             labels: Labels::default(),
             generic_resources: Vec::new(),
             description,
+            driver_fault: watch::Sender::default(),
         };
         tokio::spawn(run.run());
         seconds_until(&mut current, true).await;

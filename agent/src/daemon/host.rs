@@ -15,4 +15,6 @@ pub(crate) struct HostContext {
     pub(crate) doctor: Arc<Doctor>,
     /// The node description without its TLS information.
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
+    /// Explains that the engine cannot reach the network driver. Empty otherwise.
+    pub(crate) driver_fault: watch::Receiver<String>,
 }

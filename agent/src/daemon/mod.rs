@@ -13,7 +13,7 @@ pub use lock::LockError;
 pub use node::NodeStartError;
 
 use crate::{
-    chain,
+    Endpoint, chain,
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
     executor::DockerExecutor,
@@ -33,6 +33,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use systemd::InheritedSockets;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
@@ -101,16 +102,20 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     for host in config.exposed_hosts() {
         tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
     }
-    let listeners = bind(&config).await?;
+    let mut inherited = InheritedSockets::from_environment().await;
+    let listeners = bind(&config, &mut inherited).await?;
 
     let docker_host = config.docker_host.to_string();
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
         .map_err(|error| engine_error(chain(&error)))?;
-    let executor = Arc::new(executor.with_files(paths.files.clone()));
+    let executor = Arc::new(executor.with_files(paths.files.clone()).with_api_sockets(&config.hosts));
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
     executor.watch_networks(networks.status());
+    let driver_socket = inherited.take(network_loops.driver_socket());
+    inherited.remove_unused();
+    let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
     let executor: Arc<dyn crate::executor::Executor> = executor;
     let engine = Engine::new(config.docker_host.clone());
 
@@ -119,8 +124,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     // These loops end only when `stop` is cancelled.
     let mut critical_loops = FuturesUnordered::new();
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&engine).watch_version()).map(drop)));
-    let driver_socket = systemd::socket(network_loops.driver_socket());
-    let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops.run(driver_socket)));
+    let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops));
     let (description, described) = watch::channel(None);
     let description = DescriptionLoop {
         executor: Arc::clone(&executor),
@@ -129,7 +133,9 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         labels: config.labels.clone(),
         generic_resources: config.generic_resources.clone(),
         description,
+        driver_fault: watch::Sender::default(),
     };
+    let driver_fault = description.driver_fault.subscribe();
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
     let doctor = Arc::new(Doctor::new(config.hostname.clone(), config.docker_host.clone(), paths.state_dir.clone()));
     let host = HostContext {
@@ -139,6 +145,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         executor,
         networks: networks.clone(),
         description: described,
+        driver_fault,
     };
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
@@ -182,11 +189,17 @@ fn create_state_dir(dir: &Path) -> io::Result<()> {
     fs::set_permissions(dir, fs::Permissions::from_mode(STATE_DIR_MODE))
 }
 
-async fn bind(config: &Config) -> Result<Vec<Listener>, DaemonError> {
+async fn bind(config: &Config, inherited: &mut InheritedSockets) -> Result<Vec<Listener>, DaemonError> {
     let tls = config.tls.as_ref().map(server_tls).transpose()?.map(Arc::new);
     let mut listeners = Vec::new();
     for host in &config.hosts {
-        listeners.push(Listener::bind(host, tls.clone()).await?);
+        if let Endpoint::Unix(path) = host
+            && let Some(socket) = inherited.take(path)
+        {
+            listeners.push(Listener::adopt(path, socket)?);
+        } else {
+            listeners.push(Listener::bind(host, tls.clone()).await?);
+        }
     }
     Ok(listeners)
 }

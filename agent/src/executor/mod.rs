@@ -33,6 +33,12 @@ pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription>;
 
+    /// Fails with [`ExecutorError::DriverUnreachable`] if the engine cannot call the agent's network driver, which takes it 15 s to find
+    /// out. Unless `force` is set, a success stays valid until an operation contradicts it.
+    fn check_network_driver(&self, _force: bool) -> ExecutorFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Whether containers survive a stopped engine, as of the last [`Executor::describe`].
     fn has_live_restore(&self) -> bool {
         false
@@ -104,6 +110,8 @@ pub enum ExecutorError {
         #[source]
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
+    #[error("dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's /run/docker/plugins")]
+    DriverUnreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A retry gives the same result. The text is Docker's.
     #[error("{0}")]
     Rejected(String),
@@ -117,7 +125,7 @@ impl ExecutorError {
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Transient { .. } => true,
+            Self::Unreachable { .. } | Self::Transient { .. } | Self::DriverUnreachable(_) => true,
             Self::Rejected(_) | Self::NoImage(_) => false,
         }
     }
@@ -188,6 +196,8 @@ pub enum Health {
     Starting,
     Healthy,
     Unhealthy,
+    /// The container mounts the socket of a previous agent process, which refuses all connections.
+    StaleSocket,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -61,7 +61,7 @@ pub struct Listener {
 
 #[derive(Debug)]
 enum Transport {
-    Unix { listener: UnixListener, file: SocketFile },
+    Unix { listener: UnixListener, file: Option<SocketFile> },
     Tcp { listener: TcpListener, tls: Option<Arc<ServerConfig>> },
 }
 
@@ -89,11 +89,20 @@ impl Listener {
             Endpoint::Unix(path) => {
                 remove_stale_socket(endpoint, path).await?;
                 let (listener, file) = bind_unix(path).map_err(failed)?;
-                Transport::Unix { listener, file }
+                Transport::Unix { listener, file: Some(file) }
             }
             Endpoint::Tcp(authority) => Transport::Tcp { listener: TcpListener::bind(authority).await.map_err(failed)?, tls },
         };
         Ok(Self { endpoint: endpoint.clone(), transport })
+    }
+
+    /// Uses a socket that systemd bound to `path`, and never removes its file. The unit sets no group, because the group may not exist.
+    pub fn adopt(path: &Path, inherited: std::os::unix::net::UnixListener) -> Result<Self, BindError> {
+        let endpoint = Endpoint::Unix(path.to_owned());
+        match set_access(path).and_then(|()| inherited.set_nonblocking(true)).and_then(|()| UnixListener::from_std(inherited)) {
+            Ok(listener) => Ok(Self { endpoint, transport: Transport::Unix { listener, file: None } }),
+            Err(source) => Err(BindError::Io { endpoint, source }),
+        }
     }
 
     /// Returns the bound port, which is useful after binding port 0.
@@ -198,6 +207,8 @@ async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), Bin
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(failed(error)),
+        // dockerd creates an empty directory if a container mounts the socket before it exists.
+        Ok(meta) if meta.is_dir() && fs::remove_dir(path).is_ok() => return Ok(()),
         Ok(meta) if !meta.file_type().is_socket() => {
             return Err(BindError::NotSocket(path.to_owned()));
         }

@@ -6,10 +6,12 @@
 //! Invariants:
 //! - An allocated address is saved in the [`DriverState`] before dockerd receives it, or else it is released.
 //! - The agent reports the full set of attachments, not the removals. The next report therefore repairs any interrupted operation.
-//! - A container that restarts while no manager is reachable gets its previous address back.
+//! - An address is released only while dockerd responds. The containers that stop with dockerd therefore keep theirs across a reboot.
+//! - A container whose address was not released starts without a manager. The next report verifies the address.
 
 use super::{
     config::NetworkConfig,
+    container_recovery::StandaloneContainers,
     driver::state::{Attachment, DriverState, PendingDetach},
     options::AttachRequest,
 };
@@ -79,7 +81,7 @@ pub(in crate::network) enum AttachError {
     SaveState(#[from] io::Error),
     #[error(transparent)]
     ManagersUnavailable(#[from] ManagersUnavailable),
-    #[error("the managers allocated an address but did not send the network to this node in time")]
+    #[error("this node did not receive the network from the managers in time")]
     ConfigTimeout,
 }
 
@@ -97,6 +99,9 @@ pub(in crate::network) struct Attachments {
     report_wake: Notify,
     /// Whether the last report reached the managers. Every report notifies the receivers.
     is_reported: watch::Sender<bool>,
+    /// The attachments that a container reused without a request to the managers.
+    unverified: Mutex<BTreeSet<TaskId>>,
+    released_endpoints: watch::Sender<BTreeSet<String>>,
     servers: NameServers,
 }
 
@@ -125,6 +130,8 @@ impl Attachments {
             needs_report: AtomicBool::new(false),
             report_wake: Notify::new(),
             is_reported: watch::Sender::new(false),
+            unverified: Mutex::default(),
+            released_endpoints: watch::Sender::default(),
             servers,
         };
         attachments.prune_name_servers();
@@ -141,27 +148,45 @@ impl Attachments {
         let guard = self.attach_lock.read().await;
         // Insert the servers first: the config update that contains the container rebuilds the DNS tables.
         self.servers().insert(request.name.clone(), request.servers.clone());
-        let pending_detach = self.state().take_pending_detach(network, &request.container)?;
-        let attachment = match pending_detach {
-            Some(PendingDetach { attachment, may_have_applied: false, .. }) => Attachment { request, ..attachment },
-            Some(PendingDetach { attachment, .. }) => {
-                self.request_attach(network, request, attachment.addresses.iter().map(IpNet::addr).collect()).await?
-            }
+        // At boot dockerd may call before the worker has read the config from disk.
+        self.wait_for_config(|config| !matches!(config, NetworkConfig::Unknown)).await?;
+        let attachment = match self.previous_attachment(network, &request) {
+            Some(previous) => self.reuse_attachment(network, previous).await?,
             None => {
                 let addresses = request.addresses.clone();
                 self.request_attach(network, request, addresses).await?
             }
         };
-        let mut config = self.config.clone();
-        let has_endpoint = config.wait_for(|config| {
-            let table = config.member().and_then(|member| member.view.tables.get(&network));
-            table.is_some_and(|table| table.endpoints.contains_key(&attachment.task))
-        });
-        if !matches!(timeout(CONFIG_TIMEOUT, has_endpoint).await, Ok(Ok(_))) {
-            self.request_report();
-            return Err(AttachError::ConfigTimeout);
-        }
+        self.wait_for_config(|config| is_configured(config, network, &attachment)).await.inspect_err(|_| self.request_report())?;
         Ok((attachment, guard))
+    }
+
+    async fn wait_for_config(&self, predicate: impl FnMut(&NetworkConfig) -> bool) -> Result<(), AttachError> {
+        let mut config = self.config.clone();
+        match timeout(CONFIG_TIMEOUT, config.wait_for(predicate)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(AttachError::ConfigTimeout),
+        }
+    }
+
+    /// Finds the attachment of the container's last run. After a power failure it still belongs to the old endpoint.
+    fn previous_attachment(&self, network: NetworkId, request: &AttachRequest) -> Option<Attachment> {
+        let held = self.state().held_attachments();
+        let config = self.config.borrow();
+        held.into_iter().map(|(_, attachment)| attachment).find(|held| held.request == *request && is_configured(&config, network, held))
+    }
+
+    async fn reuse_attachment(&self, network: NetworkId, previous: Attachment) -> Result<Attachment, AttachError> {
+        let may_be_released = self.state().pending_detaches().iter().any(|detach| detach.may_have_applied && detach.attachment == previous);
+        if may_be_released {
+            match self.request_attach(network, previous.request.clone(), previous.addresses.iter().map(IpNet::addr).collect()).await {
+                Err(AttachError::NoManagers | AttachError::ManagersUnavailable(_)) => {}
+                result => return result,
+            }
+        }
+        self.unverified().insert(previous.task);
+        self.request_report();
+        Ok(previous)
     }
 
     async fn request_attach(&self, network: NetworkId, request: AttachRequest, addresses: Vec<IpAddr>) -> Result<Attachment, AttachError> {
@@ -170,8 +195,9 @@ impl Attachments {
             Ok(Ok(link)) => link.managers.clone(),
             _ => None,
         };
-        let message = wire_request(network, &request, addresses);
-        let response = managers.ok_or(AttachError::NoManagers)?.attach(message).await;
+        let managers = managers.ok_or(AttachError::NoManagers)?;
+        self.release_conflicts(&*managers, network, &request).await?;
+        let response = managers.attach(wire_request(network, &request, addresses)).await;
         let unavailable = match response {
             Ok(AttachResponse::Attached { task, attachment, .. }) => {
                 return Ok(Attachment { task, addresses: attachment.addresses, request });
@@ -183,6 +209,32 @@ impl Attachments {
         // The managers may have allocated the address despite the error.
         self.request_report();
         Err(unavailable.into())
+    }
+
+    /// Releases the stopped attachments that hold a requested address, or that the managers would return for the changed request.
+    async fn release_conflicts(
+        &self,
+        managers: &dyn AttachmentApi,
+        network: NetworkId,
+        request: &AttachRequest,
+    ) -> Result<(), AttachError> {
+        let pending = self.state().pending_detaches().to_vec();
+        for PendingDetach { attachment, .. } in
+            pending.iter().filter(|detach| detach.network == network && detach.attachment.request != *request)
+        {
+            if attachment.request.container == request.container
+                || attachment.addresses.iter().any(|held| request.addresses.contains(&held.addr()))
+            {
+                managers.detach(DetachRequest::One(attachment.task)).await?;
+                self.state().remove_pending_detaches(&[attachment.task].into())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The endpoints that started with an address which the managers had released. Also notifies when the managers become reachable.
+    pub(super) fn released_endpoints(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.released_endpoints.subscribe()
     }
 
     /// Schedules a report, because the managers may hold an attachment that is not in the [`DriverState`].
@@ -203,7 +255,7 @@ impl Attachments {
     }
 
     /// Reports the attachments whenever a container stops or a new session opens. Runs until dropped.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>, engine: &dyn StandaloneContainers) {
         let mut link = self.link.clone();
         let mut session_count = 0;
         loop {
@@ -211,7 +263,7 @@ impl Attachments {
             let is_new_session = now.session_count != session_count;
             let is_done = match &now.managers {
                 Some(managers) if is_new_session || self.needs_report.load(Ordering::Acquire) => {
-                    self.report(&**managers, is_new_session).await
+                    self.report(&**managers, engine, is_new_session).await
                 }
                 _ => true,
             };
@@ -228,11 +280,18 @@ impl Attachments {
     }
 
     /// Sends the set of attachments to the managers and returns whether that succeeded.
-    async fn report(&self, managers: &dyn AttachmentApi, is_new_session: bool) -> bool {
-        let _no_attach_in_flight = self.attach_lock.write().await;
+    async fn report(&self, managers: &dyn AttachmentApi, engine: &dyn StandaloneContainers, is_new_session: bool) -> bool {
         self.needs_report.store(false, Ordering::Release);
+        let stopped: BTreeSet<TaskId> = self.state().pending_detaches().iter().map(|detach| detach.attachment.task).collect();
+        // The ping precedes the lock, because a booting dockerd responds only after its containers have attached.
+        if !stopped.is_empty() && engine.ping().await.is_err() {
+            return false;
+        }
+        let _no_attach_in_flight = self.attach_lock.write().await;
         let live = self.state().attachments();
-        let tasks: BTreeSet<TaskId> = live.iter().map(|(_, attachment)| attachment.task).collect();
+        let mut tasks: BTreeSet<TaskId> = live.iter().map(|(_, attachment)| attachment.task).collect();
+        tasks.extend(self.state().pending_detaches().iter().map(|detach| detach.attachment.task).filter(|task| !stopped.contains(task)));
+        self.unverified().retain(|task| tasks.contains(task));
         if let Err(unavailable) = managers.detach(DetachRequest::AllBut(tasks.into_iter().collect())).await {
             tracing::debug!(error = %unavailable, "could not report the container attachments to the managers");
             self.needs_report.store(true, Ordering::Release);
@@ -241,12 +300,16 @@ impl Attachments {
             }
             return false;
         }
-        warn_if_unsaved(self.state().clear_pending_detaches());
+        warn_if_unsaved(self.state().remove_pending_detaches(&stopped));
         self.prune_name_servers();
-        for (network, attachment) in live.iter().filter(|_| is_new_session) {
-            if !self.reattach(managers, *network, attachment).await {
+        for (network, attachment) in &live {
+            let needs_check = is_new_session || self.unverified().contains(&attachment.task);
+            if needs_check && !self.reattach(managers, *network, attachment).await {
                 return false;
             }
+        }
+        if is_new_session {
+            self.released_endpoints.send_modify(|released| released.retain(|id| self.state().endpoints().contains_key(id)));
         }
         true
     }
@@ -256,6 +319,7 @@ impl Attachments {
         let addresses = attachment.addresses.iter().map(IpNet::addr).collect();
         match managers.attach(wire_request(network, &attachment.request, addresses)).await {
             Ok(AttachResponse::Attached { task, .. }) => {
+                self.record_verification(attachment.task, task == attachment.task);
                 if task != attachment.task {
                     tracing::info!(container = attachment.request.name, %network, "reattached a container to its network");
                     warn_if_unsaved(self.state().replace_task(attachment.task, task));
@@ -263,6 +327,7 @@ impl Attachments {
                 true
             }
             Ok(AttachResponse::Refused(reason)) => {
+                self.record_verification(attachment.task, false);
                 tracing::error!(container = attachment.request.name, %network, reason, "a container lost its network address; restart it");
                 true
             }
@@ -270,18 +335,36 @@ impl Attachments {
         }
     }
 
+    /// A container that started with a released attachment needs a restart, because it has lost its address or its network's namespace.
+    fn record_verification(&self, task: TaskId, was_held: bool) {
+        if self.unverified().remove(&task) && !was_held {
+            let mut endpoints = self.state().endpoints().clone();
+            endpoints.retain(|_, endpoint| endpoint.attachment.as_ref().is_some_and(|attachment| attachment.task == task));
+            self.released_endpoints.send_modify(|released| released.extend(endpoints.into_keys()));
+        }
+    }
+
     fn prune_name_servers(&self) {
-        let live = self.state().attachments();
-        *self.servers() = live.into_iter().map(|(_, attachment)| (attachment.request.name, attachment.request.servers)).collect();
+        let held = self.state().held_attachments();
+        *self.servers() = held.into_iter().map(|(_, attachment)| (attachment.request.name, attachment.request.servers)).collect();
     }
 
     fn state(&self) -> MutexGuard<'_, DriverState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn unverified(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
+        self.unverified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn servers(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_configured(config: &NetworkConfig, network: NetworkId, attachment: &Attachment) -> bool {
+    let endpoint = config.member().and_then(|member| member.view.tables.get(&network)?.endpoints.get(&attachment.task));
+    endpoint.is_some_and(|endpoint| attachment.addresses.iter().all(|address| endpoint.addresses.contains(&address.addr())))
 }
 
 /// Losing this write is harmless, because each report contains the full set of attachments.

@@ -1,10 +1,11 @@
 //! Implements cluster networks on this host.
 //!
-//! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. Five loops act on it:
+//! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. These loops act on it:
 //! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`.
 //! - `dns` builds the DNS tables.
 //! - `driver` is dockerd's network driver and connects containers.
 //! - `attachments` reports standalone containers to the managers.
+//! - `container_recovery` restarts the standalone containers that dockerd gave up on.
 //! - `engine_network_gc` removes unused networks from dockerd.
 //!
 //! Invariants:
@@ -14,6 +15,7 @@
 
 mod attachments;
 mod config;
+mod container_recovery;
 mod container_setup;
 mod dataplane_loop;
 mod diagnosis;
@@ -30,8 +32,11 @@ mod tunnel_key;
 
 pub use attachments::{AttachmentApi, ManagersUnavailable};
 pub use config::{MemberConfig, NetworkConfig};
+pub use container_recovery::StandaloneContainers;
 pub use container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
 pub use dataplane_loop::NetworkStatus;
+pub(crate) use driver::NETWORK_UNAVAILABLE;
+pub use driver::standby::{STANDBY_SUBCOMMAND, run_standby};
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
 pub use options::AttachRequest;
@@ -112,31 +117,10 @@ impl NetworkLoops {
     }
 
     /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
-    pub async fn run(self, socket: Option<UnixListener>) {
-        let _socket = socket.is_none().then(|| SocketGuard { path: self.socket.clone(), config: self.config.clone() });
+    pub async fn run(self, socket: Option<UnixListener>, containers: Arc<dyn StandaloneContainers>) {
+        let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
         let (dataplane_loop, driver, gc) = (self.dataplane_loop.run(), self.driver.serve(self.socket, socket), self.gc.run());
-        tokio::join!(dataplane_loop, driver, gc, dns::publish_changes(self.dns, self.config), self.attachments.run());
-    }
-}
-
-/// Removes the driver socket on drop if the host is in no cluster. Otherwise the file stays, because dockerd's networks still use the
-/// driver, and the next agent binds it again.
-struct SocketGuard {
-    path: PathBuf,
-    config: watch::Receiver<NetworkConfig>,
-}
-
-impl Drop for SocketGuard {
-    fn drop(&mut self) {
-        if !matches!(*self.config.borrow(), NetworkConfig::NoCluster) {
-            return;
-        }
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(%error, socket = %self.path.display(), "could not remove the network driver's socket");
-            }
-            _ => {}
-        }
+        tokio::join!(dataplane_loop, driver, gc, dns::publish_changes(self.dns, self.config), self.attachments.run(&*containers), recovery);
     }
 }
 

@@ -107,17 +107,19 @@ impl Actor {
                 progress.change_count = directive.change_count;
                 self.observed = Observation::Stale;
             }
+            let has_assignment = self.context.payloads.borrow().complete;
             let input = StepInput {
                 goal: directive.goal,
                 observed: &self.observed,
                 reported_exit_code: directive.reported_exit_code,
                 image_ready: progress.image == ImageState::EnsuredWith(self.registry_auth()),
                 port_held: self.port_is_held(),
+                has_assignment,
             };
             match step(&self.record, &input) {
                 Action::Wait => {
                     self.sync_restart_files(&mut progress).await;
-                    self.wait_for_change().await;
+                    self.wait_for_change(has_assignment).await;
                 }
                 Action::Forget => {
                     self.remove_files().await;
@@ -132,7 +134,7 @@ impl Actor {
                     self.report_record().await;
                 }
                 Action::MarkUnhealthy => {
-                    self.record.unhealthy = true;
+                    self.record.mark_unhealthy(self.observed.container());
                     self.report_record().await;
                 }
                 effect => self.perform(effect, &mut progress).await,
@@ -375,8 +377,8 @@ impl Actor {
         !held.is_empty() && self.record.host_ports.iter().any(|port| held.contains(port))
     }
 
-    async fn wait_for_change(&mut self) {
-        let follows_payloads = self.needs_restart_files();
+    async fn wait_for_change(&mut self, had_assignment: bool) {
+        let follows_payloads = !had_assignment || self.needs_restart_files();
         tokio::select! {
             _ = self.context.payloads.changed(), if follows_payloads => {}
             _ = self.directives.changed() => {}

@@ -22,7 +22,7 @@ pub use crate::executor::NodeContext;
 pub use record_store::RecordStoreError;
 
 use crate::executor::{ContainerId, Executor, ExecutorError};
-use crate::network::NetworkConfig;
+use crate::network::{MemberConfig, NetworkConfig};
 use reconciler::{Reconciler, Request};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use swarm_protocol::{Assignment, AssignmentError, Generation, StatusReport};
@@ -151,6 +151,17 @@ impl WorkerHandle {
         self.requests.send(request(reply_tx)).await.ok()?;
         reply_rx.await.ok()
     }
+}
+
+/// Reads the networks of the last assignment without starting a worker.
+pub(crate) async fn load_network_config(dir: PathBuf, node: NodeId) -> Result<NetworkConfig, WorkerError> {
+    let loading = tokio::task::spawn_blocking(move || record_store::RecordStore::open(&dir, node).map(|(_, stored)| stored.view));
+    let view = loading.await.map_err(|_| WorkerError::Stopped)??;
+    Ok(if view.generation == Generation::default() {
+        NetworkConfig::Unknown
+    } else {
+        NetworkConfig::Member(MemberConfig::from_view(node, &view))
+    })
 }
 
 #[cfg(test)]

@@ -18,6 +18,9 @@ pub(crate) struct TaskRecord {
     /// Whether the container is being stopped because its health check failed.
     #[serde(default)]
     pub(crate) unhealthy: bool,
+    /// Whether the cause of `unhealthy` is a stale mount of the agent's socket.
+    #[serde(default)]
+    pub(crate) stale_socket: bool,
     /// Name of the container.
     pub(crate) name: String,
     /// Time between the stop signal and SIGKILL.
@@ -49,6 +52,7 @@ impl TaskRecord {
             status: TaskStatus { state: task.recorded_state, ..TaskStatus::default() },
             container: None,
             unhealthy: false,
+            stale_socket: false,
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             host_ports: ports.iter().filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect(),
@@ -74,6 +78,12 @@ impl TaskRecord {
             self.status = TaskStatus { state: recorded, ..TaskStatus::default() };
         }
         behind
+    }
+
+    pub(crate) fn mark_unhealthy(&mut self, observed: Option<&Container>) {
+        self.unhealthy = true;
+        self.stale_socket =
+            matches!(observed, Some(Container { phase: Phase::Running(running), .. }) if running.health == Health::StaleSocket);
     }
 
     pub(crate) fn set_container(&mut self, observed: Option<&Container>) {

@@ -59,6 +59,8 @@ pub(crate) struct StepInput<'a> {
     pub(crate) image_ready: bool,
     /// A task that is being stopped still holds one of this task's host ports.
     pub(crate) port_held: bool,
+    /// A manager has sent this process an assignment, so a failed task can be replaced.
+    pub(crate) has_assignment: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -166,6 +168,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             Phase::Created => Action::Transition(after_loss(record, input)),
             Phase::Exited(_) => Action::Transition(after_exit(record, container)),
             Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => stop_unhealthy(record),
+            Phase::Running(running) if running.health == Health::StaleSocket && input.has_assignment => Action::MarkUnhealthy,
             Phase::Running(running) => {
                 let reported_pid = record.status.container_status.as_ref().map(|status| status.pid);
                 let unchanged = reported_pid == Some(running.pid) && record.status.port_status.ports == running.ports;
@@ -186,7 +189,7 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
 /// The texts are Docker's.
 fn after_exit(record: &TaskRecord, container: &Container) -> Transition {
     let Phase::Exited(exit) = &container.phase else { unreachable!("only called for containers that ended") };
-    let cause = if record.unhealthy { "dockerexec: unhealthy container" } else { &exit.error };
+    let cause = if record.unhealthy { unhealthy_cause(record) } else { &exit.error };
     match (exit.exit_code, cause) {
         (0, "") => Transition::to(TaskState::Complete, "finished"),
         (0, cause) => ran_and_failed(cause.to_owned()),
@@ -196,10 +199,18 @@ fn after_exit(record: &TaskRecord, container: &Container) -> Transition {
 
 /// Fails a task whose container no longer exists.
 fn after_loss(record: &TaskRecord, input: &StepInput<'_>) -> Transition {
-    let unhealthy = if record.unhealthy { "dockerexec: unhealthy container" } else { "" };
+    let unhealthy = if record.unhealthy { unhealthy_cause(record) } else { "" };
     match input.reported_exit_code {
         Some(code) if code != 0 => failed(exit_text(code, unhealthy)),
         _ => failed(format!("No such container: {}", record.name)),
+    }
+}
+
+fn unhealthy_cause(record: &TaskRecord) -> &'static str {
+    if record.stale_socket {
+        "the agent restarted and replaced the socket that the container mounts"
+    } else {
+        "dockerexec: unhealthy container"
     }
 }
 

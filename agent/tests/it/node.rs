@@ -463,3 +463,26 @@ async fn a_socket_activated_driver_socket_is_served() {
     let (head, body) = requests.await.expect("no panic");
     assert_eq!((head.status, body.as_str()), (200, r#"{"Implements":["NetworkDriver"]}"#));
 }
+
+/// A bind mount refers to the inode of the socket, as a hard link does.
+#[tokio::test]
+async fn a_socket_activated_api_socket_survives_restarts() {
+    let mut fixture = AgentFixture::new();
+    let listener = UnixListener::bind(&fixture.socket).expect("a socket");
+    let mounted = fixture.dir.path().join("mounted.sock");
+    std::fs::hard_link(&fixture.socket, &mounted).expect("a link");
+    for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGTERM] {
+        fixture.start_on(listener.try_clone().expect("a descriptor")).await;
+        assert_eq!(call(&mounted, "GET", "/_ping", "").await.0.status, 200);
+        fixture.end(signal).await;
+        assert_eq!(std::fs::metadata(&fixture.socket).expect("the file stays").permissions().mode() & 0o777, 0o660);
+    }
+}
+
+#[tokio::test]
+async fn an_inherited_socket_that_the_agent_does_not_serve_is_removed() {
+    let mut fixture = AgentFixture::new();
+    let unused = fixture.dir.path().join("unused.sock");
+    fixture.start_on(UnixListener::bind(&unused).expect("a socket")).await;
+    until("the removal of the socket", || !unused.exists()).await;
+}

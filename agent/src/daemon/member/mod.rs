@@ -204,6 +204,7 @@ impl Member {
             Ok(()) = subscriptions.worker.changed() => subscriptions.worker.mark_changed(),
             Ok(()) = subscriptions.description.changed() => {}
             Ok(()) = subscriptions.roots.changed() => {}
+            Ok(()) = self.host.driver_fault.changed() => {}
             () = self.address_check.until_due() => {}
             result = manager => return result,
         }
@@ -253,7 +254,8 @@ impl Member {
             state,
             node_id: Some(self.node_id),
             node_addr: host_of(&self.record.advertise_addr),
-            error,
+            // The fault leaves the state unchanged, because the local manager still works.
+            error: if error.is_empty() { self.host.driver_fault.borrow().clone() } else { error },
             is_expired,
             clock_fault,
             managers: self.record.managers.clone(),

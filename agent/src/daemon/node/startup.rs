@@ -13,7 +13,7 @@ use crate::{
         record::{NodeRecord, RecordError, RecordFile, StoredMembership, recover_membership},
         role_of,
     },
-    supervisor,
+    supervisor, worker,
 };
 use std::{sync::Arc, time::Duration};
 use swarm_pki::{CertStore, LiveIdentity, StoreError, StoredIdentity};
@@ -50,7 +50,14 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
             tracing::info!(node = %node_id, "this host is in a swarm");
             Ok(State::Member(Box::new(Member::start(host.clone(), record, node_id, stored, None))))
         }
-        (StoredMembership::Member(record), None, Some(node_id)) => Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id)))),
+        (StoredMembership::Member(record), None, Some(node_id)) => {
+            // A locked node runs no worker, but dockerd restarts its standalone containers.
+            match worker::load_network_config(host.paths.worker.clone(), node_id).await {
+                Ok(config) => drop(host.networks.config_tx().send_replace(config)),
+                Err(error) => tracing::warn!(error = %chain(&error), "cluster networks are unavailable until this node is unlocked"),
+            }
+            Ok(State::Locked(Box::new(LockedMember::start(host, record, node_id))))
+        }
         (StoredMembership::Member(record) | StoredMembership::CertificateMissing(record), ..) => {
             let error = format!("this node cannot take part in its swarm: {damage}. Leave the swarm and join again.");
             tracing::error!(error, "this node's swarm state is damaged");

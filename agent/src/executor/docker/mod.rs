@@ -10,11 +10,14 @@ mod client;
 mod container_state;
 mod create_body;
 mod describe;
+mod driver_check;
 mod files;
 mod image;
 mod logs;
 mod networks;
 mod node_local;
+mod socket_mounts;
+mod standalone;
 
 pub use client::InvalidEngineAddress;
 pub(crate) use container_state::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
@@ -81,6 +84,9 @@ pub struct DockerExecutor {
     started_or_removed: broadcast::Sender<ContainerId>,
     /// The name under which the engine knows the agent's network driver.
     driver: String,
+    is_driver_verified: AtomicBool,
+    /// The Unix sockets on which the agent serves the API.
+    api_sockets: Vec<PathBuf>,
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
     live_restore: AtomicBool,
@@ -99,6 +105,8 @@ impl DockerExecutor {
             stop_permits: Semaphore::new(CONCURRENT_STOPS_MAX),
             started_or_removed: broadcast::Sender::new(NOTIFICATIONS_MAX),
             driver: driver.to_owned(),
+            is_driver_verified: AtomicBool::new(false),
+            api_sockets: Vec::new(),
             resolver_dir: resolver_dir.to_owned(),
             network_lock: tokio::sync::Mutex::default(),
             live_restore: AtomicBool::new(false),
@@ -232,6 +240,10 @@ impl Executor for DockerExecutor {
         })
     }
 
+    fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
+        Box::pin(self.verify_driver(force))
+    }
+
     fn has_live_restore(&self) -> bool {
         self.live_restore.load(Ordering::Relaxed)
     }
@@ -241,7 +253,9 @@ impl Executor for DockerExecutor {
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
-        Box::pin(throttled(&self.start_permits, self.create_container(config)))
+        Box::pin(throttled(&self.start_permits, async {
+            self.create_container(config).await.map_err(|error| self.detect_driver_fault(error))
+        }))
     }
 
     fn start<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
@@ -250,7 +264,7 @@ impl Executor for DockerExecutor {
             let docker = engine.slow_client(OPERATION_TIMEOUT);
             let started = docker.start_container(id.as_str(), None::<StartContainerOptions>).await;
             self.notify_log_readers(id);
-            started.map_err(|error| self.client.classify_error(&engine, error))
+            started.map_err(|error| self.detect_driver_fault(self.client.classify_error(&engine, error)))
         }))
     }
 
@@ -333,7 +347,7 @@ impl Executor for DockerExecutor {
             if let Some(inspected) = &inspected {
                 node_local::ensure_mesh_replies(inspected).await;
             }
-            Ok(inspected.as_ref().and_then(container_state::container))
+            Ok(inspected.and_then(|inspected| self.container_with_socket_health(&inspected)))
         })
     }
 

@@ -216,7 +216,7 @@ impl DockerExecutor {
         Ok(true)
     }
 
-    async fn list_networks(&self, engine: &Engine) -> Result<Vec<Network>, ExecutorError> {
+    pub(super) async fn list_networks(&self, engine: &Engine) -> Result<Vec<Network>, ExecutorError> {
         engine.docker().list_networks(None::<ListNetworksOptions>).await.map_err(|error| self.client.classify_error(engine, error))
     }
 
@@ -293,7 +293,7 @@ struct DesiredNetwork<'a> {
 }
 
 /// Whether the container is standalone and is attached to the network, or will be when it starts.
-fn depends_on(container: &ContainerSummary, network: &Network) -> bool {
+pub(super) fn depends_on(container: &ContainerSummary, network: &Network) -> bool {
     if container.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_TASK_ID)) {
         return false;
     }

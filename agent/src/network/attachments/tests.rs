@@ -1,6 +1,7 @@
 //! Tests the attachment of standalone containers against fake managers.
 
 use super::*;
+use crate::executor::{ExecutorError, ExecutorFuture};
 use crate::network::{config::MemberConfig, driver::Driver};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -105,15 +106,35 @@ impl AttachmentApi for FakeManagers {
     fn detach(&self, request: DetachRequest) -> BoxFuture<'_, Result<(), ManagersUnavailable>> {
         Box::pin(async move {
             self.check_up()?;
-            let DetachRequest::AllBut(kept) = request else { panic!("the agent reports the full set") };
-            self.allocated.lock().expect("the lock is not poisoned").retain(|task, _| kept.contains(task));
+
+            self.allocated.lock().expect("the lock is not poisoned").retain(|task, _| match &request {
+                DetachRequest::AllBut(kept) => kept.contains(task),
+                DetachRequest::One(removed) => task != removed,
+            });
             self.publish();
             Ok(())
         })
     }
 }
 
+#[derive(Default)]
+struct FakeDockerd {
+    is_down: AtomicBool,
+}
+
+impl StandaloneContainers for FakeDockerd {
+    fn ping(&self) -> ExecutorFuture<'_, ()> {
+        Box::pin(async { if self.is_down.load(Ordering::Relaxed) { Err(ExecutorError::Rejected("down".into())) } else { Ok(()) } })
+    }
+
+    fn recover<'a>(&'a self, _: &'a BTreeSet<String>) -> ExecutorFuture<'a, ()> {
+        unreachable!("the tests run no recovery")
+    }
+}
+
 struct Fixture {
+    engine: Arc<FakeDockerd>,
+    released: watch::Receiver<BTreeSet<String>>,
     managers: Arc<FakeManagers>,
     link: watch::Sender<ManagerLink>,
     driver: Driver,
@@ -121,31 +142,35 @@ struct Fixture {
     dir: tempfile::TempDir,
 }
 
-/// Starts a driver that creates no links.
-fn start(dir: &std::path::Path, link: &watch::Sender<ManagerLink>, config: watch::Receiver<NetworkConfig>) -> (Driver, JoinHandle<()>) {
-    let state = Arc::new(Mutex::new(DriverState::open(&dir.join("driver.json"))));
-    let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), config, NameServers::default());
-    let (requests, requests_rx) = mpsc::channel(1);
-    let driver = Driver::new(state, requests, Arc::clone(&attachments));
-    let running = tokio::spawn(async move {
-        let _open = requests_rx;
-        attachments.run().await;
-    });
-    (driver, running)
-}
-
 impl Fixture {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
         let config = watch::Sender::new(NetworkConfig::Unknown);
-        let fake = FakeManagers { config, allocated: Mutex::default(), count: Mutex::default(), is_down: AtomicBool::new(false) };
-        let managers = Arc::new(fake);
-        let link = watch::Sender::default();
-        let (driver, running) = start(dir.path(), &link, managers.config.subscribe());
-        driver.state().add_network("n", network()).expect("writes");
-        let fixture = Self { managers, link, driver, running, dir };
+        let managers = FakeManagers { config, allocated: Mutex::default(), count: Mutex::default(), is_down: AtomicBool::new(false) };
+        managers.publish();
+        let fixture = Self::start(tempfile::tempdir().expect("a directory"), Arc::new(managers));
+        fixture.driver.state().add_network("n", network()).expect("writes");
         fixture.accept();
         fixture
+    }
+
+    /// Starts a driver that has no session and creates no links.
+    fn start(dir: tempfile::TempDir, managers: Arc<FakeManagers>) -> Self {
+        let (link, engine) = (watch::Sender::default(), Arc::new(FakeDockerd::default()));
+        let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
+        let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), managers.config.subscribe(), NameServers::default());
+        let (requests, requests_rx) = mpsc::channel(1);
+        let driver = Driver::new(state, requests, Arc::clone(&attachments));
+        let (released, dockerd) = (attachments.released_endpoints(), Arc::clone(&engine));
+        let running = tokio::spawn(async move {
+            let _open = requests_rx;
+            attachments.run(&*dockerd).await;
+        });
+        Self { engine, released, managers, link, driver, running, dir }
+    }
+
+    fn restart(self) -> Self {
+        self.running.abort();
+        Self::start(self.dir, self.managers)
     }
 
     fn accept(&self) {
@@ -155,7 +180,11 @@ impl Fixture {
 
     /// Returns the container's address, or the error text.
     async fn start_container(&self, endpoint: &str, container: &str) -> Value {
-        let request = json!({"container": container, "name": container}).to_string();
+        self.start_with(endpoint, json!({"container": container, "name": container})).await
+    }
+
+    async fn start_with(&self, endpoint: &str, request: Value) -> Value {
+        let request = request.to_string();
         let call = json!({"NetworkID": "n", "EndpointID": endpoint, "Options": {"swarm.container": request}});
         self.driver
             .call("/NetworkDriver.CreateEndpoint", call.to_string().as_bytes())
@@ -222,8 +251,8 @@ async fn a_new_session_repairs_interrupted_attachments() {
         aliases: vec![],
     };
     fixture.managers.attach(lost).await.expect("a response");
-    fixture.running.abort();
-    (fixture.driver, fixture.running) = start(fixture.dir.path(), &fixture.link, fixture.managers.config.subscribe());
+    fixture = fixture.restart();
+    fixture.accept();
     fixture.until(&["a 10.0.1.2/24"]).await;
     // The managers released the node's attachments, and the node reconnects.
     fixture.managers.allocated.lock().expect("the lock is not poisoned").clear();
@@ -245,4 +274,49 @@ async fn deleting_a_stale_endpoint_keeps_the_restarted_containers_address() {
     assert_eq!(fixture.driver.state().attachments().len(), 1);
     tokio::time::sleep(Duration::from_secs(10)).await;
     fixture.until(&["a 10.0.1.2/24"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reboot_keeps_the_addresses_of_the_containers_that_return() {
+    let fixture = Fixture::new();
+    for name in ["a", "b", "c"] {
+        fixture.start_container(name, name).await;
+    }
+    fixture.engine.is_down.store(true, Ordering::Relaxed);
+    for name in ["b", "c"] {
+        fixture.stop_container(name).await;
+    }
+    sleep(Duration::from_secs(10)).await;
+
+    let fixture = fixture.restart();
+    assert_eq!(fixture.start_container("a2", "a").await, "10.0.1.2/24");
+    assert_eq!(fixture.start_container("b2", "b").await, "10.0.1.3/24");
+    fixture.accept();
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(BTreeSet::from_iter(fixture.managers.containers()), ["a 10.0.1.2/24".to_owned(), "b 10.0.1.3/24".to_owned()].into());
+    assert!(fixture.released.borrow().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_container_that_booted_with_a_released_address_needs_a_restart() {
+    let fixture = Fixture::new();
+    fixture.start_container("old", "a").await;
+    let fixture = fixture.restart();
+    fixture.managers.allocated.lock().expect("the lock is not poisoned").clear();
+    fixture.start_container("new", "a").await;
+    fixture.accept();
+    sleep(Duration::from_secs(10)).await;
+    assert!(fixture.released.borrow().contains("new"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreleased_attachment_yields_to_a_new_request() {
+    let fixture = Fixture::new();
+    fixture.engine.is_down.store(true, Ordering::Relaxed);
+    fixture.start_container("e", "a").await;
+    for container in ["a", "b"] {
+        fixture.stop_container("e").await;
+        fixture.start_with("e", json!({"container": container, "addresses": ["10.0.1.9"]})).await;
+        assert_eq!(fixture.managers.containers(), [format!("{container} 10.0.1.9/24")]);
+    }
 }

@@ -3,11 +3,13 @@
 //! dockerd finds the driver's socket in its plugin directory and calls it for each network, endpoint and link. Invariants:
 //! - The effect of a completed call is saved in the [`state`]. An interrupted call may be repeated.
 //! - A link belongs to the endpoint that joined last with its address, so a late call for an older endpoint removes nothing.
-//! - Containers keep running while the agent is down. dockerd waits up to 15 s for each call and then fails the operation.
+//! - Containers keep running while the agent is down. The [`standby`] answers for a stopped agent.
 
 mod calls;
 mod interface_name;
 mod protocol;
+mod socket;
+pub(in crate::network) mod standby;
 pub(in crate::network) mod state;
 
 use super::{
@@ -15,35 +17,19 @@ use super::{
     dataplane_loop::Request,
 };
 use crate::error_chain::chain;
-use bytes::Bytes;
-use http::{Request as HttpRequest, Response, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
-use protocol::{CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, ErrorResponse, MEDIA_TYPE};
+use protocol::{ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use state::DriverState;
 use std::{
     collections::BTreeSet,
-    fs, io,
-    os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
+    io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
-use tokio::{
-    net::UnixListener,
-    sync::{mpsc, watch},
-    time::sleep,
-};
+use tokio::sync::{mpsc, watch};
 
-/// dockerd's requests have a few hundred bytes.
-const CALL_BYTES_MAX: usize = 1 << 20;
-/// Delay after `bind` or `accept` fails.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// Only root may connect; dockerd runs as root.
-const SOCKET_MODE: u32 = 0o600;
+/// Prefixes temporary errors. dockerd stores the text with a container that failed to start, and the agent retries such a container.
+pub(crate) const NETWORK_UNAVAILABLE: &str = "cluster network unavailable";
 
 /// A failed driver call. The text passes through dockerd into the task's status.
 #[derive(Debug, thiserror::Error)]
@@ -75,6 +61,17 @@ pub(in crate::network) enum DriverError {
     Stopping,
 }
 
+impl DriverError {
+    /// Whether a later start of the container may succeed without the operator.
+    fn is_temporary(&self) -> bool {
+        match self {
+            Self::Attach(error) => !matches!(error, AttachError::InvalidOption(_) | AttachError::Refused(_)),
+            Self::NoNetwork(_) | Self::NoEndpoint(_) | Self::Link(_) | Self::SaveState(_) | Self::Stopping => true,
+            Self::ForeignNetwork | Self::NoAddress | Self::AddressReused(_) | Self::Mac(_) | Self::Call(_) | Self::UnknownCall(_) => false,
+        }
+    }
+}
+
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::network) struct Driver {
@@ -104,71 +101,25 @@ impl Driver {
         self.endpoints_at_activation.subscribe()
     }
 
-    /// Serves dockerd on the `inherited` listener, or binds `socket` and retries until that succeeds. Dropping the future aborts the calls
-    /// in progress.
-    pub(in crate::network) async fn serve(self, socket: PathBuf, mut inherited: Option<std::os::unix::net::UnixListener>) {
-        let mut has_warned = false;
-        let listener = loop {
-            match inherited.take().map_or_else(|| bind(&socket), adopt_listener) {
-                Ok(listener) => break listener,
-                Err(error) if has_warned => tracing::debug!(%error, "still cannot bind the network driver's socket"),
-                Err(error) => {
-                    has_warned = true;
-                    let socket = socket.display();
-                    tracing::warn!(%error, %socket, "could not bind the network driver's socket; containers cannot join cluster networks");
-                }
+    async fn respond(self, path: String, body: bytes::Bytes) -> Result<Value, String> {
+        self.call(&path, &body).await.map_err(|error| {
+            let text = chain(&error);
+            // The agent's own check of the driver requests a foreign network.
+            if !matches!(error, DriverError::ForeignNetwork) {
+                tracing::warn!(path, error = text, "a network driver call failed");
             }
-            sleep(RETRY_AFTER).await;
-        };
-        let mut connections = tokio::task::JoinSet::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, _)) => drop(connections.spawn(self.clone().serve_stream(stream))),
-                    Err(error) => {
-                        tracing::warn!(%error, "could not accept a connection from the engine");
-                        sleep(RETRY_AFTER).await;
-                    }
-                },
-                Some(_) = connections.join_next() => {}
-            }
-        }
-    }
-
-    async fn serve_stream(self, stream: tokio::net::UnixStream) {
-        let service = service_fn(|request| async { Ok::<_, std::convert::Infallible>(self.respond(request).await) });
-        if let Err(error) = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await {
-            tracing::trace!(%error, "a connection of the engine broke");
-        }
-    }
-
-    async fn respond(&self, request: HttpRequest<Incoming>) -> Response<Full<Bytes>> {
-        let path = request.uri().path().to_owned();
-        let body = match Limited::new(request.into_body(), CALL_BYTES_MAX).collect().await {
-            Ok(body) => body.to_bytes(),
-            Err(error) => return json_response(&ErrorResponse { err: &error.to_string() }),
-        };
-        match self.call(&path, &body).await {
-            Ok(value) => json_response(&value),
-            Err(error) => {
-                let err = chain(&error);
-                tracing::warn!(path, error = err, "a network driver call failed");
-                json_response(&ErrorResponse { err: &err })
-            }
-        }
+            if error.is_temporary() { format!("{NETWORK_UNAVAILABLE}: {text}") } else { text }
+        })
     }
 
     pub(in crate::network) async fn call(&self, path: &str, body: &[u8]) -> Result<Value, DriverError> {
         let name = path.trim_start_matches('/');
-        if name == "Plugin.Activate" {
+        if path == ACTIVATE {
             let known = self.state().endpoints().keys().cloned().collect();
             self.endpoints_at_activation.send_replace(known);
-            return Ok(json!({"Implements": ["NetworkDriver"]}));
         }
         let nothing = || json!({});
         match name.strip_prefix("NetworkDriver.").unwrap_or_default() {
-            // The networks span hosts, but each dockerd stores them locally.
-            "GetCapabilities" => Ok(json!({"Scope": "local", "ConnectivityScope": "global"})),
             "CreateNetwork" => self.create_network(read::<CreateNetwork>(body)?).await.map(|()| nothing()),
             "DeleteNetwork" => self.delete_network(&read::<DeleteNetwork>(body)?.network_id).map(|()| nothing()),
             "CreateEndpoint" => Ok(serde_json::to_value(self.create_endpoint(&read::<CreateEndpoint>(body)?).await?)?),
@@ -184,41 +135,13 @@ impl Driver {
                 Ok(nothing())
             }
             "EndpointOperInfo" => self.ensure_interface_name(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| json!({"Value": {}})),
-            // The routing mesh or dockerd's bridge publishes the ports, and the list of nodes comes from the managers.
-            "ProgramExternalConnectivity" | "RevokeExternalConnectivity" | "DiscoverNew" | "DiscoverDelete" => Ok(nothing()),
-            _ => Err(DriverError::UnknownCall(name.to_owned())),
+            _ => constant_response(path).ok_or_else(|| DriverError::UnknownCall(name.to_owned())),
         }
     }
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DriverError> {
     Ok(serde_json::from_slice(body)?)
-}
-
-fn json_response(body: &impl serde::Serialize) -> Response<Full<Bytes>> {
-    let bytes = serde_json::to_vec(body).expect("the response serializes to JSON");
-    let mut response = Response::new(Full::new(bytes.into()));
-    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(MEDIA_TYPE));
-    response
-}
-
-fn adopt_listener(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
-    inherited.set_nonblocking(true)?;
-    UnixListener::from_std(inherited)
-}
-
-/// Listens on `socket`. An existing file is stale, because only one agent runs per state directory.
-fn bind(socket: &Path) -> io::Result<UnixListener> {
-    if let Some(dir) = socket.parent() {
-        fs::create_dir_all(dir)?;
-    }
-    match fs::remove_file(socket) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(socket)?;
-    fs::set_permissions(socket, fs::Permissions::from_mode(SOCKET_MODE))?;
-    Ok(listener)
 }
 
 #[cfg(test)]

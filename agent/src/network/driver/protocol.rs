@@ -3,10 +3,20 @@
 //! Every call is a POST with a JSON body. An error response also has status 200 and carries its message in `Err`. Unused fields are
 //! omitted.
 
+use bytes::Bytes;
+use http::{Request, Response, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
+use tokio::net::UnixStream;
 
-pub(super) const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.1+json";
+/// The first call of each dockerd process.
+pub(super) const ACTIVATE: &str = "/Plugin.Activate";
+const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.1+json";
+/// dockerd's requests have a few hundred bytes.
+const CALL_BYTES_MAX: usize = 1 << 20;
 /// The key under which dockerd passes a network's driver options.
 const GENERIC: &str = "com.docker.network.generic";
 
@@ -116,8 +126,31 @@ pub(super) struct InterfaceName {
     pub(super) dst_name: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ErrorResponse<'a> {
-    pub(super) err: &'a str,
+/// Answers the calls whose response depends on no state.
+pub(super) fn constant_response(path: &str) -> Option<Value> {
+    match path.trim_start_matches("/NetworkDriver.") {
+        ACTIVATE => Some(json!({"Implements": ["NetworkDriver"]})),
+        // The networks span hosts, but each dockerd stores them locally.
+        "GetCapabilities" => Some(json!({"Scope": "local", "ConnectivityScope": "global"})),
+        "EndpointOperInfo" => Some(json!({"Value": {}})),
+        // The routing mesh or dockerd's bridge publishes the ports, and the list of nodes comes from the managers.
+        "ProgramExternalConnectivity" | "RevokeExternalConnectivity" | "DiscoverNew" | "DiscoverDelete" => Some(json!({})),
+        _ => None,
+    }
+}
+
+/// Passes the path and body of one call to `handle`. Closes the connection afterwards, so that the next call reaches the process that
+/// owns the socket by then.
+pub(super) async fn serve_call<F: Future<Output = Result<Value, String>>>(stream: UnixStream, handle: impl Fn(String, Bytes) -> F) {
+    let handle = &handle;
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let path = request.uri().path().to_owned();
+        let body = Limited::new(request.into_body(), CALL_BYTES_MAX).collect().await.map_err(|error| error.to_string());
+        let result = async { handle(path, body?.to_bytes()).await }.await;
+        let text = result.unwrap_or_else(|error| json!({"Err": error})).to_string();
+        Response::builder().header(header::CONTENT_TYPE, MEDIA_TYPE).body(Full::new(Bytes::from(text)))
+    });
+    if let Err(error) = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await {
+        tracing::trace!(%error, "a connection of the engine broke");
+    }
 }

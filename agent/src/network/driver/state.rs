@@ -1,13 +1,14 @@
 //! Persists the networks and endpoints that dockerd created through the driver.
 //!
 //! dockerd does not repeat its calls after the agent restarts, so every change is written to a file. Networks survive a reboot, like
-//! dockerd's own records. Endpoints do not; the garbage collector compares them with dockerd's containers.
+//! dockerd's own records. The garbage collector compares the endpoints with dockerd's containers. If a power failure destroys their
+//! file, standalone containers start only when a manager is reachable.
 
 use crate::network::options::AttachRequest;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fs::{self, File},
     io::{self, Write as _},
     net::{Ipv4Addr, Ipv6Addr},
@@ -94,6 +95,14 @@ impl DriverState {
         self.durable.networks.get(id).copied()
     }
 
+    pub(super) fn network_ids(&self) -> impl Iterator<Item = &String> {
+        self.durable.networks.keys()
+    }
+
+    pub(super) fn standby_journal(&self) -> PathBuf {
+        self.path.with_extension("journal")
+    }
+
     /// Records a network. The record is durable when this returns.
     pub(in crate::network) fn add_network(&mut self, id: &str, network: NetworkId) -> io::Result<()> {
         let before = self.durable.networks.insert(id.to_owned(), network);
@@ -129,6 +138,9 @@ impl DriverState {
     }
 
     pub(in crate::network) fn add_endpoint(&mut self, id: &str, endpoint: Endpoint) -> io::Result<()> {
+        if let Some(attachment) = &endpoint.attachment {
+            self.volatile.pending_detaches.retain(|detach| detach.attachment.task != attachment.task);
+        }
         self.volatile.endpoints.insert(id.to_owned(), endpoint);
         self.save()
     }
@@ -170,12 +182,14 @@ impl DriverState {
         endpoints.filter_map(|endpoint| Some((endpoint.network, endpoint.attachment.clone()?))).collect()
     }
 
-    /// Takes the container's previous attachment, if the managers may still hold it.
-    pub(in crate::network) fn take_pending_detach(&mut self, network: NetworkId, container: &str) -> io::Result<Option<PendingDetach>> {
-        let is_match = |detach: &PendingDetach| detach.network == network && detach.attachment.request.container == container;
-        let Some(at) = self.volatile.pending_detaches.iter().position(is_match) else { return Ok(None) };
-        let detach = self.volatile.pending_detaches.remove(at);
-        self.save().map(|()| Some(detach))
+    pub(in crate::network) fn pending_detaches(&self) -> &[PendingDetach] {
+        &self.volatile.pending_detaches
+    }
+
+    /// Returns the attachments of endpoints and of pending detaches.
+    pub(in crate::network) fn held_attachments(&self) -> Vec<(NetworkId, Attachment)> {
+        let pending = self.pending_detaches().iter().map(|detach| (detach.network, detach.attachment.clone()));
+        self.attachments().into_iter().chain(pending).collect()
     }
 
     /// Records that the managers may have applied the pending detaches.
@@ -191,11 +205,9 @@ impl DriverState {
         !self.volatile.pending_detaches.is_empty()
     }
 
-    pub(in crate::network) fn clear_pending_detaches(&mut self) -> io::Result<()> {
-        match std::mem::take(&mut self.volatile.pending_detaches).is_empty() {
-            true => Ok(()),
-            false => self.save(),
-        }
+    pub(in crate::network) fn remove_pending_detaches(&mut self, tasks: &BTreeSet<TaskId>) -> io::Result<()> {
+        self.volatile.pending_detaches.retain(|detach| !tasks.contains(&detach.attachment.task));
+        if tasks.is_empty() { Ok(()) } else { self.save() }
     }
 
     pub(in crate::network) fn replace_task(&mut self, old: TaskId, new: TaskId) -> io::Result<()> {

@@ -7,6 +7,7 @@ use crate::network::{
     routes::{ContainerRoutes, Route},
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
 use swarm_types::NetworkId;
 use tokio::sync::watch;
 

@@ -11,6 +11,7 @@ fn record(state: TaskState) -> TaskRecord {
         status: TaskStatus { state, container_status: (state == TaskState::Running).then_some(container_status), ..TaskStatus::default() },
         container: None,
         unhealthy: false,
+        stale_socket: false,
         name: "web.1.id".into(),
         grace: Duration::from_secs(10),
         host_ports: vec![(PortProtocol::Tcp, 80)],
@@ -30,7 +31,7 @@ fn ended(exit_code: i64) -> Observation {
 }
 
 fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
-    StepInput { goal, observed, reported_exit_code: None, image_ready: false, port_held: false }
+    StepInput { goal, observed, reported_exit_code: None, image_ready: false, port_held: false, has_assignment: true }
 }
 
 fn next(state: TaskState, goal: TaskGoal, observed: &Observation) -> Action {
@@ -92,6 +93,17 @@ fn a_health_check_has_to_pass_before_a_task_runs() {
     assert_eq!(next(starting, TaskGoal::Running, &running(Health::Healthy)), moves(TaskState::Running, "started"));
     // A running task keeps its state when another client restarts its container.
     assert_eq!(next(TaskState::Running, TaskGoal::Running, &running(Health::Starting)), Action::Wait);
+}
+
+#[test]
+fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
+    let (mut record, stale) = (record(TaskState::Running), running(Health::StaleSocket));
+    assert_eq!(step(&record, &StepInput { has_assignment: false, ..input(TaskGoal::Running, &stale) }), Action::Wait);
+    assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::MarkUnhealthy);
+    record.mark_unhealthy(stale.container());
+    assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::Stop);
+    let text = "the agent restarted and replaced the socket that the container mounts";
+    assert_eq!(step(&record, &input(TaskGoal::Running, &ended(0))), fails_after_start(text));
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! Checks that the engine can call the agent's network driver.
+
+use super::DockerExecutor;
+use crate::executor::ExecutorError;
+use bollard::models::{Ipam, NetworkCreateRequest};
+use std::sync::atomic::Ordering;
+
+impl DockerExecutor {
+    /// Requests a network that the driver rejects. The call therefore reaches the driver, but creates no object and no event.
+    pub(super) async fn verify_driver(&self, force: bool) -> Result<(), ExecutorError> {
+        if !force && self.is_driver_verified.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let engine = self.client.engine().await?;
+        let request = NetworkCreateRequest {
+            name: format!("driver-check-{}", self.driver),
+            driver: Some(self.driver.clone()),
+            ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
+            ..NetworkCreateRequest::default()
+        };
+        let created = engine.docker().create_network(request).await;
+        match created.map_err(|error| self.detect_driver_fault(self.client.classify_error(&engine, error))) {
+            Err(error) if error.is_temporary() => Err(error),
+            _ => {
+                self.is_driver_verified.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+        }
+    }
+
+    /// Makes the fault a temporary error, so that the task waits until the next check takes this node out of service.
+    pub(super) fn detect_driver_fault(&self, error: ExecutorError) -> ExecutorError {
+        match error {
+            ExecutorError::Rejected(text) if is_driver_unreachable(&text, &self.driver) => {
+                self.is_driver_verified.store(false, Ordering::Relaxed);
+                ExecutorError::DriverUnreachable(text.into())
+            }
+            error => error,
+        }
+    }
+}
+
+/// Matches dockerd's errors for a plugin that it cannot find or connect to.
+pub(super) fn is_driver_unreachable(error: &str, driver: &str) -> bool {
+    [format!("plugin \"{driver}\" not found"), format!("{driver}.sock")].iter().any(|pattern| error.contains(pattern))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::stub_dockerd, *};
+    use crate::executor::{ContainerId, Executor as _};
+    use std::sync::{Arc, atomic::AtomicBool};
+
+    #[tokio::test]
+    async fn a_failed_start_repeats_the_check() {
+        let is_broken = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_broken);
+        let (dir, address) = stub_dockerd::engine(move |request| match (request.starts_with("POST"), flag.load(Ordering::Relaxed)) {
+            (true, true) => (500, r#"{"message":"dial unix /run/docker/plugins/sw1.sock: connection refused"}"#.to_owned()),
+            (true, false) => (500, r#"{"message":"remote: rejected driver-check-sw1"}"#.to_owned()),
+            (false, _) => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
+        });
+        let executor = DockerExecutor::connect(&address, "sw1", dir.path()).expect("an address");
+        executor.verify_driver(false).await.expect("the driver responds");
+        is_broken.store(true, Ordering::Relaxed);
+        executor.verify_driver(false).await.expect("the result is cached");
+        assert!(executor.start(&ContainerId::new("c")).await.is_err_and(|error| error.is_temporary()));
+        assert!(matches!(executor.verify_driver(false).await, Err(ExecutorError::DriverUnreachable(_))));
+    }
+}

@@ -1,0 +1,128 @@
+//! Decides which standalone containers the agent starts or restarts, because its own absence has broken them.
+
+use super::{
+    DockerExecutor, OPERATION_TIMEOUT, client::Engine, container_state::LABEL_TASK_ID, driver_check::is_driver_unreachable,
+    networks::depends_on,
+};
+use crate::{
+    chain,
+    executor::{ExecutorError, ExecutorFuture},
+    network::{NETWORK_UNAVAILABLE, StandaloneContainers},
+};
+use bollard::{
+    models::{ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummaryStateEnum, RestartPolicyNameEnum},
+    query_parameters::ListContainersOptionsBuilder,
+};
+use std::collections::BTreeSet;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Fault {
+    FailedStart,
+    ReleasedAddress,
+    StaleSocket,
+}
+
+impl StandaloneContainers for DockerExecutor {
+    fn ping(&self) -> ExecutorFuture<'_, ()> {
+        Box::pin(async {
+            let engine = self.client.engine().await?;
+            engine.docker().ping().await.map(drop).map_err(|error| self.client.classify_error(&engine, error))
+        })
+    }
+
+    fn recover<'a>(&'a self, released: &'a BTreeSet<String>) -> ExecutorFuture<'a, ()> {
+        Box::pin(async move {
+            let engine = self.client.engine().await?;
+            let mut networks = self.list_networks(&engine).await?;
+            networks.retain(|network| network.driver.as_ref() == Some(&self.driver));
+            let options = ListContainersOptionsBuilder::new().all(true).build();
+            let containers =
+                engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
+            for container in
+                containers.iter().filter(|listed| listed.labels.as_ref().is_none_or(|labels| !labels.contains_key(LABEL_TASK_ID)))
+            {
+                let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED) || !released.is_empty();
+                let is_candidate = (may_lack_network && networks.iter().any(|network| depends_on(container, network)))
+                    || container.mounts.iter().flatten().any(|mount| self.api_socket_of(mount).is_some());
+                if is_candidate && let Some(id) = &container.id {
+                    self.recover_container(&engine, id, released).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+impl DockerExecutor {
+    async fn recover_container(&self, engine: &Engine, id: &str, released: &BTreeSet<String>) -> Result<(), ExecutorError> {
+        let Some(inspected) = self.client.inspect_container(engine, id).await? else { return Ok(()) };
+        let Some(fault) = self.fault_of(&inspected, released) else { return Ok(()) };
+        let docker = engine.slow_client(OPERATION_TIMEOUT);
+        let result = match fault {
+            Fault::FailedStart => docker.start_container(id, None).await,
+            Fault::ReleasedAddress | Fault::StaleSocket => docker.restart_container(id, None).await,
+        };
+        match result {
+            Ok(()) => tracing::info!(container = inspected.name, ?fault, "restarted a container"),
+            Err(error) => {
+                tracing::warn!(container = inspected.name, ?fault, error = %chain(&error), "could not restart a container; retrying")
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` for a container without a restart policy, because its owner did not allow a second run.
+    fn fault_of(&self, container: &ContainerInspectResponse, released: &BTreeSet<String>) -> Option<Fault> {
+        let policy = container.host_config.as_ref()?.restart_policy.as_ref()?.name?;
+        let state = container.state.as_ref()?;
+        match state.status? {
+            _ if matches!(policy, RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO) => None,
+            ContainerStateStatusEnum::EXITED => {
+                // dockerd keeps the error of a failed start until a start succeeds.
+                let error = state.error.as_deref()?;
+                let sockets = container.mounts.iter().flatten().filter(|mount| self.api_socket_of(mount).is_some());
+                let lacked_socket = sockets.filter_map(|mount| mount.source.as_deref()).any(|source| error.contains(source));
+                (lacked_socket || error.contains(NETWORK_UNAVAILABLE) || is_driver_unreachable(error, &self.driver))
+                    .then_some(Fault::FailedStart)
+            }
+            ContainerStateStatusEnum::RUNNING if self.has_stale_socket(container) => Some(Fault::StaleSocket),
+            ContainerStateStatusEnum::RUNNING => {
+                let endpoints = container.network_settings.as_ref()?.networks.as_ref()?.values();
+                endpoints
+                    .filter_map(|endpoint| endpoint.endpoint_id.as_ref())
+                    .any(|id| released.contains(id))
+                    .then_some(Fault::ReleasedAddress)
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_containers_that_the_agent_broke_are_restarted() {
+        let executor = DockerExecutor::connect("unix:///nowhere", "sw1", "/nowhere".as_ref()).expect("an address");
+        for (policy, status, error, endpoint, expected) in [
+            ("always", "exited", r#"plugin "sw1" not found"#, "", Some(Fault::FailedStart)),
+            ("unless-stopped", "exited", NETWORK_UNAVAILABLE, "", Some(Fault::FailedStart)),
+            ("always", "running", "", "released", Some(Fault::ReleasedAddress)),
+            ("always", "running", "", "held", None),
+            ("always", "exited", "", "", None),
+            ("always", "exited", "network blue.sw1: address already in use", "", None),
+            ("always", "created", NETWORK_UNAVAILABLE, "", None),
+            ("no", "exited", NETWORK_UNAVAILABLE, "", None),
+        ] {
+            let container = json!({
+                "HostConfig": {"RestartPolicy": {"Name": policy}},
+                "State": {"Status": status, "Error": error},
+                "NetworkSettings": {"Networks": {"blue": {"EndpointID": endpoint}}},
+            });
+            let inspected = serde_json::from_value(container.clone()).expect("as the engine writes it");
+            assert_eq!(executor.fault_of(&inspected, &["released".to_owned()].into()), expected, "{container}");
+        }
+    }
+}

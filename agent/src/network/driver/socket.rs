@@ -1,0 +1,116 @@
+//! Keeps the driver's socket in dockerd's plugin directory. A stopping agent never leaves a socket without a listener there.
+
+use super::{Driver, protocol::serve_call, standby};
+use crate::{network::config::NetworkConfig, socket_file::is_dead};
+use std::{
+    fs, io,
+    os::{fd::AsFd as _, unix::fs::PermissionsExt as _},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::{net::UnixListener, task::JoinSet, time::sleep};
+
+/// The interval between checks of the socket file, and the delay after `bind` or `accept` fails. dockerd retries a call for 15 s.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Only root may connect; dockerd runs as root.
+const SOCKET_MODE: u32 = 0o600;
+
+impl Driver {
+    /// Serves dockerd on the `inherited` listener, or binds `path`. Binds it again if another program removes it. Dropping the future aborts
+    /// the calls in progress.
+    pub(in crate::network) async fn serve(self, path: PathBuf, mut inherited: Option<std::os::unix::net::UnixListener>) {
+        let mut calls = JoinSet::new();
+        let mut has_warned = false;
+        loop {
+            let is_owned = inherited.is_none();
+            match inherited.take().map_or_else(|| bind(&path), adopt) {
+                Ok(listener) => {
+                    let mut socket = DriverSocket { listener, path: &path, driver: &self, is_owned };
+                    self.replay_standby_journal().await;
+                    socket.serve_until_removed(&mut calls).await;
+                    tracing::warn!(socket = %path.display(), "another program removed the network driver's socket; creating it again");
+                    has_warned = false;
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(%error, socket = %path.display(), "could not bind the network driver's socket; retrying");
+                    }
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+        }
+    }
+}
+
+/// On drop, passes an owned socket to the standby if a member's dockerd has networks of this driver, and removes it otherwise.
+struct DriverSocket<'a> {
+    listener: UnixListener,
+    path: &'a Path,
+    driver: &'a Driver,
+    /// False for systemd's socket, where a call starts the agent.
+    is_owned: bool,
+}
+
+impl DriverSocket<'_> {
+    async fn serve_until_removed(&mut self, calls: &mut JoinSet<()>) {
+        loop {
+            tokio::select! {
+                accepted = self.listener.accept() => match accepted {
+                    Ok((stream, _)) => {
+                        let driver = self.driver.clone();
+                        calls.spawn(serve_call(stream, move |path, body| driver.clone().respond(path, body)));
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "could not accept a connection from the engine");
+                        sleep(RETRY_AFTER).await;
+                    }
+                },
+                Some(_) = calls.join_next() => {}
+                () = sleep(RETRY_AFTER) => if is_dead(self.path).await { break },
+            }
+        }
+        self.is_owned = false;
+    }
+}
+
+impl Drop for DriverSocket<'_> {
+    fn drop(&mut self) {
+        if !self.is_owned {
+            return;
+        }
+        let has_left = matches!(*self.driver.attachments.config(), NetworkConfig::NoCluster);
+        let state = self.driver.state();
+        if !has_left && state.network_ids().next().is_some() {
+            match standby::spawn(self.listener.as_fd(), self.path, &state) {
+                Ok(pid) => return tracing::info!(pid, "a standby process answers dockerd until the agent returns"),
+                Err(error) => tracing::warn!(%error, "could not start the network driver's standby process"),
+            }
+        }
+        if let Err(error) = remove(self.path) {
+            tracing::warn!(%error, socket = %self.path.display(), "could not remove the network driver's socket");
+        }
+    }
+}
+
+fn adopt(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
+    inherited.set_nonblocking(true)?;
+    UnixListener::from_std(inherited)
+}
+
+/// An existing file is stale or belongs to the standby, because only one agent runs per state directory.
+fn bind(path: &Path) -> io::Result<UnixListener> {
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir)?;
+    }
+    remove(path)?;
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))?;
+    Ok(listener)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
