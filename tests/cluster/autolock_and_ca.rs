@@ -79,7 +79,7 @@ fn kill_agent_and_manager(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 /// Whether the node's key is unencrypted on disk. The host's tmpfs is not visible from outside.
-fn is_node_key_plaintext(cluster: &Cluster, number: u8) -> Result<bool> {
+pub(crate) fn is_node_key_plaintext(cluster: &Cluster, number: u8) -> Result<bool> {
     let key = fs::read_to_string(cluster.agent(number).state_dir().join("certificates/swarm-node.key"))?;
     ensure!(key.contains("PRIVATE KEY"), "no key of host {number}");
     Ok(key.contains("BEGIN PRIVATE KEY"))

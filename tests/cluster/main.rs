@@ -28,6 +28,7 @@ mod network_views;
 mod newer_engine;
 mod nodes;
 mod overlay;
+mod reboots;
 mod registry;
 mod restarts;
 mod roles;
@@ -54,6 +55,7 @@ fn main() -> ExitCode {
         examples::scenarios,
         host_failures::scenarios,
         updates::scenarios,
+        reboots::scenarios,
         failover::scenarios,
         addresses::scenarios,
         backup::scenarios,
