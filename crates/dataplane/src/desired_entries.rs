@@ -18,7 +18,11 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
         entries.insert(Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()), Value::Unreachable);
     }
     entries.extend(network.services.keys().map(|vip| (Key::Address(*vip), Value::Present)));
-    for (task, link) in task_links(links) {
+    // The restarted container of an ended task may have the address of a newer task. Later entries replace earlier ones, so the route
+    // leads to the newest link, or to the other node.
+    let mut oldest_first: Vec<_> = task_links(links).collect();
+    oldest_first.sort_by_key(|(_, link)| link.index);
+    for (task, link) in oldest_first {
         entries.insert(Key::Route(MAIN, task.into(), 32), Value::Link(link.index));
         if let Some(ipv6) = link.ipv6.map(IpAddr::from)
             && let Some(subnet) = network.subnet_of(ipv6)
@@ -81,4 +85,41 @@ fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Famil
 
 fn vtep(network: &Network, node: u16, underlay: IpAddr) -> IpAddr {
     if network.encrypted { tunnel_address(node).into() } else { underlay }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    use super::*;
+    use crate::desired::{Peer, Subnet};
+    use crate::names::task_link;
+
+    #[test]
+    fn a_reused_address_is_routed_to_its_new_holder() {
+        let (old, new, ipv6) = (Ipv4Addr::new(10, 0, 1, 4), Ipv4Addr::new(10, 0, 1, 3), Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 4));
+        let link = |index, ipv6| Link { index, up: true, mtu: 1450, mac: Vec::new(), group: 0, vxlan: None, ipv6, is_wireguard: false };
+        let links = BTreeMap::from([
+            (VXLAN.to_owned(), link(2, None)),
+            (task_link(old), link(3, Some(ipv6))),
+            (task_link(new), link(4, Some(ipv6))),
+        ]);
+        let subnet =
+            |range: &str, gateway: &str| Subnet { range: range.parse().expect("a subnet"), gateway: gateway.parse().expect("an address") };
+        let network = Network {
+            vni: 4097,
+            subnets: vec![subnet("10.0.1.0/24", "10.0.1.1"), subnet("fd00::/64", "fd00::1")],
+            mtu: 1450,
+            encrypted: false,
+            local: BTreeSet::from([IpAddr::V4(new), IpAddr::V6(ipv6)]),
+            remote: BTreeMap::from([(IpAddr::V4(old), 2)]),
+            services: BTreeMap::new(),
+        };
+        let vtep = |last: u8| IpAddr::from([192, 0, 2, last]);
+        let nodes = BTreeMap::from([(2, Peer { vtep: vtep(2) })]);
+        let desired = DesiredState { node: 1, vtep: vtep(1), data_port: 4789, nodes, networks: BTreeMap::new(), mesh: None, tunnel: None };
+        let entries = in_network(&desired, &network, &links, &[]);
+        assert_eq!(entries[&Key::Route(MAIN, ipv6.into(), 128)], Value::Link(4));
+        assert_eq!(entries[&Key::Route(MAIN, old.into(), 32)], Value::Via(node_hop(2, Family::V4), 2));
+    }
 }
