@@ -54,7 +54,7 @@ impl Side {
     fn normalize_words(&self, text: &str) -> String {
         let mut normalized = String::new();
         let mut word = String::new();
-        for c in self.mask_address(&without_times(text)).chars().chain(['\0']) {
+        for c in self.mask_address(&without_times(without_pause_cause(text))).chars().chain(['\0']) {
             if c.is_ascii_alphanumeric() {
                 word.push(c);
                 continue;
@@ -66,6 +66,12 @@ impl Side {
         normalized.pop();
         normalized
     }
+}
+
+/// Removes the task's error, which we append to Docker's message for a paused update.
+fn without_pause_cause(text: &str) -> &str {
+    let cause = text.find("early termination of task ").and_then(|start| Some(start + text[start..].find(": ")?));
+    &text[..cause.unwrap_or(text.len())]
 }
 
 /// Whether `text` is an allocated address in CIDR form. These differ, because Docker also allocates addresses to nodes.
