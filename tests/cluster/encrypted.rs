@@ -15,6 +15,8 @@ use swarm_tests::{
 const PORT: u16 = 8080;
 const VXLAN_PORT: u16 = 4789;
 const WIREGUARD_PORT: u16 = 51_820;
+/// Marks the path probes of the agents, which use the same ports.
+const PROBE_MAGIC: &[u8] = b"swp1";
 /// A marker that must never appear on the wire.
 const MARKER: &str = "what-only-the-two-may-know";
 
@@ -105,7 +107,7 @@ fn count_packets(cluster: &Cluster, wire: &Capture, network: &str) -> Result<(us
     let count = |is: &dyn Fn(&swarm_testkit::Frame) -> bool| frames.iter().filter(|frame| is(frame)).count();
     Ok((
         count(&|frame| frame.vni(VXLAN_PORT) == Some(vni)),
-        count(&|frame| frame.udp().is_some_and(|(port, _)| port == WIREGUARD_PORT)),
+        count(&|frame| frame.udp().is_some_and(|(port, _)| port == WIREGUARD_PORT) && !frame.contains(PROBE_MAGIC)),
         count(&|frame| frame.contains(MARKER.as_bytes())),
     ))
 }
