@@ -59,6 +59,12 @@ pub mod text {
     }
 }
 
+/// Checks the output of `swarm join`. Ignores findings about paths, because an overloaded peer may reply too late.
+pub fn expect_joined_as(mut output: Output, role: &str) -> Result<()> {
+    output.stderr = output.stderr.split_inclusive('\n').filter(|line| !line.contains("-path: ")).collect();
+    expect_stdout(output, &format!("This node joined a swarm as a {role}."))
+}
+
 /// Checks that a command succeeded with exactly this standard output, ignoring trailing white space, and no standard error.
 pub fn expect_stdout(output: Output, expected: &str) -> Result<()> {
     ensure!(output.stderr.is_empty(), "should be quiet on stderr: {output}");

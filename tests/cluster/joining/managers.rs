@@ -7,8 +7,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{Request, Role, SLEEP};
 use swarm_tests::{
-    LONG_TIMEOUT, TIMEOUT, create_service, expect_api_error, expect_daemon_error, expect_stdout, service_spec, swarm_info, task_containers,
-    text, text_at, texts_at,
+    LONG_TIMEOUT, TIMEOUT, create_service, expect_api_error, expect_daemon_error, expect_joined_as, expect_stdout, service_spec,
+    swarm_info, task_containers, text, text_at, texts_at,
 };
 
 use super::Setup;
@@ -22,7 +22,7 @@ pub(crate) fn the_cluster_forms(setup: &Setup) -> Result<()> {
     for number in [3, 4] {
         let (_, token) = cluster.join_token(Role::Manager)?;
         let output = cluster.swarm(number, &["join", "--token", &token, &setup.remote(1)])?;
-        expect_stdout(output, "This node joined a swarm as a manager.")?;
+        expect_joined_as(output, "manager")?;
     }
     cluster.wait_ready(3, 1)
 }

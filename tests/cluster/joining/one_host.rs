@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{AgentOptions, AgentProcess, Host, Request, SLEEP, Testbed, WEB_1, until};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_not_in_swarm, expect_stdout, node_id, state_files, text_at};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_joined_as, expect_not_in_swarm, expect_stdout, node_id, state_files, text_at};
 
 /// A port that all agents publish.
 const PUBLISHED_PORT: u16 = 18_082;
@@ -37,10 +37,10 @@ fn three_agents(host: &Host, agents: &[AgentProcess]) -> Result<()> {
     let token = |role: &str| text_at(&swarm, &format!("/JoinTokens/{role}")).context("no token");
     let join = ["join", "--listen-addr", &address(2379), "--advertise-addr", &address(2379), "--token"];
     let manager = two.swarm(&[&join[..], &[&token("Manager")?, &address(2378)]].concat())?;
-    expect_stdout(manager, "This node joined a swarm as a manager.")?;
+    expect_joined_as(manager, "manager")?;
     // A worker does not listen, so it needs no port.
     let worker = three.swarm(&["join", "--token", &token("Worker")?, &address(2378)])?;
-    expect_stdout(worker, "This node joined a swarm as a worker.")?;
+    expect_joined_as(worker, "worker")?;
     until("three nodes", LONG_TIMEOUT, || {
         let nodes = two.api(&Request::get("/nodes"))?.json()?;
         let nodes = nodes.as_array().context("not a list")?;

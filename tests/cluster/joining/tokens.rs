@@ -6,7 +6,10 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use swarm_pki::JoinToken;
 use swarm_testkit::{Cluster, Request, Response, Role};
-use swarm_tests::{TIMEOUT, error_message, expect_api_error, expect_daemon_error, expect_stderr, expect_stdout, node_id, swarm_info, text};
+use swarm_tests::{
+    TIMEOUT, error_message, expect_api_error, expect_daemon_error, expect_joined_as, expect_stderr, expect_stdout, node_id, swarm_info,
+    text,
+};
 
 use super::Setup;
 
@@ -110,7 +113,7 @@ pub(crate) fn a_rotated_token_is_refused_and_the_new_one_works(setup: &Setup) ->
     expect_api_error(&join(setup, 2, &setup.remote(1), &old)?, 400, text::INVALID_TOKEN)?;
     expect_not_joined(setup)?;
     let output = cluster.swarm(2, &["join", "--token", &new, &setup.remote(1)])?;
-    expect_stdout(output, "This node joined a swarm as a worker.")?;
+    expect_joined_as(output, "worker")?;
     cluster.wait_ready(1, 1)?;
 
     // A worker reports only part of the swarm's info.
