@@ -16,7 +16,7 @@ use crate::{
     Endpoint, chain,
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
-    executor::DockerExecutor,
+    executor::{DockerExecutor, Executor},
     gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, server_tls},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
 };
@@ -99,24 +99,10 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let state_dir = |source| DaemonError::StateDir { path: config.state_dir.clone(), source };
     create_state_dir(&config.state_dir).map_err(state_dir)?;
     let _lock = StateLock::acquire(&paths.lock)?;
-    for host in config.exposed_hosts() {
-        tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
-    }
     let mut inherited = InheritedSockets::from_environment().await;
     let listeners = bind(&config, &mut inherited).await?;
 
-    let docker_host = config.docker_host.to_string();
-    let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
-    let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
-        .map_err(|error| engine_error(chain(&error)))?;
-    let executor = Arc::new(executor.with_files(paths.files.clone()).with_api_sockets(&config.hosts));
-    let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
-    let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
-    executor.watch_networks(networks.status());
-    let driver_socket = inherited.take(network_loops.driver_socket());
-    inherited.remove_unused();
-    let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
-    let executor: Arc<dyn crate::executor::Executor> = executor;
+    let (executor, networks, network_loops) = prepare_containers(&config, &paths, inherited)?;
     let engine = Engine::new(config.docker_host.clone());
 
     let loops = TaskTracker::new();
@@ -180,6 +166,26 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     result
 }
 
+/// Connects the executor with the networks. The returned future runs the network loops.
+fn prepare_containers(
+    config: &Config,
+    paths: &Paths,
+    mut inherited: InheritedSockets,
+) -> Result<(Arc<dyn Executor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
+    let docker_host = config.docker_host.to_string();
+    let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
+    let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
+        .map_err(|error| engine_error(chain(&error)))?;
+    let executor = Arc::new(executor.with_files(paths.files.clone()).with_api_sockets(&config.hosts));
+    let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
+    let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
+    executor.watch_networks(networks.status());
+    let driver_socket = inherited.take(network_loops.driver_socket());
+    inherited.remove_unused();
+    let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));
+    Ok((executor, networks, network_loops))
+}
+
 /// Creates the directory and restricts it to its owner. Rejects a shared directory, because restricting `/tmp` would break the host.
 fn create_state_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(STATE_DIR_MODE).create(dir)?;
@@ -190,6 +196,9 @@ fn create_state_dir(dir: &Path) -> io::Result<()> {
 }
 
 async fn bind(config: &Config, inherited: &mut InheritedSockets) -> Result<Vec<Listener>, DaemonError> {
+    for host in config.exposed_hosts() {
+        tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
+    }
     let tls = config.tls.as_ref().map(server_tls).transpose()?.map(Arc::new);
     let mut listeners = Vec::new();
     for host in &config.hosts {
