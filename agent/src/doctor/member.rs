@@ -87,7 +87,10 @@ impl MemberChecks {
         }
         let names = self.managers.connected_nodes(paths.iter().map(|(path, _)| path.node).collect()).await?;
         paths.retain(|(path, _)| names.contains_key(&path.node));
-        sizes.extend(self.prober.probe(&paths, FINAL_ATTEMPTS).await);
+        for (path, bytes) in self.prober.probe(&paths, FINAL_ATTEMPTS).await {
+            let largest = sizes.entry(path).or_default();
+            *largest = bytes.max(*largest);
+        }
         Ok(paths.iter().filter(|(path, bytes)| sizes.get(path) < Some(bytes)).map(|(path, _)| (*path, names[&path.node].clone())).collect())
     }
 
