@@ -54,12 +54,15 @@ expect() {
 expect "the agent and dockerd respond" inside docker --host unix:///run/swarm/swarm.sock version
 inside swarm init --advertise-addr 127.0.0.1 >/dev/null
 first=$(manager_pid)
+# A bind mount of the socket file behaves like that of a task.
+inside sh -c 'touch /run/mounted.sock && mount --bind /run/swarm/swarm.sock /run/mounted.sock'
 expect "the manager is a unit" [ "$first" -ne 0 ]
 for action in restart 'kill --signal KILL'; do
 	# shellcheck disable=SC2086 # The action has flags.
 	inside systemctl $action swarm-agent
 	expect "the node is ready after: systemctl $action swarm-agent" is_ready
 	expect "the manager is the same process" manager_is "$first"
+	expect "a mount of the socket still works" inside swarm --host unix:///run/mounted.sock node ls
 done
 for action in restart 'kill --signal KILL'; do
 	# shellcheck disable=SC2086
@@ -72,3 +75,5 @@ inside systemctl start --no-block swarm-backup.service
 expect "the backup unit saves a file" inside sh -c 'ls /var/backups/swarm/swarm-*.backup'
 inside swarm leave --force >/dev/null
 expect "leaving stops the manager" manager_is 0
+inside systemctl stop swarm-agent.socket
+expect "a stopped agent does not delay dockerd" inside timeout 10 docker volume ls
