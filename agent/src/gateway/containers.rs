@@ -13,9 +13,11 @@ use super::{
     reply::Body,
     route,
     status::ApiError,
-    target::query_pairs,
+    target::{percent_encoded, query_pairs},
+    task_containers::is_task,
 };
 use crate::backend::BufferedResponse;
+use crate::executor::docker::{LABEL_NODE_ID, LABEL_TASK_ID};
 use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, RESOLV_CONF};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -154,6 +156,19 @@ impl Gateway {
             _ => target.clone(),
         };
         Ok(relay(self.fetch_from_engine(Method::POST, &target, bytes).await?))
+    }
+
+    /// Clears the ids of a task in its image. The agent would otherwise take each container of that image for the task, and remove it.
+    pub(super) async fn commit_container(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+        let mut query = target.query.clone();
+        if let Some((_, container)) = query_pairs(&query).into_iter().find(|(key, value)| key == "container" && !value.is_empty()) {
+            // The commit itself reports a missing container.
+            let inspected: Value = serde_json::from_slice(&self.inspect_at_engine(&container).await?.body).unwrap_or_default();
+            if is_task(&inspected["Config"]) {
+                query = format!("{query}&changes={}", percent_encoded(&format!(r#"LABEL {LABEL_TASK_ID}="" {LABEL_NODE_ID}="""#)));
+            }
+        }
+        self.forward_to_engine(request, &target.with_query(query)).await
     }
 
     async fn inspect_at_engine(&self, container: &str) -> Result<BufferedResponse, ApiError> {

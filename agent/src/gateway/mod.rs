@@ -129,6 +129,7 @@ impl Gateway {
             Route::ContainerCreate => self.create_container(request, &target).await,
             Route::Containers => self.list_containers(&target).await,
             Route::Container => self.inspect_container(&target).await,
+            Route::Commit => self.commit_container(request, &target).await,
             Route::DiskUsage => self.disk_usage(&target).await,
             Route::Doctor => self.doctor(&target.query).await,
             Route::Init => self.init(request).await,

@@ -18,6 +18,7 @@ pub enum Route {
     Containers,
     /// Inspects one container.
     Container,
+    Commit,
     DiskUsage,
     Init,
     Join,
@@ -60,6 +61,7 @@ pub fn route(method: &Method, path: &str) -> Route {
         path if is_network(path) && matches!(*method, Method::GET | Method::DELETE) => Route::Network,
         "/containers/create" if *method == Method::POST => Route::ContainerCreate,
         "/containers/json" if *method == Method::GET => Route::Containers,
+        "/commit" if *method == Method::POST => Route::Commit,
         "/system/df" if *method == Method::GET => Route::DiskUsage,
         path if path.starts_with("/containers/") && path.ends_with("/json") && *method == Method::GET => Route::Container,
         path if network_of(path, "connect").is_some() && *method == Method::POST => Route::NetworkConnect,

@@ -10,7 +10,7 @@ use swarm_types::PortConfig;
 const ANY_ADDRESS: &str = "0.0.0.0";
 
 pub(super) fn is_task(summary: &Value) -> bool {
-    summary["Labels"][LABEL_TASK_ID].is_string()
+    summary["Labels"][LABEL_TASK_ID].as_str().is_some_and(|id| !id.is_empty())
 }
 
 /// Edits one entry of a container list.
@@ -53,7 +53,9 @@ pub(super) fn edit_event(event: &mut Value) {
 fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
     let Some(labels) = labels.and_then(Value::as_object_mut).filter(|labels| labels.contains_key(LABEL_TASK_ID)) else { return Vec::new() };
     labels.remove(LABEL_NETWORKS);
-    parse_ports(labels.remove(LABEL_PORTS).unwrap_or_default().as_str().unwrap_or_default()).collect()
+    // A container of a committed task inherits the label of the ports, but not the ports.
+    let ports = labels.remove(LABEL_PORTS).filter(|_| labels[LABEL_TASK_ID] != "").unwrap_or_default();
+    parse_ports(ports.as_str().unwrap_or_default()).collect()
 }
 
 /// Backup tools would copy the secrets with the other mounts. The state directory is not compared, because agents can share an engine.

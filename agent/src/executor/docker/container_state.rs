@@ -9,13 +9,17 @@ use std::collections::BTreeMap;
 use swarm_types::{PortConfig, PublishMode, TaskId};
 
 pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
-pub(super) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
+pub(crate) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
 
 /// The number of networks that a container needs before it starts. Set only if it exceeds one.
 pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
 
 /// The host ports that the agent publishes for a container. The engine does not know them.
 pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
+
+pub(super) fn is_task(summary: &ContainerSummary) -> bool {
+    summary.labels.as_ref().and_then(|labels| labels.get(LABEL_TASK_ID)).is_some_and(|id| !id.is_empty())
+}
 
 /// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
 pub(super) fn ports_text(ports: &[PortConfig]) -> String {

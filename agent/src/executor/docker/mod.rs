@@ -20,7 +20,7 @@ mod socket_mounts;
 mod standalone;
 
 pub use client::InvalidEngineAddress;
-pub(crate) use container_state::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
+pub(crate) use container_state::{LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
@@ -37,7 +37,6 @@ use bollard::{
     },
 };
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
-use container_state::LABEL_NODE_ID;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
     collections::{BTreeSet, HashMap},

@@ -7,7 +7,7 @@
 use super::{
     DockerExecutor,
     client::{Engine, status_of},
-    container_state::LABEL_TASK_ID,
+    container_state::is_task,
     create_body::{NetworkSetup, endpoints},
     node_local::{self, LABEL_OWNER},
 };
@@ -294,7 +294,7 @@ struct DesiredNetwork<'a> {
 
 /// Whether the container is standalone and is attached to the network, or will be when it starts.
 pub(super) fn depends_on(container: &ContainerSummary, network: &Network) -> bool {
-    if container.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_TASK_ID)) {
+    if is_task(container) {
         return false;
     }
     let is_match = |text: Option<&String>| text.is_some() && (text == network.name.as_ref() || text == network.id.as_ref());

@@ -1,8 +1,7 @@
 //! Decides which standalone containers the agent starts or restarts, because its own absence has broken them.
 
 use super::{
-    DockerExecutor, OPERATION_TIMEOUT, client::Engine, container_state::LABEL_TASK_ID, driver_check::is_driver_unreachable,
-    networks::depends_on,
+    DockerExecutor, OPERATION_TIMEOUT, client::Engine, container_state::is_task, driver_check::is_driver_unreachable, networks::depends_on,
 };
 use crate::{
     chain,
@@ -38,9 +37,7 @@ impl StandaloneContainers for DockerExecutor {
             let options = ListContainersOptionsBuilder::new().all(true).build();
             let containers =
                 engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
-            for container in
-                containers.iter().filter(|listed| listed.labels.as_ref().is_none_or(|labels| !labels.contains_key(LABEL_TASK_ID)))
-            {
+            for container in containers.iter().filter(|listed| !is_task(listed)) {
                 let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED) || !released.is_empty();
                 let is_candidate = (may_lack_network && networks.iter().any(|network| depends_on(container, network)))
                     || container.mounts.iter().flatten().any(|mount| self.api_socket_of(mount).is_some());
