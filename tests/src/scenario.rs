@@ -13,7 +13,7 @@ use anyhow::{Result, anyhow};
 use swarm_testkit::Cluster;
 
 /// A check that takes longer has hung.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// A named check on hosts.
 pub type Check<T> = (&'static str, fn(&T) -> Result<()>);

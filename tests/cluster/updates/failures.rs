@@ -36,7 +36,11 @@ pub(crate) fn continued(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("continued", 2, TIMEOUT)?;
     update(cluster, "continued", &format!("--image {EXIT}"))?;
     wait_for_update_state(cluster, "continued", &["completed"], 0)?;
-    ensure!(running_task_ids(cluster, "continued")?.is_empty(), "all were replaced by tasks that end");
+    // The exit of a task may be reported after the monitor period.
+    cluster.until("the exit of all new tasks", TIMEOUT, || {
+        ensure!(running_task_ids(cluster, "continued")?.is_empty(), "a task still runs");
+        Ok(())
+    })?;
     update(cluster, "continued", &format!("--image {WEB_2}"))?;
     cluster.wait_running("continued", 2, TIMEOUT)?;
     ensure!(images(cluster, "continued")? == [WEB_2.to_owned()].into());
