@@ -54,9 +54,11 @@ else
 	export SWARM_UPGRADE_TO="$scratch/target/debug"
 fi
 
-cargo build --profile test --workspace --locked
+# One small test target selects the features of `make test`, so both share the compiled dependencies.
+build() { cargo build --profile test --workspace --test state --bin swarm-agent --bin swarm-manager "$@"; }
+build --locked --bin swarm --bin cluster-tests
 # The second build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
 tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' target/debug/.fingerprint target/debug/build \
 	target/debug/deps/lib* target/debug/deps/*.d | tar -xf - -C "$scratch"
-(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --bin swarm-agent --bin swarm-manager)
+(cd "$scratch" && export CARGO_INCREMENTAL=0 && build --target-dir target)
 sh scripts/isolated.sh target/debug/cluster-tests upgrade
