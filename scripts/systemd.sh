@@ -73,6 +73,19 @@ age-keygen 2>/dev/null | age-keygen -y >"$root/etc/swarm/backup-recipients"
 expect "the backup timer starts" inside systemctl enable --now swarm-backup.timer
 inside systemctl start --no-block swarm-backup.service
 expect "the backup unit saves a file" inside sh -c 'ls /var/backups/swarm/swarm-*.backup'
+cp "$(command -v busybox)" "$root/sleep"
+inside sh -ec 'export DOCKER_HOST=unix:///run/swarm/swarm.sock
+	tar -cC / sleep | docker import - sleep
+	docker network create --driver overlay --attachable shared
+	docker run --detach --name attached --network shared sleep /sleep 9999' >/dev/null
+inside systemctl stop swarm-agent.socket
+mv "$root/usr/bin/swarm-agent" "$root/"
+inside timeout 14 sh -ec 'docker volume ls; docker rm --force attached' >/dev/null
+echo "ok: dockerd does not wait for a removed agent"
+mv "$root/swarm-agent" "$root/usr/bin/"
+inside systemctl start swarm-agent
+expect "the next agent releases the address" inside swarm network rm shared
+expect "the standby exits" inside sh -c '! pgrep --full "driver-standb[y]"'
 inside swarm leave --force >/dev/null
 expect "leaving stops the manager" manager_is 0
 inside systemctl stop swarm-agent.socket

@@ -6,7 +6,7 @@ use swarm_agent::{
     chain,
     config::Flags,
     daemon,
-    network::{STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_standby},
+    network::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_standby, start_standby},
 };
 
 fn main() -> ExitCode {
@@ -15,6 +15,11 @@ fn main() -> ExitCode {
     }
     if std::env::args_os().nth(1).is_some_and(|word| word == STANDBY_SUBCOMMAND) {
         return outcome(run_standby(std::env::args().skip(2)));
+    }
+    if let [_, word, state_dir, socket] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && word == START_STANDBY_SUBCOMMAND
+    {
+        return outcome(start_standby(state_dir.as_ref(), socket.as_ref()));
     }
     let config = match Flags::parse().config() {
         Ok(config) => config,

@@ -36,7 +36,8 @@ pub use container_recovery::StandaloneContainers;
 pub use container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
 pub use dataplane_loop::NetworkStatus;
 pub(crate) use driver::NETWORK_UNAVAILABLE;
-pub use driver::standby::{STANDBY_SUBCOMMAND, run_standby};
+pub use driver::socket::start_standby;
+pub use driver::standby::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, run_standby};
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
 pub use options::AttachRequest;
@@ -169,7 +170,7 @@ impl Networks {
         let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir));
         let dataplane_loop =
             DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone());
-        let state = Arc::new(Mutex::new(DriverState::open(&state_dir.join("network-driver.json"))));
+        let state = Arc::new(Mutex::new(DriverState::open(&state_dir.join(driver::state::STATE_FILE))));
         let (link, link_rx) = watch::channel(ManagerLink::default());
         let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
         let driver = Driver::new(state, requests.clone(), Arc::clone(&attachments));

@@ -8,7 +8,7 @@
 mod calls;
 mod interface_name;
 mod protocol;
-mod socket;
+pub(in crate::network) mod socket;
 pub(in crate::network) mod standby;
 pub(in crate::network) mod state;
 

@@ -1,6 +1,11 @@
 //! Keeps the driver's socket in dockerd's plugin directory. A stopping agent never leaves a socket without a listener there.
 
-use super::{Driver, protocol::serve_call, standby};
+use super::{
+    Driver,
+    protocol::serve_call,
+    standby,
+    state::{DriverState, STATE_FILE},
+};
 use crate::{network::config::NetworkConfig, socket_file::is_dead};
 use std::{
     fs, io,
@@ -23,7 +28,7 @@ impl Driver {
         let mut has_warned = false;
         loop {
             let is_owned = inherited.is_none();
-            match inherited.take().map_or_else(|| bind(&path), adopt) {
+            match inherited.take().map_or_else(|| bind(&path), Ok).and_then(adopt) {
                 Ok(listener) => {
                     let mut socket = DriverSocket { listener, path: &path, driver: &self, is_owned };
                     self.replay_standby_journal().await;
@@ -92,18 +97,29 @@ impl Drop for DriverSocket<'_> {
     }
 }
 
+/// Binds `path` and passes it to a standby, if dockerd has networks of this driver. The socket unit calls this after it has stopped.
+pub fn start_standby(state_dir: &Path, path: &Path) -> io::Result<()> {
+    let state = DriverState::open(&state_dir.join(STATE_FILE));
+    if state.network_ids().next().is_none() {
+        return Ok(());
+    }
+    let listener = bind(path)?;
+    let spawned = listener.set_nonblocking(true).and_then(|()| standby::spawn(listener.as_fd(), path, &state));
+    spawned.map(drop).or_else(|error| remove(path).and(Err(error)))
+}
+
 fn adopt(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
     inherited.set_nonblocking(true)?;
     UnixListener::from_std(inherited)
 }
 
 /// An existing file is stale or belongs to the standby, because only one agent runs per state directory.
-fn bind(path: &Path) -> io::Result<UnixListener> {
+fn bind(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;
     }
     remove(path)?;
-    let listener = UnixListener::bind(path)?;
+    let listener = std::os::unix::net::UnixListener::bind(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))?;
     Ok(listener)
 }

@@ -28,6 +28,8 @@ use tokio::{net::UnixListener, time::timeout};
 
 /// The subcommand that calls [`run_standby`].
 pub const STANDBY_SUBCOMMAND: &str = "driver-standby";
+/// The subcommand that calls [`start_standby`](crate::network::start_standby) with a state directory and a socket path.
+pub const START_STANDBY_SUBCOMMAND: &str = "start-driver-standby";
 /// The interval between checks of the socket file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The standby serves one call at a time, so a silent client must not hold it.

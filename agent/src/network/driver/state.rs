@@ -78,6 +78,8 @@ struct EndpointsFile {
     pending_detaches: Vec<PendingDetach>,
 }
 
+pub(in crate::network) const STATE_FILE: &str = "network-driver.json";
+
 #[derive(Debug)]
 pub(in crate::network) struct DriverState {
     path: PathBuf,
