@@ -6,7 +6,7 @@ services:
       test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8080/"]
       interval: 2s
       timeout: 10s
-      start_period: 5m
+      start_period: 10m
     deploy:
       replicas: 3
       update_config: {order: start-first, delay: 2s}

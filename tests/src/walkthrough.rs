@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use swarm_testkit::{Cluster, Output, run_with_timeout, until};
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
-/// How long a command of a `console wait` block is retried. The database example needs a minute to start on a busy machine.
-const RETRY_TIMEOUT: Duration = crate::LONG_TIMEOUT;
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
+/// How long a command of a `console wait` block is retried. Beside the other tests the examples run up to five times slower.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The shorter limit after an earlier command has failed.
 const RETRY_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
