@@ -247,7 +247,7 @@ impl Attachments {
     /// address or remove the network. Does not wait while the managers are unreachable.
     pub(in crate::network) async fn wait_for_release(&self) {
         let mut is_reported = self.is_reported.subscribe();
-        let released = is_reported.wait_for(|is_reported| !is_reported || !self.state().has_pending_detaches());
+        let released = is_reported.wait_for(|is_reported| !is_reported || self.state().pending_detaches().is_empty());
         if timeout(RELEASE_TIMEOUT, released).await.is_err() {
             tracing::debug!("the managers have not released the addresses of a stopped container yet");
             self.is_reported.send_replace(false);

@@ -203,10 +203,6 @@ impl DriverState {
         if changed { self.save() } else { Ok(()) }
     }
 
-    pub(in crate::network) fn has_pending_detaches(&self) -> bool {
-        !self.volatile.pending_detaches.is_empty()
-    }
-
     pub(in crate::network) fn remove_pending_detaches(&mut self, tasks: &BTreeSet<TaskId>) -> io::Result<()> {
         self.volatile.pending_detaches.retain(|detach| !tasks.contains(&detach.attachment.task));
         if tasks.is_empty() { Ok(()) } else { self.save() }
