@@ -11,6 +11,7 @@ pub mod membership;
 
 mod backend;
 mod socket_file;
+mod task_labels;
 mod watch_ext;
 
 pub use backend::{Endpoint, InvalidEndpoint};

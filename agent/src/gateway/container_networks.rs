@@ -1,8 +1,8 @@
 //! Replaces backing networks with cluster networks in the engine's descriptions of containers and in its events. Does no I/O.
 
 use super::backing::{BackingNetworks, cluster_name};
-use crate::executor::docker::LABEL_TASK_ID;
 use crate::network::{AttachRequest, OPTION_ADDRESS, OPTION_CONTAINER, is_driver_name};
+use crate::task_labels::LABEL_TASK_ID;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, net::IpAddr};
 use swarm_types::DRIVER_OVERLAY;

@@ -17,8 +17,8 @@ use super::{
     task_containers::is_task,
 };
 use crate::backend::BufferedResponse;
-use crate::executor::docker::{LABEL_NODE_ID, LABEL_TASK_ID};
 use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, RESOLV_CONF};
+use crate::task_labels::{LABEL_NODE_ID, LABEL_TASK_ID};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;

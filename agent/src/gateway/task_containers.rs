@@ -1,8 +1,8 @@
 //! Shows the container of a task as Docker Swarm does. Hides the agent's mounts and labels, and adds the ports that the agent publishes.
 
 use crate::{
-    executor::docker::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports},
     network::RESOLV_CONF,
+    task_labels::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports},
 };
 use serde_json::{Value, json};
 use swarm_types::PortConfig;

@@ -1,6 +1,7 @@
 //! Converts the engine's inspect and list responses into the executor's container types.
 
 use super::super::{Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus};
+use crate::task_labels::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, HealthStatusEnum,
     PortBinding, PortMap,
@@ -8,43 +9,13 @@ use bollard::models::{
 use std::collections::BTreeMap;
 use swarm_types::{PortConfig, PublishMode, TaskId};
 
-pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
-pub(crate) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
-
-/// The number of networks that a container needs before it starts. Set only if it exceeds one.
-pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
-
-/// The host ports that the agent publishes for a container. The engine does not know them.
-pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
-
 pub(super) fn is_task(summary: &ContainerSummary) -> bool {
     summary.labels.as_ref().and_then(|labels| labels.get(LABEL_TASK_ID)).is_some_and(|id| !id.is_empty())
-}
-
-/// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
-pub(super) fn ports_text(ports: &[PortConfig]) -> String {
-    let text = |port: &PortConfig| format!("{}:{}/{}", port.published_port, port.target_port, port.protocol);
-    ports.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
 fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = PortConfig> {
     let text = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_PORTS)).map_or("", String::as_str);
     parse_ports(text)
-}
-
-/// Parses the value of [`LABEL_PORTS`].
-pub(crate) fn parse_ports(text: &str) -> impl Iterator<Item = PortConfig> {
-    text.split(',').filter_map(|port| {
-        let (published_port, rest) = port.split_once(':')?;
-        let (target_port, protocol) = rest.split_once('/')?;
-        Some(PortConfig {
-            name: String::new(),
-            protocol: protocol.parse().ok()?,
-            target_port: target_port.parse().ok()?,
-            published_port: published_port.parse().ok()?,
-            publish_mode: PublishMode::Host,
-        })
-    })
 }
 
 /// Old engines create a container with one network, and the executor connects the others afterwards.
@@ -215,7 +186,7 @@ mod tests {
             publish_mode: PublishMode::Host,
         };
         let ports = vec![port(PortProtocol::Tcp, 8080), port(PortProtocol::Udp, 61_000)];
-        let config = json!({"Labels": {LABEL_PORTS: ports_text(&ports)}});
+        let config = json!({"Labels": {LABEL_PORTS: crate::task_labels::ports_text(&ports)}});
         let state = json!({"Status": "running", "Running": true, "Pid": 7});
         let got = view(json!({"Id": "c0ffee", "State": state, "Config": config})).map(|container| container.phase);
         assert_eq!(got, Some(Phase::Running(RunningStatus { health: Health::Unchecked, pid: 7, ports })));

@@ -1,9 +1,9 @@
 //! Translates a [`ContainerConfig`] into the body of `POST /containers/create`. Performs no I/O.
 
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
-use super::container_state::{self, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID};
 use super::image::familiar_reference;
 use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};
+use crate::task_labels::{LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, ports_text};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bollard::models::{
     ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, Mount, MountBindOptions,
@@ -92,7 +92,7 @@ fn labels(config: &ContainerConfig) -> HashMap<String, String> {
         ("com.docker.swarm.service.name", config.service_name.clone()),
     ];
     let network_count = (config.network_count() > 1).then(|| (LABEL_NETWORKS, config.network_count().to_string()));
-    let ports = (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, container_state::ports_text(&config.mesh_ports)));
+    let ports = (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, ports_text(&config.mesh_ports)));
     let system = system.into_iter().chain(network_count).chain(ports).map(|(key, value)| (key.to_owned(), value));
     config.spec.labels.clone().into_iter().chain(system).collect()
 }

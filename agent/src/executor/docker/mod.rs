@@ -20,13 +20,13 @@ mod socket_mounts;
 mod standalone;
 
 pub use client::InvalidEngineAddress;
-pub(crate) use container_state::{LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
     LogChunks, TaskFile,
 };
 use crate::network::NetworkStatus;
+use crate::task_labels::{LABEL_NODE_ID, LABEL_TASK_ID};
 use bollard::{
     Docker,
     errors::Error as BollardError,

@@ -1,0 +1,33 @@
+//! The labels of a task's container. The executor writes them, and the gateway reads them.
+
+use swarm_types::{PortConfig, PublishMode};
+
+pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
+pub(crate) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
+
+/// The number of networks that a container needs before it starts. Set only if it exceeds one.
+pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
+
+/// The host ports that the agent publishes for a container. The engine does not know them.
+pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
+
+/// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
+pub(crate) fn ports_text(ports: &[PortConfig]) -> String {
+    let text = |port: &PortConfig| format!("{}:{}/{}", port.published_port, port.target_port, port.protocol);
+    ports.iter().map(text).collect::<Vec<_>>().join(",")
+}
+
+/// Parses the value of [`LABEL_PORTS`].
+pub(crate) fn parse_ports(text: &str) -> impl Iterator<Item = PortConfig> {
+    text.split(',').filter_map(|port| {
+        let (published_port, rest) = port.split_once(':')?;
+        let (target_port, protocol) = rest.split_once('/')?;
+        Some(PortConfig {
+            name: String::new(),
+            protocol: protocol.parse().ok()?,
+            target_port: target_port.parse().ok()?,
+            published_port: published_port.parse().ok()?,
+            publish_mode: PublishMode::Host,
+        })
+    })
+}
