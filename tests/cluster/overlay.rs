@@ -32,6 +32,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a published port preserves the client address on every node", the_mesh_preserves_client_addresses),
     ("the list merges engine and cluster networks", networks_are_one_list),
     ("external changes are repaired", faults::external_changes_are_repaired),
+    ("tasks survive the deletion of namespaces", faults::tasks_survive_deleted_namespaces),
     ("a port conflict shows in the node status", faults::a_port_conflict_shows_in_the_node_status),
     ("standalone containers attach", attachable::containers_attach),
     ("invalid attachments are rejected", attachable::invalid_attachments_are_rejected),

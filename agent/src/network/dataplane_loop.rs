@@ -12,6 +12,7 @@
 use super::{
     config::{MemberConfig, NetworkConfig},
     dns::DnsService,
+    link_repair::restore_links,
     plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan},
     routes::{ContainerRoutes, container_routes},
     tunnel_key::KeyFile,
@@ -20,10 +21,11 @@ use crate::error_chain::chain;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use swarm_dataplane::{Comparison, Dataplane, DesiredState, KernelWatch, Report};
+use swarm_dataplane::{Comparison, Dataplane, KernelWatch, Report};
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId};
 use tokio::{
@@ -86,6 +88,10 @@ pub(super) struct LinkSpec {
     pub(super) mac: [u8; 6],
     /// dockerd's endpoint id.
     pub(super) endpoint: String,
+    /// The requested name of the interface in the container.
+    pub(super) interface: Option<String>,
+    /// The container's network namespace.
+    pub(super) sandbox: Option<PathBuf>,
 }
 
 /// A request to the loop. It takes effect even if the caller stops waiting.
@@ -97,8 +103,11 @@ pub(super) enum Request {
     Compare(Option<NetworkId>, oneshot::Sender<BTreeMap<String, Comparison>>),
 }
 
-/// [`Dataplane::ensure`] or [`Dataplane::update`].
-type PassFn = fn(&mut Dataplane, &DesiredState) -> Report;
+enum PassScope {
+    /// Also restores these links.
+    Full(Vec<LinkSpec>),
+    Incremental,
+}
 
 pub(super) struct DataplaneLoop {
     dataplane: Arc<Mutex<Dataplane>>,
@@ -113,6 +122,8 @@ pub(super) struct DataplaneLoop {
     applied_generation: watch::Sender<Generation>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
+    /// The links that were created and not removed, oldest first. The driver's state also has those whose requests are still queued.
+    links: Vec<LinkSpec>,
     plan: Option<Plan>,
     /// The input of the last pass, if that pass had no errors.
     applied_view: Option<(NodeId, NetworkView)>,
@@ -143,11 +154,17 @@ impl DataplaneLoop {
             applied_generation,
             dns,
             tunnel,
+            links: Vec::new(),
             plan: None,
             applied_view: None,
             is_clear: false,
             backoff: Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX),
         }
+    }
+
+    /// Adopts the links of a previous agent.
+    pub(super) fn with_links(self, links: Vec<LinkSpec>) -> Self {
+        Self { links, ..self }
     }
 
     /// Runs until a channel closes, and leaves the kernel state in place.
@@ -190,11 +207,11 @@ impl DataplaneLoop {
     }
 
     async fn full_pass(&mut self) {
-        self.next_full_pass_at = self.reconcile(Dataplane::ensure).await;
+        self.next_full_pass_at = self.reconcile(PassScope::Full(self.links.clone())).await;
     }
 
     async fn incremental_pass(&mut self) {
-        let next = self.reconcile(Dataplane::update).await;
+        let next = self.reconcile(PassScope::Incremental).await;
         self.schedule_full_pass(next.min(self.last_pass_at + RECONCILE_AFTER_OWN_CHANGE));
     }
 
@@ -210,7 +227,7 @@ impl DataplaneLoop {
     }
 
     /// Runs one pass and returns when the next is due.
-    async fn reconcile(&mut self, pass_fn: PassFn) -> Instant {
+    async fn reconcile(&mut self, scope: PassScope) -> Instant {
         let config = self.config.borrow_and_update().clone();
         self.has_repaired = false;
         // A task that is out of service leaves DNS first, then the load balancers. Only then is the generation confirmed.
@@ -218,7 +235,7 @@ impl DataplaneLoop {
         let succeeded = match config {
             NetworkConfig::Unknown => true,
             NetworkConfig::NoCluster => self.clear().await,
-            NetworkConfig::Member(member) => self.ensure(member, pass_fn).await,
+            NetworkConfig::Member(member) => self.ensure(member, scope).await,
         };
         self.last_pass_at = Instant::now();
         let delay = self.next_delay(succeeded);
@@ -249,14 +266,14 @@ impl DataplaneLoop {
         self.is_clear
     }
 
-    async fn ensure(&mut self, member: MemberConfig, pass_fn: PassFn) -> bool {
+    async fn ensure(&mut self, member: MemberConfig, scope: PassScope) -> bool {
         self.is_clear = false;
         self.status.send_modify(|status| status.is_clear = false);
         let generation = member.generation;
         let target = (member.node, member.view.clone());
         let (dns, tunnel, watch) = (Arc::clone(&self.dns), self.tunnel.clone(), Arc::clone(&self.watch));
         let result = self.blocking(move |dataplane| {
-            let result = pass(dataplane, pass_fn, &dns, &tunnel, &member);
+            let result = pass(dataplane, scope, &dns, &tunnel, &member);
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
             if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str)) {
                 tracing::debug!(error = %chain(&error), "could not watch for external changes");
@@ -267,9 +284,9 @@ impl DataplaneLoop {
         let mut status = self.status.borrow().clone();
         let succeeded = match result {
             Ok(PassOutcome { plan, report }) => {
-                self.has_repaired = report.repaired > 0;
-                if self.has_repaired {
-                    tracing::warn!(entries = report.repaired, "repaired external changes to cluster networks");
+                self.has_repaired = !report.repairs.is_empty();
+                for repair in &report.repairs {
+                    tracing::warn!(repair, "repaired an external change");
                 }
                 let succeeded = report.errors.is_empty();
                 status.generation = generation;
@@ -278,7 +295,7 @@ impl DataplaneLoop {
                 status.errors = report.errors;
                 status.warnings =
                     plan.refused.values().chain(&plan.key_error).chain(&plan.unreachable_warning).cloned().chain(report.warnings).collect();
-                status.repaired += u64::try_from(report.repaired).unwrap_or(u64::MAX);
+                status.repaired += u64::try_from(report.repairs.len()).unwrap_or(u64::MAX);
                 status.purged += u64::try_from(report.purged).unwrap_or(u64::MAX);
                 self.plan = Some(plan);
                 succeeded
@@ -317,6 +334,7 @@ impl DataplaneLoop {
             Request::CreateLink(spec, reply) => drop(reply.send(self.create_link(spec).await)),
             Request::Compare(network, reply) => drop(reply.send(self.compare(network).await)),
             Request::RemoveLink(network, address, reply) => {
+                self.links.retain(|link| (link.network, link.address) != (network, address));
                 let removed = self.blocking(move |dataplane| dataplane.remove_link(&network.to_string(), address)).await;
                 self.after_own_change();
                 drop(reply.send(removed.map_err(|error| chain(&error))));
@@ -333,6 +351,7 @@ impl DataplaneLoop {
 
     async fn create_link(&mut self, spec: LinkSpec) -> Result<ContainerLink, String> {
         let id = spec.network.to_string();
+        self.links.retain(|link| (link.network, link.address) != (spec.network, spec.address));
         let is_planned = |plan: &Option<Plan>| plan.as_ref().is_some_and(|plan| plan.desired.networks.contains_key(&id));
         let has_namespace = self.blocking({
             let id = id.clone();
@@ -354,13 +373,11 @@ impl DataplaneLoop {
             container_routes(network, spec.address, spec.ipv6).map_err(|address| format!("address {address} is outside network {id}"))?;
         let (mtu, addresses) = (network.mtu, routes.addresses(spec.address, spec.ipv6));
         let (internal, ingress) = self.network_flags(spec.network);
-        let created = self.blocking(move |dataplane| {
-            let LinkSpec { network, mac, endpoint, .. } = spec;
-            dataplane.create_link(&network.to_string(), addresses, &endpoint, Some(mac), mtu)
-        });
-        let created = created.await;
+        let (endpoint, mac) = (spec.endpoint.clone(), spec.mac);
+        let created = self.blocking(move |dataplane| dataplane.create_link(&id, addresses, &endpoint, Some(mac), mtu)).await;
         self.after_own_change();
         let link = created.map_err(|error| chain(&error))?;
+        self.links.push(spec);
         Ok(ContainerLink { name: link, routes, internal, ingress })
     }
 
@@ -435,7 +452,7 @@ enum PassError {
 
 fn pass(
     dataplane: &mut Dataplane,
-    pass_fn: PassFn,
+    scope: PassScope,
     dns: &DnsService,
     tunnel: &TunnelSettings,
     member: &MemberConfig,
@@ -448,7 +465,14 @@ fn pass(
     let underlay = dataplane.underlay_mtu(vtep)?;
     let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
     let plan = plan(member.node, &member.view, underlay.unwrap_or(MTU_DEFAULT), tunnel)?;
-    let mut report = pass_fn(dataplane, &plan.desired);
+    let mut report = match scope {
+        PassScope::Incremental => dataplane.update(&plan.desired),
+        PassScope::Full(links) => {
+            let mut report = dataplane.ensure(&plan.desired);
+            restore_links(dataplane, &plan.desired, member, &links, &mut report);
+            report
+        }
+    };
     report.warnings.extend(dns.listen(&member.view));
     Ok(PassOutcome { plan, report })
 }

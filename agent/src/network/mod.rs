@@ -23,6 +23,7 @@ mod dns;
 mod driver;
 mod engine_network_gc;
 mod host_ports;
+mod link_repair;
 mod options;
 mod plan;
 mod reservations;
@@ -168,9 +169,11 @@ impl Networks {
             tracing::warn!(%error, "could not remove the temporary WireGuard key file");
         }
         let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir));
+        let state = DriverState::open(&state_dir.join(driver::state::STATE_FILE));
         let dataplane_loop =
-            DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone());
-        let state = Arc::new(Mutex::new(DriverState::open(&state_dir.join(driver::state::STATE_FILE))));
+            DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone())
+                .with_links(state.links());
+        let state = Arc::new(Mutex::new(state));
         let (link, link_rx) = watch::channel(ManagerLink::default());
         let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
         let driver = Driver::new(state, requests.clone(), Arc::clone(&attachments));
@@ -240,8 +243,8 @@ impl Networks {
     }
 
     /// Waits until the networks are removed from the kernel and, if it is reachable, from dockerd. After a timeout the loops keep retrying,
-    /// and so does the next agent with this state directory.
-    pub async fn wait_until_cleared(&self) {
+    /// and so does the next agent with this state directory. Returns whether all are removed.
+    pub async fn wait_until_cleared(&self) -> bool {
         let (mut status, mut cleanup) = (self.status.clone(), self.cleanup.clone());
         let cleared = async {
             let kernel = status.wait_for(|status| status.is_clear).await.is_ok();
@@ -251,8 +254,6 @@ impl Networks {
                     .await
                     .is_ok_and(|cleanup| *cleanup == CleanupState::Complete)
         };
-        if !tokio::time::timeout(CLEAR_TIMEOUT, cleared).await.unwrap_or_default() {
-            tracing::warn!("the cluster networks are not removed yet; retrying in the background");
-        }
+        tokio::time::timeout(CLEAR_TIMEOUT, cleared).await.unwrap_or_default()
     }
 }

@@ -13,7 +13,7 @@ use crate::routes::{Devices, Entries, Key, MAIN, Value, observe_entries};
 use crate::rules::TABLE;
 use crate::table_loader::LoadedTable;
 use crate::vxlan::Device;
-use crate::{desired_entries, nf_tables, nft};
+use crate::{desired_entries, firewall, nf_tables, nft};
 
 const ADDRESSES: &str = "addresses";
 const DEVICES: &str = "devices";
@@ -79,6 +79,12 @@ impl Dataplane {
             let name = self.prefix.to_string();
             let (generation, table) = self.host.enter(|| Ok((generation()?, nft::list(*family, &name)?)))?;
             self.diff_table(rules, (MESH, *family), &name, (generation, table.as_ref()));
+            if let Some(missing) = self.host.enter(|| firewall::observe_missing(self.prefix, *family))? {
+                // The chain and the jump to it.
+                rules.desired += 2;
+                rules.actual += 2 - missing.len();
+                rules.missing.extend(missing.iter().map(|subject| format!("{} {subject}", firewall::iptables(*family))));
+            }
         }
         Ok(kinds)
     }
@@ -127,7 +133,7 @@ impl Dataplane {
 }
 
 /// The devices of a namespace, and the name of the VXLAN device that the entries refer to.
-type DeviceContext<'a> = (&'a BTreeMap<String, Link>, &'a str);
+pub(crate) type DeviceContext<'a> = (&'a BTreeMap<String, Link>, &'a str);
 
 fn diff_entries(kinds: &mut BTreeMap<&'static str, EntryDiff>, context: DeviceContext<'_>, desired: &Entries, actual: &Entries) {
     for (key, value) in desired {
@@ -170,6 +176,11 @@ fn kind(key: Key) -> &'static str {
         Key::Rule(..) => "marks",
         Key::Route(..) => "routes",
     }
+}
+
+/// Formats an entry after its kind.
+pub(crate) fn describe_entry(context: DeviceContext<'_>, key: Key, value: Value) -> String {
+    format!("the entry `{}` of the {}", format_entry(context, key, value), if kind(key) == "forwarding" { "FDB" } else { kind(key) })
 }
 
 /// Formats an entry like `ip` and `bridge` do.

@@ -1,13 +1,13 @@
 //! Reconciles the kernel with the desired state: first the tunnel, then each network, the routing mesh and the leftovers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use crate::desired::{DesiredState, Family, Mesh, Network};
 use crate::error::{Error, chain};
 use crate::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
 use crate::mesh;
-use crate::names::{Prefix, TUNNEL, VXLAN, task_mac};
+use crate::names::{Prefix, TUNNEL, VXLAN};
 use crate::netns::Netns;
 use crate::port_reservation::{OpenPorts, PortReservations};
 use crate::report::Report;
@@ -15,10 +15,9 @@ use crate::routes::{Devices, ensure_entries};
 use crate::rules::{mesh_table, network_table};
 use crate::table_loader::{LoadedTable, load};
 use crate::tunnel::{Tunnel, UserspaceTunnel};
-use crate::veth::TaskAddresses;
 use crate::vxlan::Device;
 use crate::watch::KernelWatch;
-use crate::{conntrack, desired_entries, nft, veth};
+use crate::{conntrack, desired_entries, firewall, nft, veth};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PassScope {
@@ -48,6 +47,10 @@ pub struct Dataplane {
     /// The networks that the last pass did not complete. Later changes to them do not count as repairs.
     unfinished: BTreeSet<String>,
     pub(crate) tables: BTreeMap<(String, Family), LoadedTable>,
+    /// Keeps the namespaces of the networks alive, so that deleting their names interrupts no traffic.
+    namespaces: BTreeMap<String, Netns>,
+    /// The address families for which iptables marks the packets to published ports; see `firewall`.
+    marked: BTreeSet<Family>,
     ports: PortReservations,
     /// The address families for which the uplink is configured.
     pub(crate) uplinks: BTreeSet<Family>,
@@ -67,6 +70,8 @@ impl Dataplane {
             last: None,
             unfinished: BTreeSet::new(),
             tables: BTreeMap::new(),
+            namespaces: BTreeMap::new(),
+            marked: BTreeSet::new(),
             ports: PortReservations::default(),
             uplinks: BTreeSet::new(),
             mesh_is_clear: false,
@@ -103,72 +108,46 @@ impl Dataplane {
 
     fn pass(&mut self, desired: &DesiredState, scope: PassScope) -> Report {
         let mut report = Report::default();
-        let mut repaired = 0;
         let mut unfinished = BTreeSet::new();
         let is_mesh_unchanged = self.is_mesh_unchanged(desired);
+        for namespace in self.namespaces.values().chain(self.tunnel.as_ref().map(Tunnel::namespace)) {
+            let named = namespace.ensure_name(&mut report);
+            report.errors.extend(named.err().map(|error| chain("cluster networks", &error)));
+        }
+        report.end_step("cluster networks", true);
+        let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.is_unchanged(desired, id));
         self.ensure_tunnel(desired, &mut report);
+        report.end_step("encrypted networks", is_tunnel_unchanged);
         for (id, network) in &desired.networks {
             let is_unchanged = self.is_unchanged(desired, id);
             // Encrypted networks are never skipped, because recreating the tunnel removes their VXLAN devices.
             if scope == PassScope::Incremental && is_unchanged && !network.encrypted {
                 continue;
             }
-            let before = (report.changes(), report.problems());
+            let before = report.problems();
             match self.ensure_network(desired, id, network, scope, &mut report) {
                 Ok(()) => {}
                 // Only a warning, because no task can be connected to this network.
                 Err(error @ Error::NoIpv6) => report.warnings.push(chain(&format!("network {id}"), &error)),
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
-            if is_unchanged {
-                repaired += report.changes() - before.0;
-            }
-            if report.problems() > before.1 || network.encrypted && self.tunnel.is_none() {
+            report.end_step(&format!("network {id}"), is_unchanged);
+            if report.problems() > before || network.encrypted && self.tunnel.is_none() {
                 unfinished.insert(id.clone());
             }
         }
-        let before = (report.changes(), report.problems());
+        let before = report.problems();
         if scope == PassScope::Full || !is_mesh_unchanged {
             self.ensure_mesh(desired, &mut report);
         }
-        if is_mesh_unchanged {
-            repaired += report.changes() - before.0;
-        }
-        if report.problems() > before.1 {
+        report.end_step("routing mesh", is_mesh_unchanged);
+        if report.problems() > before {
             unfinished.insert(MESH.to_owned());
         }
         self.remove_leftovers(desired, &mut report);
-        report.repaired = repaired;
         self.last = Some(desired.clone());
         self.unfinished = unfinished;
         report
-    }
-
-    /// Creates a task's veth pair and returns the name of the container's end, which is in the host namespace. `endpoint` distinguishes the
-    /// link from an earlier one with the same address.
-    pub fn create_link(
-        &self,
-        network: &str,
-        task: impl Into<TaskAddresses>,
-        endpoint: &str,
-        mac: Option<[u8; 6]>,
-        mtu: u32,
-    ) -> Result<String, Error> {
-        let (name, task) = (self.prefix.container_link(endpoint), task.into());
-        if task.ipv6.is_some() && !has_ipv6() {
-            return Err(Error::NoIpv6);
-        }
-        let mac = mac.unwrap_or_else(|| task_mac(task.ipv4));
-        self.namespace(network)?.enter(|| veth::create_link(&self.host, task, mac, &name, mtu))?;
-        Ok(name)
-    }
-
-    /// Removes a task's veth pair. Succeeds if the link or the network no longer exists.
-    pub fn remove_link(&self, network: &str, address: Ipv4Addr) -> Result<(), Error> {
-        match Netns::find(&self.prefix.namespace(network))? {
-            Some(namespace) => namespace.enter(|| veth::remove_link(address)),
-            None => Ok(()),
-        }
     }
 
     /// Removes all objects with this agent's prefix. Continues after failures and returns all of them.
@@ -177,6 +156,7 @@ impl Dataplane {
         let mut errors = self.remove_mesh();
         errors.extend(self.stop_tunnel().err().map(|error| chain("encrypted networks", &error)));
         self.tables.clear();
+        self.namespaces.clear();
         match Netns::names(&format!("{}-", self.prefix)) {
             Ok(names) => {
                 errors.extend(names.iter().filter_map(|name| remove_namespace(name).err()).map(|error| chain("leftovers", &error)))
@@ -191,6 +171,7 @@ impl Dataplane {
         self.ports.clear();
         self.tables.retain(|(id, _), _| id != MESH);
         self.uplinks.clear();
+        self.marked.clear();
         let prefix = self.prefix;
         let mut errors = Vec::new();
         let entered = self.host.enter(|| {
@@ -266,17 +247,18 @@ impl Dataplane {
         if self.userspace_tunnel.may_run() { self.userspace_tunnel.stop() } else { Ok(()) }
     }
 
-    /// Creates a VXLAN device and returns the number of changes. Its UDP socket is in the host namespace or, for an encrypted network, in
+    /// Creates a VXLAN device and returns whether it did. Its UDP socket is in the host namespace or, for an encrypted network, in
     /// the tunnel namespace.
-    fn add_vxlan(&self, device: &Device, network: &Network, namespace: &Netns) -> Result<usize, Error> {
+    fn add_vxlan(&self, device: &Device, network: &Network, namespace: &Netns, report: &mut Report) -> Result<bool, Error> {
         let from = match (network.encrypted, &self.tunnel) {
             (false, _) => &self.host,
             (true, Some(tunnel)) => tunnel.namespace(),
             // `ensure_tunnel` has already reported the reason.
-            (true, None) => return Ok(0),
+            (true, None) => return Ok(false),
         };
         from.enter(|| device.add(namespace))?;
-        Ok(1)
+        report.record_addition(format_args!("device {}", device.name));
+        Ok(true)
     }
 
     fn ensure_network(
@@ -288,19 +270,20 @@ impl Dataplane {
         report: &mut Report,
     ) -> Result<(), Error> {
         let (namespace, created) = Netns::ensure(&self.prefix.namespace(id))?;
-        report.added += usize::from(created);
+        self.namespaces.insert(id.to_owned(), namespace.clone());
         if created {
+            report.record_addition(format_args!("namespace {}", self.prefix.namespace(id)));
             // A new namespace has no tables.
             self.tables.retain(|(of, _), _| of != id);
         }
         let device = Device::of_network(desired, network);
         let needs_device = namespace.enter(|| {
-            report.added += if network.has_ipv6() { ensure_dual_stack_settings()? } else { ensure_settings(SETTINGS)? };
+            if network.has_ipv6() { ensure_dual_stack_settings(report) } else { ensure_settings(SETTINGS, report) }?;
             Kernel::with_connection(async |kernel| prepare(kernel, &device, report).await)
         })?;
         if needs_device {
-            match self.add_vxlan(&device, network, &namespace) {
-                Ok(created) => report.added += created,
+            match self.add_vxlan(&device, network, &namespace, report) {
+                Ok(_) => {}
                 // Traffic within this node still works.
                 Err(error) if error.is_conflict() => report.warnings.push(chain(&format!("network {id}"), &error)),
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
@@ -319,11 +302,13 @@ impl Dataplane {
         let loaded = namespace.enter(|| {
             Kernel::with_connection(async |kernel| {
                 let links = kernel.links().await?;
-                for index in links.get(VXLAN).iter().filter(|link| !link.up).map(|link| link.index) {
-                    kernel.set_up(index).await?;
+                match links.get(VXLAN) {
+                    Some(link) if needs_device => kernel.set_up(link.index).await?,
+                    Some(link) => kernel.ensure_up(VXLAN, link, report).await?,
+                    None => {}
                 }
                 let entries = desired_entries::in_network(desired, network, &links, &uplinks);
-                ensure_entries(kernel, Devices::of_network(&links), &families, &entries, report).await
+                ensure_entries(kernel, (Devices::of_network(&links), (&links, VXLAN)), &families, &entries, report).await
             })?;
             // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
@@ -352,6 +337,13 @@ impl Dataplane {
                 Err(error) => report.warnings.push(chain("routing mesh over IPv6", &error)),
             }
         }
+        for &family in &self.uplinks {
+            match self.host.enter(|| firewall::ensure_rules(prefix, family, report)) {
+                Ok(true) => drop(self.marked.insert(family)),
+                Ok(false) => drop(self.marked.remove(&family)),
+                Err(error) => report.warnings.push(chain("routing mesh through the firewall", &error)),
+            }
+        }
     }
 
     /// Creates the mesh device if necessary, but does not bring it up.
@@ -365,9 +357,8 @@ impl Dataplane {
             })
         })?;
         if needs_device {
-            let created = self.add_vxlan(&device, ingress, &self.host)?;
-            report.added += created;
-            return Ok(if created > 0 { MeshDeviceState::Down } else { MeshDeviceState::Missing });
+            let created = self.add_vxlan(&device, ingress, &self.host, report)?;
+            return Ok(if created { MeshDeviceState::Down } else { MeshDeviceState::Missing });
         }
         if ingress.encrypted && self.tunnel.is_none() {
             // The device is useless without the tunnel.
@@ -442,7 +433,10 @@ impl Dataplane {
         let mut guarded = BTreeSet::new();
         let needs_conntrack_purge = self.needs_conntrack_purge(desired, &mesh.network);
         for (&family, open) in ports {
-            let table = mesh_table(self.prefix, desired.data_port, mesh, ingress, open, family);
+            let mut table = mesh_table(self.prefix, desired.data_port, mesh, ingress, open, family);
+            if self.marked.contains(&family) {
+                table.require_filtered_mark();
+            }
             let before = self.tables.remove(&(MESH.to_owned(), family));
             let loaded = self.host.enter(|| {
                 let loaded = load(vec![(table, before)], true, report)?;
@@ -465,6 +459,7 @@ impl Dataplane {
     /// Removes the namespaces that are no longer desired.
     fn remove_leftovers(&mut self, desired: &DesiredState, report: &mut Report) {
         self.tables.retain(|(id, _), _| id == MESH || desired.networks.contains_key(id));
+        self.namespaces.retain(|id, _| desired.networks.contains_key(id));
         let mut kept: BTreeSet<_> = desired.networks.keys().map(|id| self.prefix.namespace(id)).collect();
         kept.extend(desired.tunnel.is_some().then(|| self.prefix.tunnel()));
         let names = match Netns::names(&format!("{}-", self.prefix)) {
@@ -511,27 +506,21 @@ const SETTINGS_IPV6: &[(&str, &str)] = &[
     ("ipv6/conf/all/forwarding", "1"),
 ];
 
-/// Returns the number of changed sysctls.
-fn ensure_dual_stack_settings() -> Result<usize, Error> {
+fn ensure_dual_stack_settings(report: &mut Report) -> Result<(), Error> {
     if !has_ipv6() {
         return Err(Error::NoIpv6);
     }
-    let mut changed = 0;
-    for (name, value) in SETTINGS.iter().chain(SETTINGS_IPV6) {
-        changed += usize::from(ensure_setting(name, value)?);
-    }
-    Ok(changed)
+    SETTINGS.iter().chain(SETTINGS_IPV6).try_for_each(|(name, value)| ensure_setting(name, value, report))
 }
 
 /// Reconciles the existing devices of a network. Returns whether the caller must create the VXLAN device, from another namespace.
 async fn prepare(kernel: &Kernel, vxlan: &Device, report: &mut Report) -> Result<bool, Error> {
     let links = kernel.links().await?;
-    for link in links.get("lo").iter().filter(|link| !link.up) {
-        kernel.set_up(link.index).await?;
-        report.added += 1;
+    if let Some(link) = links.get("lo") {
+        kernel.ensure_up("lo", link, report).await?;
     }
     for name in links.keys().filter(|name| crate::names::task_of(name).is_some()) {
-        veth::ensure_link_settings(name)?;
+        veth::ensure_link_settings(name, report)?;
     }
     vxlan.prepare(kernel, links.get(VXLAN), report).await
 }

@@ -11,6 +11,7 @@ use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, L
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth};
 
 use crate::error::Error;
+use crate::report::Report;
 
 /// An rtnetlink connection.
 #[derive(Debug)]
@@ -95,12 +96,38 @@ impl Kernel {
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("bring device {index} up")))
     }
 
+    pub(crate) async fn ensure_up(&self, name: &str, link: &Link, report: &mut Report) -> Result<(), Error> {
+        if !link.up {
+            self.set_up(link.index).await?;
+            report.record_replacement(format_args!("the state of device {name}"));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn ensure_group(&self, name: &str, link: &Link, group: u32, report: &mut Report) -> Result<(), Error> {
+        if link.group != group {
+            self.set_group(link.index, group).await?;
+            report.record_replacement(format_args!("the group of device {name}"));
+        }
+        Ok(())
+    }
+
+    /// Adds the address unless the device has it.
+    pub(crate) async fn ensure_address(&self, index: u32, address: IpAddr, bits: u8, report: &mut Report) -> Result<(), Error> {
+        let found = self.handle.address().get().set_link_index_filter(index).set_address_filter(address).execute();
+        if found.try_collect::<Vec<_>>().await.map_err(Error::netlink("list addresses"))?.is_empty() {
+            self.add_address(index, address, bits).await?;
+            report.record_addition(format_args!("address {address}/{bits}"));
+        }
+        Ok(())
+    }
+
     pub(crate) async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), Error> {
         let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("set the MTU of device {index}")))
     }
 
-    pub(crate) async fn set_group(&self, index: u32, group: u32) -> Result<(), Error> {
+    async fn set_group(&self, index: u32, group: u32) -> Result<(), Error> {
         let mut message = LinkUnspec::new_with_index(index).build();
         message.attributes.push(LinkAttribute::Group(group));
         self.handle.link().set(message).execute().await.map_err(Error::netlink(format!("put device {index} into group {group}")))
@@ -144,27 +171,21 @@ pub(crate) fn ignore(result: Result<(), rtnetlink::Error>, code: i32) -> Result<
     }
 }
 
-/// Sets a sysctl under `/proc/sys/net` and returns whether it changed.
-pub(crate) fn ensure_setting(name: &str, value: &str) -> Result<bool, Error> {
+/// Sets a sysctl under `/proc/sys/net`.
+pub(crate) fn ensure_setting(name: &str, value: &str, report: &mut Report) -> Result<(), Error> {
     let path = Path::new("/proc/sys/net").join(name);
     let failed = |source| Error::Setting { path: path.clone(), source };
-    if fs::read_to_string(&path).map_err(failed)?.trim() == value {
-        return Ok(false);
+    if fs::read_to_string(&path).map_err(failed)?.trim() != value {
+        fs::write(&path, value).map_err(failed)?;
+        report.record_replacement(format_args!("sysctl net/{name}={value}"));
     }
-    fs::write(&path, value).map_err(failed)?;
-    Ok(true)
+    Ok(())
 }
 
-/// Sets the sysctls and disables IPv6. Returns the number of changes.
-pub(crate) fn ensure_settings(settings: &[(&str, &str)]) -> Result<usize, Error> {
-    let mut changed = 0;
-    for (name, value) in settings {
-        changed += usize::from(ensure_setting(name, value)?);
-    }
-    if has_ipv6() {
-        changed += usize::from(ensure_setting("ipv6/conf/all/disable_ipv6", "1")?);
-    }
-    Ok(changed)
+/// Sets the sysctls and disables IPv6.
+pub(crate) fn ensure_settings(settings: &[(&str, &str)], report: &mut Report) -> Result<(), Error> {
+    let no_ipv6 = has_ipv6().then_some(("ipv6/conf/all/disable_ipv6", "1"));
+    settings.iter().chain(&no_ipv6).try_for_each(|(name, value)| ensure_setting(name, value, report))
 }
 
 pub(crate) fn has_ipv6() -> bool {

@@ -7,9 +7,9 @@
 //! `mesh` describes the routing mesh, `tunnel` the encrypted networks and [`dns`] the service discovery.
 //!
 //! Invariants:
-//! - Applying the same state twice changes nothing. External changes are repaired and counted.
+//! - Applying the same state twice changes nothing. External changes are repaired and reported.
 //! - Only devices, tables and namespaces with the agent's [`Prefix`] are changed. The routing mesh is the exception: it enables
-//!   `ip_forward`, adds rules to `FORWARD` after `DOCKER-USER`, and adds routes to the ingress tasks to the main table.
+//!   `ip_forward`, adds rules to iptables (`firewall`), and adds routes to the ingress tasks to the main table.
 
 mod compare;
 mod conntrack;
@@ -19,8 +19,10 @@ mod desired_entries;
 pub mod dns;
 mod error;
 mod features;
+mod firewall;
 mod fwmark_rules;
 mod kernel;
+mod links;
 mod mesh;
 mod names;
 mod netlink;
@@ -29,6 +31,7 @@ mod nf_tables;
 mod nft;
 mod port_reservation;
 mod probe;
+mod program;
 mod reply_routes;
 mod report;
 mod routes;
@@ -44,12 +47,13 @@ pub use dataplane::Dataplane;
 pub use desired::{DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Subnet, TunnelConfig, TunnelPeer};
 pub use error::Error;
 pub use features::{KernelFeatures, observe_mtu};
+pub use firewall::observe_blocked_bridges;
 pub use names::{Prefix, task_mac};
 pub use netns::Netns;
 pub use probe::{Probe, ProbeReceiver};
 pub use reply_routes::ensure_reply_routes;
 pub use report::Report;
 pub use tunnel::{PrivateKey, UserspaceTunnel, run_userspace_tunnel};
-pub use veth::{TaskAddresses, rename_container_link};
+pub use veth::{ContainerInterface, TaskAddresses, rename_container_link};
 pub use vxlan::MESH_VNI;
 pub use watch::KernelWatch;

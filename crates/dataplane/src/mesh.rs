@@ -22,9 +22,9 @@ use crate::error::Error;
 use crate::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6};
 use crate::names::{HOST_UPLINK_GROUP, Prefix, UPLINK, UPLINK_GROUP, uplink_bits};
 use crate::netns::Netns;
-use crate::nft;
 use crate::report::Report;
 use crate::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
+use crate::{firewall, nft};
 
 /// The kernel's `local` routing table.
 const LOCAL: u32 = 255;
@@ -43,23 +43,19 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
         if !links.contains_key(&name) {
             let (near, far) = (VethEnd { name: &name, mac: None }, VethEnd { name: UPLINK, mac: None });
             kernel.add_veth_pair(near, far, namespace.fd(), ingress.mtu).await?;
-            report.added += 1;
+            report.record_addition(format_args!("device {name}"));
             links = kernel.links().await?;
         }
-        let (index, group) = links.get(&name).map(|link| (link.index, link.group)).ok_or_else(|| Error::NoNetwork(name.clone()))?;
-        if group != HOST_UPLINK_GROUP {
-            kernel.set_group(index, HOST_UPLINK_GROUP).await?;
-        }
-        kernel.add_address(index, host_end, uplink_bits(Family::V4)).await?;
-        namespace.enter(|| ensure_far_end(network_end))?;
-        kernel.set_up(index).await?;
-        route_ingress(kernel, ingress, network_end, index).await
+        let link = links.get(&name).ok_or_else(|| Error::NoNetwork(name.clone()))?;
+        kernel.ensure_group(&name, link, HOST_UPLINK_GROUP, report).await?;
+        kernel.ensure_address(link.index, host_end, uplink_bits(Family::V4), report).await?;
+        namespace.enter(|| ensure_far_end(network_end, report))?;
+        kernel.ensure_up(&name, link, report).await?;
+        route_ingress(kernel, ingress, network_end, link.index, report).await
     })?;
     // Lets DNATed connections to 127.0.0.1 leave through the uplink.
-    ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1")?;
-    ensure_setting("ipv4/ip_forward", "1")?;
-    report.added += nft::ensure_forwarded(Family::V4, &accept_rules(&[name, prefix.mesh_device()]))?;
-    Ok(())
+    ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
+    ensure_setting("ipv4/ip_forward", "1", report)
 }
 
 /// Adds IPv6 to the existing uplink.
@@ -71,14 +67,12 @@ pub(crate) fn ensure_uplink_ipv6(prefix: Prefix, ingress: &Network, namespace: &
     }
     Kernel::with_connection(async |kernel| {
         let index = kernel.links().await?.get(&name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(name.clone()))?;
-        kernel.add_address(index, host_end, uplink_bits(Family::V6)).await?;
-        namespace.enter(|| ensure_far_end(network_end))?;
-        route_ingress(kernel, ingress, network_end, index).await?;
+        kernel.ensure_address(index, host_end, uplink_bits(Family::V6), report).await?;
+        namespace.enter(|| ensure_far_end(network_end, report))?;
+        route_ingress(kernel, ingress, network_end, index, report).await?;
         add_loopback_route(kernel, index).await
     })?;
-    ensure_ipv6_forwarding()?;
-    report.added += nft::ensure_forwarded(Family::V6, &accept_rules(&[name, prefix.mesh_device()]))?;
-    Ok(())
+    ensure_ipv6_forwarding(report)
 }
 
 /// Accepts replies to ::1 on this device.
@@ -106,38 +100,31 @@ pub(crate) fn ensure_mesh_device(
     Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
         let Some(link) = links.get(&name) else { return Ok(()) };
-        ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1")?;
+        ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
         // A device whose MTU is too small for IPv6 has no IPv6 sysctls.
         let ipv6 = format!("ipv6/conf/{name}");
         if Path::new("/proc/sys/net").join(&ipv6).exists() {
-            ensure_setting(&format!("{ipv6}/disable_ipv6"), if families.contains(&Family::V6) { "0" } else { "1" })?;
+            ensure_setting(&format!("{ipv6}/disable_ipv6"), if families.contains(&Family::V6) { "0" } else { "1" }, report)?;
             // Any router advertisement on this device is forged.
-            ensure_setting(&format!("{ipv6}/accept_ra"), "0")?;
+            ensure_setting(&format!("{ipv6}/accept_ra"), "0", report)?;
         }
-        if !link.up {
-            kernel.set_up(link.index).await?;
-            report.added += 1;
-        }
+        kernel.ensure_up(&name, link, report).await?;
         for family in families {
             // Masquerading uses the same source address as on the uplink.
-            kernel.add_address(link.index, prefix.uplink_addresses(*family).0, family.bits()).await?;
+            kernel.ensure_address(link.index, prefix.uplink_addresses(*family).0, family.bits(), report).await?;
             if *family == Family::V6 {
                 add_loopback_route(kernel, link.index).await?;
             }
         }
         let entries = desired_entries::in_host(desired, ingress, families, link.index);
         let families: Vec<_> = families.iter().copied().collect();
-        ensure_entries(kernel, Devices::only(link.index), &families, &entries, report).await
+        ensure_entries(kernel, (Devices::only(link.index), (&links, &name)), &families, &entries, report).await
     })
-}
-
-fn accept_rules(devices: &[String]) -> Vec<[&str; 4]> {
-    devices.iter().flat_map(|device| ["-i", "-o"].map(|direction| [direction, device.as_str(), "-j", "ACCEPT"])).collect()
 }
 
 /// Enables IPv6 forwarding. The kernel then ignores router advertisements, which may supply the host's default route. Devices that accepted
 /// them therefore get `accept_ra=2`.
-fn ensure_ipv6_forwarding() -> Result<(), Error> {
+fn ensure_ipv6_forwarding(report: &mut Report) -> Result<(), Error> {
     const ALL: &str = "/proc/sys/net/ipv6/conf";
     let failed = |source| Error::Setting { path: ALL.into(), source };
     let read = |device: &str, name: &str| fs::read_to_string(format!("{ALL}/{device}/{name}")).map(|text| text.trim().to_owned());
@@ -148,30 +135,34 @@ fn ensure_ipv6_forwarding() -> Result<(), Error> {
         let device = device.map_err(failed)?.file_name();
         // The read fails if the device has just been removed.
         if let Some(device) = device.to_str().filter(|device| read(device, "accept_ra").is_ok_and(|value| value == "1")) {
-            ensure_setting(&format!("ipv6/conf/{device}/accept_ra"), "2")?;
+            ensure_setting(&format!("ipv6/conf/{device}/accept_ra"), "2", report)?;
         }
     }
-    ensure_setting("ipv6/conf/all/forwarding", "1").map(drop)
+    ensure_setting("ipv6/conf/all/forwarding", "1", report)
 }
 
 /// Routes the ingress subnets in the address family of `hop`.
-async fn route_ingress(kernel: &Kernel, ingress: &Network, hop: IpAddr, device: u32) -> Result<(), Error> {
+async fn route_ingress(kernel: &Kernel, ingress: &Network, hop: IpAddr, device: u32, report: &mut Report) -> Result<(), Error> {
     for subnet in ingress.subnets(Family::of(hop)) {
         let to_subnet = route(Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()), Value::Via(hop, device));
-        kernel.handle.route().add(to_subnet).replace().execute().await.map_err(Error::netlink("route the ingress network"))?;
+        // Only an exclusive addition shows whether the route was missing. The second call corrects a changed route.
+        match kernel.handle.route().add(to_subnet.clone()).execute().await {
+            Ok(()) => report.record_addition(format_args!("the route to {}", subnet.range)),
+            Err(_) => {
+                kernel.handle.route().add(to_subnet).replace().execute().await.map_err(Error::netlink("route the ingress network"))?
+            }
+        }
     }
     Ok(())
 }
 
-fn ensure_far_end(address: IpAddr) -> Result<(), Error> {
+fn ensure_far_end(address: IpAddr, report: &mut Report) -> Result<(), Error> {
     Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
-        let (index, group) = links.get(UPLINK).map(|link| (link.index, link.group)).ok_or_else(|| Error::NoNetwork(UPLINK.into()))?;
-        if group != UPLINK_GROUP {
-            kernel.set_group(index, UPLINK_GROUP).await?;
-        }
-        kernel.add_address(index, address, uplink_bits(Family::of(address))).await?;
-        kernel.set_up(index).await
+        let link = links.get(UPLINK).ok_or_else(|| Error::NoNetwork(UPLINK.into()))?;
+        kernel.ensure_group(UPLINK, link, UPLINK_GROUP, report).await?;
+        kernel.ensure_address(link.index, address, uplink_bits(Family::of(address)), report).await?;
+        kernel.ensure_up(UPLINK, link, report).await
     })
 }
 
@@ -185,8 +176,9 @@ pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
     let families = [Some(Family::V4), has_ipv6().then_some(Family::V6)];
     for family in families.into_iter().flatten() {
         results.push(nft::delete(family, &prefix.to_string()));
-        results.extend(accept_rules(&names).iter().map(|rule| nft::remove_forwarded(family, rule)));
+        results.push(firewall::remove_rules(prefix, family));
     }
+    results.push(firewall::remove_from_zone(prefix));
     let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }

@@ -50,6 +50,11 @@ impl Prefix {
         format!("{self}in")
     }
 
+    /// The name of the agent's chain in iptables.
+    pub(crate) fn forward_chain(self) -> String {
+        format!("{self}-forward")
+    }
+
     /// Returns whether the device is the uplink of any agent.
     pub(crate) fn is_uplink(device: &str) -> bool {
         let digits = device.strip_prefix("sw").and_then(|rest| rest.strip_suffix("up"));

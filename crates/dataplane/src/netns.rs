@@ -13,6 +13,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::error::Error;
+use crate::report::Report;
 
 /// The directory of `ip netns`, so that operators can inspect the namespaces.
 const NETNS_DIR: &str = "/run/netns";
@@ -51,19 +52,17 @@ impl Netns {
             return Ok((found, false));
         }
         let path = Path::new(NETNS_DIR).join(name);
-        let failed = |source| Error::Namespace { action: "create", path: path.clone(), source };
-        // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this mount.
-        let _lock = lock_dir().map_err(failed)?;
-        File::create(&path).map_err(failed)?;
-        // `unshare` moves the calling thread, so use a temporary one.
-        on_a_thread(|| {
-            unshare(CloneFlags::CLONE_NEWNET)?;
-            let own = Path::new("/proc/thread-self/ns/net");
-            mount(Some(own), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-            Ok(())
-        })
-        .map_err(failed)?;
+        pin(&path, || unshare(CloneFlags::CLONE_NEWNET))?;
         Ok((Self::open(&path)?, true))
+    }
+
+    /// Gives a named namespace its name back after `ip netns delete`.
+    pub(crate) fn ensure_name(&self, report: &mut Report) -> Result<(), Error> {
+        if !is_pinned(&self.path) {
+            pin(&self.path, || setns(self.file.as_fd(), CloneFlags::CLONE_NEWNET))?;
+            report.record_addition(format_args!("namespace {}", self.path.display()));
+        }
+        Ok(())
     }
 
     /// Removes the name, if it exists. The kernel destroys the namespace when its last reference is dropped.
@@ -121,6 +120,19 @@ impl Netns {
     }
 }
 
+/// Mounts at `path` the namespace that `enter` moves its thread to.
+fn pin(path: &Path, enter: impl FnOnce() -> nix::Result<()> + Send) -> Result<(), Error> {
+    let failed = |source| Error::Namespace { action: "create", path: path.into(), source };
+    // `ip netns` takes the same lock. A concurrent bind mount of the directory would miss this mount.
+    let _lock = lock_dir().map_err(failed)?;
+    File::create(path).map_err(failed)?;
+    on_a_thread(|| {
+        enter()?;
+        Ok(mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    })
+    .map_err(failed)
+}
+
 /// Locks the directory and turns it into a shared mount, as `ip netns` does. If `ip netns` did so later, its mount would hide the existing
 /// bind mounts, which could then never be removed.
 fn lock_dir() -> io::Result<Flock<File>> {
@@ -139,7 +151,7 @@ fn lock_dir() -> io::Result<Flock<File>> {
 }
 
 /// Returns whether a namespace is bind-mounted at `path`.
-fn is_pinned(path: &Path) -> bool {
+pub(crate) fn is_pinned(path: &Path) -> bool {
     nix::sys::statfs::statfs(path).is_ok_and(|it| it.filesystem_type() == nix::sys::statfs::NSFS_MAGIC)
 }
 

@@ -1,13 +1,15 @@
 //! The result of one reconciliation pass.
 
+use std::fmt::Display;
+
 /// The changes and problems of one pass. A pass continues after a failure.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     /// Entries that were created or replaced.
     pub added: usize,
     pub removed: usize,
-    /// The additions and removals that undid external changes.
-    pub repaired: usize,
+    /// One sentence for each addition or removal that undid an external change.
+    pub repairs: Vec<String>,
     /// Deleted conntrack entries.
     pub purged: usize,
     /// Why encrypted networks reach no other node. The text is also in `warnings`.
@@ -16,11 +18,30 @@ pub struct Report {
     pub errors: Vec<String>,
     /// Resources that are unavailable on this host, such as a port that is in use. They misdirect no traffic.
     pub warnings: Vec<String>,
+    /// Describes the changes of the current step as repairs, in case they turn out to be some.
+    changes: Vec<String>,
 }
 
 impl Report {
-    pub(crate) fn changes(&self) -> usize {
-        self.added + self.removed
+    pub(crate) fn record_addition(&mut self, subject: impl Display) {
+        self.added += 1;
+        self.changes.push(format!("{subject} was missing and is restored"));
+    }
+
+    pub(crate) fn record_replacement(&mut self, subject: impl Display) {
+        self.added += 1;
+        self.changes.push(format!("{subject} was changed and is restored"));
+    }
+
+    pub(crate) fn record_removal(&mut self, subject: impl Display) {
+        self.removed += 1;
+        self.changes.push(format!("{subject} was unexpected and is removed"));
+    }
+
+    /// Ends a step of the pass. Its changes are repairs if its desired state `is_unchanged`.
+    pub(crate) fn end_step(&mut self, step: &str, is_unchanged: bool) {
+        let changes = self.changes.drain(..).filter(|_| is_unchanged);
+        self.repairs.extend(changes.map(|change| format!("{step}: {change}")));
     }
 
     pub(crate) fn problems(&self) -> usize {

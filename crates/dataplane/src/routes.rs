@@ -11,6 +11,7 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, Ro
 use nix::libc;
 use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 
+use crate::compare::{DeviceContext, describe_entry};
 use crate::desired::Family;
 use crate::error::Error;
 use crate::fwmark_rules::MarkRule;
@@ -52,10 +53,10 @@ pub(crate) enum Value {
 
 pub(crate) type Entries = BTreeMap<Key, Value>;
 
-/// Reconciles the entries of these devices and address families, and counts the changes.
+/// Reconciles the entries of these devices and address families, and records the changes.
 pub(crate) async fn ensure_entries(
     kernel: &Kernel,
-    devices: Devices,
+    (devices, context): (Devices, DeviceContext<'_>),
     families: &[Family],
     desired: &Entries,
     report: &mut Report,
@@ -64,7 +65,7 @@ pub(crate) async fn ensure_entries(
     // Reverse order removes routes before their neighbours. The route of a moved task is replaced below, without a gap.
     for (key, value) in actual.iter().rev().filter(|(key, _)| !desired.contains_key(key)) {
         remove(kernel, devices, *key, *value).await?;
-        report.removed += 1;
+        report.record_removal(describe_entry(context, *key, *value));
     }
     for (key, value) in desired {
         let before = actual.get(key);
@@ -74,7 +75,8 @@ pub(crate) async fn ensure_entries(
                 remove(kernel, devices, *key, *before).await?;
             }
             add(kernel, devices, *key, *value).await?;
-            report.added += 1;
+            let entry = describe_entry(context, *key, *value);
+            if before.is_some() { report.record_replacement(entry) } else { report.record_addition(entry) }
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort};
+use crate::firewall::FILTERED_MARK;
 use crate::fwmark_rules::NODE_MARKS;
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix, VXLAN_GROUP, mesh_mac, node_address, uplinks};
 use crate::netlink::octets;
@@ -243,6 +244,19 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only]);
     let map = ("ports", "inet_proto . inet_service");
     Table { family, name: prefix.to_string(), map, entries: entries.collect(), hairpin: BTreeSet::new(), base }
+}
+
+impl Table {
+    /// Makes the host's table drop new connections to published ports while iptables is flushed; see `firewall`.
+    pub(crate) fn require_filtered_mark(&mut self) {
+        let to_tasks = format!("oifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP}");
+        let rules = [
+            "type filter hook forward priority 0; policy accept;".into(),
+            format!("{to_tasks} ct state new meta mark & {FILTERED_MARK:#x} == 0 drop"),
+            format!("{to_tasks} meta mark set meta mark & {:#x}", !FILTERED_MARK),
+        ];
+        block(&mut self.base, "chain filtered", &rules);
+    }
 }
 
 /// Formats the network's subnets as a prefix or an anonymous set.

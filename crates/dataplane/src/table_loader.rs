@@ -53,7 +53,7 @@ pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, r
                 if is_full_load {
                     nft::apply(&table.script())?;
                 }
-                report.added += 1;
+                report.record_replacement(format_args!("nftables table {} {}", table.family, table.name));
                 if !opened.is_empty() {
                     // Flows to the same port on other hosts must stay. An address is local if it can be bound.
                     let is_port = |port| opened.contains(&Frontend::Port(Protocol::Udp, port));

@@ -1,14 +1,16 @@
 //! Creates and removes the veth pair between a container and its network. The functions run in the network's namespace.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use ipnet::IpNet;
 use nix::libc;
 
 use crate::error::Error;
-use crate::kernel::{Kernel, VethEnd, ensure_setting, ignore};
+use crate::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6, ignore};
 use crate::names::{ROUTER_MAC, task_link};
 use crate::netns::Netns;
+use crate::report::Report;
 use crate::routes::{Key, MAIN, Value, match_any, route};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,16 +27,70 @@ impl From<Ipv4Addr> for TaskAddresses {
     }
 }
 
-/// Creates the pair with the container's end, `name`, in the host namespace.
-pub(crate) fn create_link(host: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, mtu: u32) -> Result<(), Error> {
+/// The container's end of a link, as dockerd configures it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerInterface {
+    /// The path of the container's namespace.
+    pub namespace: PathBuf,
+    /// `None` selects the first free `ethN`.
+    pub name: Option<String>,
+    pub mac: [u8; 6],
+    pub mtu: u32,
+    pub addresses: Vec<IpNet>,
+    /// Destinations with their next hops, in the order in which they must be added.
+    pub routes: Vec<(IpNet, Option<IpAddr>)>,
+}
+
+/// Creates the pair for a running container, and configures the container's end in place of dockerd.
+pub(crate) fn restore_link(task: TaskAddresses, interface: &ContainerInterface) -> Result<(), Error> {
+    let container = Netns::open(&interface.namespace)?;
+    let name = container.enter(|| Kernel::with_connection(async |kernel| free_interface_name(kernel, interface).await))?;
+    let restored = create_link(&container, task, interface.mac, &name, interface.mtu)
+        .and_then(|()| container.enter(|| Kernel::with_connection(async |kernel| configure_interface(kernel, &name, interface).await)));
+    // An existing link counts as complete, so the next attempt must not find this one.
+    restored.or_else(|error| remove_link(task.ipv4).and(Err(error)))
+}
+
+/// Removes the previous interface, which exists as long as a process holds the deleted namespace of its peer.
+async fn free_interface_name(kernel: &Kernel, interface: &ContainerInterface) -> Result<String, Error> {
+    let links = kernel.links().await?;
+    if let Some((name, previous)) = links.iter().find(|(_, link)| link.mac == interface.mac) {
+        kernel.delete_link(previous.index).await?;
+        return Ok(name.clone());
+    }
+    let mut names = interface.name.clone().into_iter().chain((0..).map(|number| format!("eth{number}")));
+    Ok(names.find(|name| !links.contains_key(name)).expect("a namespace has a finite number of devices"))
+}
+
+async fn configure_interface(kernel: &Kernel, name: &str, interface: &ContainerInterface) -> Result<(), Error> {
+    let index = kernel.links().await?.get(name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(name.into()))?;
+    if has_ipv6() {
+        let is_disabled = if interface.addresses.iter().any(|address| address.addr().is_ipv6()) { "0" } else { "1" };
+        ensure_setting(&format!("ipv6/conf/{name}/disable_ipv6"), is_disabled, &mut Report::default())?;
+    }
+    kernel.set_up(index).await?;
+    for address in &interface.addresses {
+        kernel.add_address(index, address.addr(), address.prefix_len()).await?;
+    }
+    for (destination, next_hop) in &interface.routes {
+        let value = next_hop.map_or(Value::Link(index), |hop| Value::Via(hop, index));
+        let added = kernel.handle.route().add(route(Key::Route(MAIN, destination.network(), destination.prefix_len()), value));
+        // Another network may provide the default route.
+        ignore(added.execute().await, libc::EEXIST).map_err(Error::netlink(format!("route {destination} in the container")))?;
+    }
+    Ok(())
+}
+
+/// Creates the pair with the container's end, `name`, in the namespace `peer`.
+pub(crate) fn create_link(peer: &Netns, task: TaskAddresses, mac: [u8; 6], name: &str, mtu: u32) -> Result<(), Error> {
     let TaskAddresses { ipv4: address, ipv6 } = task;
     let near = task_link(address);
     Kernel::with_connection(async |kernel| {
         // A previous endpoint with this address may have left its link.
         kernel.delete_link_named(&near).await?;
         let (near, far) = (VethEnd { name: &near, mac: Some(ROUTER_MAC) }, VethEnd { name, mac: Some(mac) });
-        kernel.add_veth_pair(near, far, host.fd(), mtu).await?;
-        ensure_link_settings(near.name)?;
+        kernel.add_veth_pair(near, far, peer.fd(), mtu).await?;
+        ensure_link_settings(near.name, &mut Report::default())?;
         let links = kernel.links().await?;
         let index = links.get(near.name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(near.name.into()))?;
         let to_task = route(Key::Route(MAIN, address.into(), 32), Value::Link(index));
@@ -64,10 +120,9 @@ async fn configure_ipv6(kernel: &Kernel, index: u32, address: Ipv6Addr, router: 
 }
 
 /// Enables proxy ARP, so that the network appears to the task as one segment. Disables the default proxy delay of up to 0.8 s.
-pub(crate) fn ensure_link_settings(name: &str) -> Result<(), Error> {
-    ensure_setting(&format!("ipv4/conf/{name}/proxy_arp"), "1")?;
-    ensure_setting(&format!("ipv4/neigh/{name}/proxy_delay"), "0")?;
-    Ok(())
+pub(crate) fn ensure_link_settings(name: &str, report: &mut Report) -> Result<(), Error> {
+    ensure_setting(&format!("ipv4/conf/{name}/proxy_arp"), "1", report)?;
+    ensure_setting(&format!("ipv4/neigh/{name}/proxy_delay"), "0", report)
 }
 
 pub(crate) fn remove_link(address: Ipv4Addr) -> Result<(), Error> {

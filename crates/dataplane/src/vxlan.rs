@@ -44,16 +44,13 @@ impl Device {
         let Some(link) = link else { return Ok(true) };
         if link.vxlan != Some(self.vxlan) || link.mac != self.mac {
             kernel.delete_link(link.index).await?;
-            report.removed += 1;
+            report.record_removal(format_args!("device {} with other settings", self.name));
             return Ok(true);
         }
-        if link.group != self.group {
-            kernel.set_group(link.index, self.group).await?;
-            report.added += 1;
-        }
+        kernel.ensure_group(&self.name, link, self.group, report).await?;
         if link.mtu != self.mtu {
             kernel.set_mtu(link.index, self.mtu).await?;
-            report.added += 1;
+            report.record_replacement(format_args!("the MTU of device {}", self.name));
         }
         Ok(false)
     }

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 
 use crate::desired::Family;
 use crate::error::Error;
+use crate::firewall::DOCKER_USER;
 use crate::names::{Prefix, UPLINK, VXLAN, node_hop, node_mac};
 use crate::netlink::{messages, octets};
 use crate::netns::Netns;
@@ -40,8 +41,8 @@ const INET6: u8 = 10;
 const LINK_SCOPE_PREFIXES: [&[u8]; 2] = [&[0xfe, 0x80, 0, 0, 0, 0, 0, 0], &[0xff, 0, 0, 0, 0, 0, 0, 0]];
 /// `RTA_GATEWAY`.
 const GATEWAY: u16 = 5;
-/// The mesh's iptables rules depend on the position of this chain.
-const DOCKER_USER: &[u8] = b"DOCKER-USER";
+/// firewalld's nftables table. A new firewalld process has forgotten the zone of the uplink.
+const FIREWALLD_TABLE: &str = "firewalld";
 /// Larger than any notification, which has at most two pages.
 const PACKET_BYTES: usize = 1 << 14;
 
@@ -144,7 +145,9 @@ impl KernelWatch {
             self.prefix.uplink().into_bytes(),
             self.prefix.mesh_device().into_bytes(),
             terminated(&self.prefix.to_string()),
-            DOCKER_USER.to_vec(),
+            self.prefix.forward_chain().into_bytes(),
+            DOCKER_USER.into(),
+            terminated(FIREWALLD_TABLE),
         ];
         // Route messages contain the next hop but not the device name.
         let hops = [Family::V4, Family::V6].map(|family| {

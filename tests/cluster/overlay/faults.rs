@@ -1,10 +1,12 @@
 //! Tests that the agent repairs or reports interference by other processes on its host.
 
+use std::fs;
+
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, networks::diagnose_network, remove_service, text_at};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, networks::diagnose_network, remove_service, task_containers_on, text_at};
 
-use super::{expect_reachable, spec, task_endpoints};
+use super::{PUBLISHED_PORT, expect_reachable, spec, task_endpoints};
 
 /// A service publishes this port, and an unrelated container holds it on one host.
 const OCCUPIED_PORT: u16 = 18_081;
@@ -25,6 +27,33 @@ pub(super) fn external_changes_are_repaired(cluster: &Cluster) -> Result<()> {
     );
     let web = task_endpoints(cluster, "web")?;
     expect_reachable(cluster, &web, &web)
+}
+
+pub(super) fn tasks_survive_deleted_namespaces(cluster: &Cluster) -> Result<()> {
+    let containers = task_containers_on(cluster, 1..=3)?;
+    let expect_traffic = |number: u8, repair: &str| {
+        cluster.until(&format!("the repair on h{number}"), LONG_TIMEOUT, || {
+            ensure!(fs::read_to_string(cluster.agent(number).log())?.contains(repair), "the log lacks {repair:?}");
+            let web = task_endpoints(cluster, "web")?;
+            expect_reachable(cluster, &web, &web)?;
+            // Two requests reach both tasks.
+            for _ in 0..2 {
+                cluster.testbed().http_get_from_outside((cluster.host(number).ip(), PUBLISHED_PORT), "/")?.ok()?;
+            }
+            Ok(())
+        })
+    };
+    cluster.host(2).sh("ip -all netns delete")?.ok()?;
+    expect_traffic(2, "cluster networks: namespace /run/netns/")?;
+    // Without the agent, nothing holds the namespaces, and the containers lose their interfaces.
+    for number in 1..=3 {
+        cluster.agent(number).stop()?;
+        cluster.host(number).sh("ip -all netns delete")?.ok()?;
+        cluster.agent(number).start_again()?;
+    }
+    (1..=3).try_for_each(|number| expect_traffic(number, "the link to "))?;
+    ensure!(task_containers_on(cluster, 1..=3)? == containers, "containers were replaced");
+    Ok(())
 }
 
 pub(super) fn a_port_conflict_shows_in_the_node_status(cluster: &Cluster) -> Result<()> {

@@ -137,7 +137,9 @@ impl NodeLoop {
         }
         remove_task_files(&self.host).await;
         self.host.networks.leave_cluster();
-        self.host.networks.wait_until_cleared().await;
+        if !self.host.networks.wait_until_cleared().await {
+            tracing::warn!("the cluster networks are not removed yet; retrying in the background");
+        }
         tracing::info!("this host left its swarm");
         self.state = State::Inactive { error: String::new() };
         Ok(())

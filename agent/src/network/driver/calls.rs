@@ -8,12 +8,12 @@ use super::{
 };
 use crate::network::{
     OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
-    dataplane_loop::{LinkSpec, Request},
+    dataplane_loop::Request,
     driver::state::{Attachment, Endpoint},
     routes::Route,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_dataplane::task_mac;
 use swarm_types::NetworkId;
 use tokio::sync::oneshot;
@@ -113,16 +113,15 @@ impl Driver {
     }
 
     /// Creates the endpoint's link.
-    pub(super) async fn join(&self, id: &str) -> Result<JoinResponse, DriverError> {
+    pub(super) async fn join(&self, id: &str, sandbox: Option<PathBuf>) -> Result<JoinResponse, DriverError> {
         let (reply, reply_rx) = oneshot::channel();
         // Reserve the queue slot first, so that links are created and removed in the same order as the state changes.
         let queue = self.requests.reserve().await.map_err(|_| DriverError::Stopping)?;
         {
             let mut state = self.state();
-            let endpoint = state.endpoints().get(id).cloned().ok_or_else(|| DriverError::NoEndpoint(id.to_owned()))?;
-            state.join(id)?;
-            let Endpoint { network, address, ipv6, mac, .. } = endpoint;
-            queue.send(Request::CreateLink(LinkSpec { network, address, ipv6, mac, endpoint: id.to_owned() }, reply));
+            state.join(id, sandbox)?;
+            let endpoint = state.endpoints().get(id).ok_or_else(|| DriverError::NoEndpoint(id.to_owned()))?;
+            queue.send(Request::CreateLink(endpoint.link_spec(id), reply));
         }
         let link = match reply_rx.await.map_err(|_| DriverError::Stopping)? {
             Ok(link) => link,

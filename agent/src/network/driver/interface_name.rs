@@ -2,20 +2,10 @@
 //!
 //! From version 28 on, dockerd calls `EndpointOperInfo` after it has moved the interface and before it starts the container's process.
 
-use super::{Driver, DriverError, protocol::Endpoint};
+use super::{Driver, DriverError};
 use crate::error_chain::chain;
 
 impl Driver {
-    /// Records the container's namespace, which only `Join` names.
-    pub(super) fn record_sandbox(&self, call: &Endpoint) -> Result<(), DriverError> {
-        let mut state = self.state();
-        if let Some(mut endpoint) = state.endpoints().get(&call.endpoint_id).filter(|endpoint| endpoint.interface.is_some()).cloned() {
-            endpoint.sandbox.clone_from(&call.sandbox_key);
-            state.add_endpoint(&call.endpoint_id, endpoint)?;
-        }
-        Ok(())
-    }
-
     /// Only logs a failure, because dockerd ignores the errors of this call.
     pub(super) async fn ensure_interface_name(&self, id: &str) -> Result<(), DriverError> {
         let Some(endpoint) = self.state().link_of(id).cloned() else { return Ok(()) };

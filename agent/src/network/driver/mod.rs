@@ -125,8 +125,7 @@ impl Driver {
             "CreateEndpoint" => Ok(serde_json::to_value(self.create_endpoint(&read::<CreateEndpoint>(body)?).await?)?),
             "Join" => {
                 let call = read::<Endpoint>(body)?;
-                self.record_sandbox(&call)?;
-                Ok(serde_json::to_value(self.join(&call.endpoint_id).await?)?)
+                Ok(serde_json::to_value(self.join(&call.endpoint_id, call.sandbox_key).await?)?)
             }
             "Leave" => self.leave(&read::<Endpoint>(body)?.endpoint_id).await.map(|()| nothing()),
             "DeleteEndpoint" => {

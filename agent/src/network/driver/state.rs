@@ -4,7 +4,7 @@
 //! dockerd's own records. The garbage collector compares the endpoints with dockerd's containers. If a power failure destroys their
 //! file, standalone containers start only when a manager is reachable.
 
-use crate::network::options::AttachRequest;
+use crate::network::{dataplane_loop::LinkSpec, options::AttachRequest};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
@@ -29,7 +29,7 @@ pub(in crate::network) struct Endpoint {
     /// The requested name of the interface in the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::network) interface: Option<String>,
-    /// The container's network namespace, if the interface has a requested name.
+    /// The container's network namespace, from `Join` on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::network) sandbox: Option<PathBuf>,
     /// Sequence number of the endpoint's `Join`; `None` without a link. Among endpoints with one address, the highest owns the link.
@@ -38,6 +38,14 @@ pub(in crate::network) struct Endpoint {
     /// Set for standalone containers.
     #[serde(default)]
     pub(in crate::network) attachment: Option<Attachment>,
+}
+
+impl Endpoint {
+    /// `id` is dockerd's id of this endpoint.
+    pub(super) fn link_spec(&self, id: &str) -> LinkSpec {
+        let Self { network, address, ipv6, mac, interface, sandbox, .. } = self.clone();
+        LinkSpec { network, address, ipv6, mac, endpoint: id.to_owned(), interface, sandbox }
+    }
 }
 
 /// The addresses that the managers allocated to a standalone container.
@@ -147,12 +155,12 @@ impl DriverState {
         self.save()
     }
 
-    /// Makes the endpoint the owner of the link for its address.
-    pub(in crate::network) fn join(&mut self, id: &str) -> io::Result<()> {
+    /// Makes the endpoint the owner of the link for its address. `sandbox` is the container's namespace.
+    pub(in crate::network) fn join(&mut self, id: &str, sandbox: Option<PathBuf>) -> io::Result<()> {
         self.volatile.joins += 1;
         let joins = self.volatile.joins;
         if let Some(endpoint) = self.volatile.endpoints.get_mut(id) {
-            endpoint.joined = Some(joins);
+            (endpoint.joined, endpoint.sandbox) = (Some(joins), sandbox);
         }
         self.save()
     }
@@ -223,6 +231,13 @@ impl DriverState {
         let joined = endpoint.joined?;
         let mut same = self.volatile.endpoints.values().filter(|o| (o.network, o.address) == (endpoint.network, endpoint.address));
         same.all(|other| other.joined.is_none_or(|at| at <= joined)).then_some(endpoint)
+    }
+
+    /// Returns the links of the joined endpoints, oldest first.
+    pub(in crate::network) fn links(&self) -> Vec<LinkSpec> {
+        let mut joined = Vec::from_iter(self.endpoints().iter().filter(|(id, _)| self.link_of(id).is_some()));
+        joined.sort_by_key(|(_, endpoint)| endpoint.joined);
+        joined.iter().map(|(id, endpoint)| endpoint.link_spec(id)).collect()
     }
 
     /// Deletes the state and its files after the host has left the cluster.
@@ -304,7 +319,7 @@ mod tests {
         let mut state = DriverState::open(&path);
         state.add_network("n", endpoint(3).network).expect("writes");
         state.add_endpoint("e", endpoint(3)).expect("writes");
-        state.join("e").expect("writes");
+        state.join("e", None).expect("writes");
         let again = DriverState::open(&path);
         assert_eq!((&again.durable, &again.volatile), (&state.durable, &state.volatile));
         assert_eq!(again.network("n"), Some(endpoint(3).network));
@@ -335,10 +350,10 @@ mod tests {
         for id in ["old", "new", "other"] {
             state.add_endpoint(id, endpoint(if id == "other" { 4 } else { 3 })).expect("writes");
         }
-        state.join("old").expect("writes");
+        state.join("old", None).expect("writes");
         assert!(state.link_of("old").is_some() && state.link_of("new").is_none());
-        state.join("new").expect("writes");
-        state.join("other").expect("writes");
+        state.join("new", None).expect("writes");
+        state.join("other", None).expect("writes");
         assert!(state.link_of("old").is_none() && state.link_of("new").is_some());
         state.leave("new").expect("writes");
         assert!(state.link_of("new").is_none());

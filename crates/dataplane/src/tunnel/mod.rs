@@ -58,29 +58,31 @@ impl Tunnel {
     ) -> Result<Self, Error> {
         let (namespace, created) = Netns::ensure(&prefix.tunnel())?;
         if created {
-            report.added += 1;
+            report.record_addition(format_args!("namespace {}", prefix.tunnel()));
             // Existing VXLAN devices still have their sockets in the previous namespace.
             remove_stale_devices(prefix, host)?;
         }
-        report.added += namespace.enter(|| ensure_settings(SETTINGS))?;
+        namespace.enter(|| ensure_settings(SETTINGS, report))?;
         let identity = TunnelIdentity::of(desired, config);
         let id = namespace.id()?;
         let old = old.filter(|old| old.identity == identity && old.namespace.id().is_ok_and(|old| old == id));
         let backend = match Backend::find(&namespace, old.map(|old| old.backend), &identity, userspace_tunnel)? {
             Some(backend) => backend,
             None => {
-                report.added += 1;
+                report.record_addition("WireGuard");
                 Backend::start((host, &namespace, &prefix.tunnel()), &identity, config.mtu, userspace_tunnel)?
             }
         };
         let mut tunnel = Self { namespace, backend, identity };
-        report.added += ensure_device(&tunnel.namespace, desired.node, config.mtu)?;
+        if ensure_device(&tunnel.namespace, desired.node, config.mtu)? > 0 {
+            report.record_replacement(format_args!("device {TUNNEL}"));
+        }
         let (added, removed) = match &mut tunnel.backend {
             Backend::Kernel(backend) => tunnel.namespace.enter(|| backend.set_peers(tunnel_address(desired.node), &config.peers))?,
             Backend::Userspace => userspace_tunnel.set_peers(&config.peers)?,
         };
-        report.added += added;
-        report.removed += removed;
+        (0..added).for_each(|_| report.record_addition("a WireGuard peer"));
+        (0..removed).for_each(|_| report.record_removal("a WireGuard peer"));
         Ok(tunnel)
     }
 }

@@ -73,55 +73,63 @@ fn a_connection_from_a_published_port_does_not_close_it() {
     drop((connection, listener));
 }
 
+/// Runs a shell command in a namespace and returns its output.
+fn sh(namespace: &Netns, command: &str) -> String {
+    let output = namespace.enter(|| Ok(Command::new("sh").args(["-ec", command]).output())).expect("a namespace").expect("a shell");
+    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
 #[test]
-fn mesh_rules_come_after_docker_user_and_before_a_final_reject() {
+fn the_mesh_passes_a_dropping_forward_chain_and_obeys_docker_user() {
     let mut bed = Testbed::new();
     let (client, host) = (bed.external_client(), bed.pin("h1"));
-    let iptables = |arguments: &str| {
-        let output = host.enter(|| Ok(Command::new("iptables").arg("-w").args(arguments.split_whitespace()).output()));
-        let output = output.expect("a namespace").expect("iptables");
-        assert!(output.status.success(), "iptables {arguments}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).expect("text")
-    };
-    let (up, entry) = (format!("{}up", bed.prefix(1)), format!("{}in", bed.prefix(1)));
-    let from_outside = "-s 198.51.100.2/32 -i out";
-    for rule in [
-        "-P FORWARD DROP",
-        "-N DOCKER-USER",
-        "-A FORWARD -j DOCKER-USER",
-        "-A FORWARD -j REJECT",
-        // Older agents put their rules here.
-        &format!("-A DOCKER-USER -o {up} -j ACCEPT"),
-        &format!("-A DOCKER-USER {from_outside} -j RETURN"),
-        "-A DOCKER-USER -j RETURN",
-    ] {
-        iptables(rule);
-    }
+    let chain = format!("{}-forward", bed.prefix(1));
+    sh(&host, "iptables -w -P FORWARD DROP; iptables -w -A FORWARD -j REJECT");
     assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
-    let forward = iptables("-S FORWARD");
-    let forward: Vec<_> = forward.lines().filter_map(|line| line.strip_prefix("-A FORWARD ")).collect();
-    let ours = [&up, &entry].map(|device| [format!("-i {device} -j ACCEPT"), format!("-o {device} -j ACCEPT")]);
-    assert_eq!((forward[0], forward.len()), ("-j DOCKER-USER", 6), "{forward:?}");
-    assert!(ours.iter().flatten().all(|rule| forward[1..5].contains(&rule.as_str())), "{forward:?}");
-    assert!(!iptables("-S DOCKER-USER").contains(&up));
-
     let task = task(&mut bed);
     let server = serve(&task, "one", 80, 2);
     assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
-    iptables(&format!("-I DOCKER-USER {from_outside} -p tcp -m conntrack --ctorigdstport 8080 -j REJECT --reject-with tcp-reset"));
-    let refused = client.enter(|| Ok(TcpStream::connect_timeout(&(ENTRY, 8080).into(), Duration::from_secs(10))));
-    assert_eq!(refused.expect("a namespace").map_err(|error| error.kind()).err(), Some(ErrorKind::ConnectionRefused));
-    // When the jump to DOCKER-USER moves, the mesh's rules must follow it.
-    iptables("-D DOCKER-USER 1");
-    iptables("-D FORWARD -j DOCKER-USER");
-    iptables("-A FORWARD -j DOCKER-USER");
-    let report = bed.planes[0].ensure(&published());
-    assert_eq!((report.added, report.repaired), (4, 4), "{report:?}");
-    iptables("-D FORWARD -j REJECT");
+
+    // dockerd creates DOCKER-USER later. A rule above its jump keeps its precedence.
+    sh(&host, "iptables -w -N DOCKER-USER; iptables -w -I FORWARD -j DOCKER-USER; iptables -w -I FORWARD -s 203.0.113.9 -j DROP");
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
+    let forward = sh(&host, "iptables -w -S FORWARD | cut -d ' ' -f 3- | sed -n 2,4p");
+    assert_eq!(forward, format!("-s 203.0.113.9/32 -j DROP\n-j {chain}\n-j DOCKER-USER\n"));
+
+    sh(&host, "iptables -w -F");
+    let compared = bed.planes[0].compare(&published()).remove(NET).expect("a network").expect("a comparison");
+    assert_eq!(compared["nftables"].missing, [format!("iptables chain {chain}"), format!("iptables rule FORWARD -j {chain}")]);
+    let repairs = bed.planes[0].ensure(&published()).repairs;
+    let expected = compared["nftables"].missing.iter().map(|subject| format!("network {NET}: {subject} was missing and is restored"));
+    assert_eq!(repairs, Vec::from_iter(expected));
     assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
     server.join().expect("a server that does not panic");
+
+    // FORWARD itself no longer leads to DOCKER-USER.
+    sh(&host, "iptables -w -I DOCKER-USER -i out -p tcp -m conntrack --ctorigdstport 8080 -j REJECT --reject-with tcp-reset");
+    let refused = client.enter(|| Ok(TcpStream::connect_timeout(&(ENTRY, 8080).into(), Duration::from_secs(10))));
+    assert_eq!(refused.expect("a namespace").map_err(|error| error.kind()).err(), Some(ErrorKind::ConnectionRefused));
     bed.planes[0].clear().expect("an empty host");
-    assert!(!iptables("-S").contains(&up));
+    assert!(!sh(&host, "iptables -w -S").contains(&chain));
+}
+
+#[test]
+fn each_repair_of_the_host_is_described() {
+    let mut bed = Testbed::new();
+    let (host, uplink) = (bed.pin("h1"), format!("{}up", bed.prefix(1)));
+    assert_eq!(bed.planes[0].ensure(&published()).repairs, Vec::<String>::new());
+    for (change, description) in [
+        ("echo 0 >/proc/sys/net/ipv4/ip_forward".to_owned(), "sysctl net/ipv4/ip_forward=1 was changed".to_owned()),
+        ("ip route del 10.0.1.0/24".to_owned(), "the route to 10.0.1.0/24 was missing".to_owned()),
+        (format!("ip link set {uplink} down"), format!("the state of device {uplink} was changed")),
+        (format!("ip address flush dev {uplink}"), "/30 was missing".to_owned()),
+        (format!("nft delete table ip {}", bed.prefix(1)), format!("nftables table ip {} was changed", bed.prefix(1))),
+    ] {
+        sh(&host, &change);
+        let report = bed.planes[0].ensure(&published());
+        assert!(report.repairs.iter().any(|repair| repair.contains(&description)), "{change}: {report:?}");
+        assert_eq!(bed.planes[0].ensure(&published()), Report::default(), "{change}");
+    }
 }

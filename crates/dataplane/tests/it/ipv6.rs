@@ -101,7 +101,7 @@ fn external_changes_are_repaired() {
     assert_eq!(wrong("addresses"), text("fd00::1/128 dev t0a000103", ""));
     assert_eq!(wrong("nftables"), text("table ip6 swarm", "table ip6 swarm (modified externally)"));
     let report = ensure(&mut bed).remove(0);
-    assert_eq!((report.added, report.removed, report.repaired), (3, 1, 4), "{report:?}");
+    assert_eq!((report.added, report.removed, report.repairs.len()), (3, 1, 4), "{report:?}");
     assert_eq!(ensure(&mut bed), vec![Report::default(); 2]);
 }
 

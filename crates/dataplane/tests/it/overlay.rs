@@ -70,7 +70,7 @@ fn ensure_is_idempotent_and_repairs_external_changes() {
     assert_eq!(wrong("nftables"), text("table ip swarm", "table ip swarm (modified externally)"));
     assert_eq!((wrong("devices"), wrong("forwarding"), wrong("addresses")), (text("", ""), text("", ""), text("", "")));
     let report = ensure(&mut bed, &tasks, &services).remove(0);
-    assert_eq!((report.added, report.removed, report.repaired), (3, 1, 4), "{report:?}");
+    assert_eq!((report.added, report.removed, report.repairs.len()), (3, 1, 4), "{report:?}");
     assert_eq!(ensure(&mut bed, &tasks, &services), vec![Report::default(); 2]);
     let compared = bed.planes[0].compare(&state).remove(NET).expect("the network").expect("the kernel state is readable");
     assert!(compared.values().all(|it| it.desired == it.actual && it.missing.is_empty() && it.unexpected.is_empty()), "{compared:?}");
@@ -88,7 +88,7 @@ fn update_skips_unchanged_networks() {
     assert_eq!(plane.update(&desired(1, &tasks, &services)), Report::default());
     let one_less = desired(1, &tasks, &[(VIP, &[ONE])]);
     let report = plane.update(&one_less);
-    assert_eq!((report.added, report.removed, report.repaired), (2, 0, 0), "the route and the table: {report:?}");
+    assert_eq!((report.added, report.removed, report.repairs.len()), (2, 0, 0), "the route and the table: {report:?}");
     assert_eq!(plane.ensure(&one_less), Report::default());
     let gone = swarm_dataplane::DesiredState { networks: BTreeMap::new(), ..one_less };
     assert_eq!(plane.update(&gone).removed, 1);
@@ -160,7 +160,7 @@ fn a_port_in_use_is_reported_and_published_once_it_is_free() {
     assert!(report.warnings[0].starts_with("published port 8080/tcp cannot be opened"), "{report:?}");
     drop(holder);
     let report = bed.planes[0].ensure(&state);
-    assert!(report.warnings.is_empty() && report.added > 0 && report.repaired == 0, "{report:?}");
+    assert!(report.warnings.is_empty() && report.added > 0 && report.repairs.is_empty(), "{report:?}");
     assert_eq!(bed.planes[0].ensure(&state), Report::default());
 }
 

@@ -219,7 +219,7 @@ fn a_change_among_many_services_is_small() {
         let started = std::time::Instant::now();
         let report = bed.planes[0].ensure(&state(round % 2 == 0));
         quickest = quickest.min(started.elapsed());
-        assert_eq!((report.added, report.removed, report.repaired, report.errors), (1, 0, 0, vec![]));
+        assert_eq!((report.added, report.removed, report.repairs.len(), report.errors), (1, 0, 0, vec![]));
     }
     println!("{quickest:?} for a change");
 }

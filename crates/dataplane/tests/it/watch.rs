@@ -70,7 +70,7 @@ async fn detects_external_changes_and_ignores_container_links() {
     };
     tokio::time::timeout(SOON, attempt).await.expect("polling detects the change");
     let report = bed.planes[0].ensure(&state);
-    assert!(report.repaired >= 9 && report.errors.is_empty(), "{report:?}");
+    assert!(report.repairs.len() >= 9 && report.errors.is_empty(), "{report:?}");
     watch.set_networks([NET].into_iter()).expect("a subscription");
     settle(&watch).await;
     let mut other = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 9), &[two])]);

@@ -1,0 +1,191 @@
+//! Lets the routing mesh pass the host's firewall. The functions run in the host namespace.
+//!
+//! A drop in any table is final, so the agent's own nftables table cannot accept packets on behalf of iptables. The agent therefore has a
+//! chain in iptables' `filter` table. `FORWARD` jumps to it. It passes the packets of the agent's devices to `DOCKER-USER`, if that chain
+//! exists, and then accepts them.
+//!
+//! firewalld needs two more things. The uplink must be in a zone that accepts its packets. And a reload flushes iptables but not the agent's
+//! DNAT rules, which would open the ports that `DOCKER-USER` closes. So a rule in iptables sets [`FILTERED_MARK`], and the agent's table
+//! drops new connections without it. The agent restores that rule last.
+
+use std::io;
+use std::path::Path;
+
+use crate::desired::Family;
+use crate::error::Error;
+use crate::names::Prefix;
+use crate::program;
+use crate::report::Report;
+
+/// The packet mark bit that shows that iptables has its rules. It exists only within the forward hook, for packets to the agent's devices.
+pub(crate) const FILTERED_MARK: u32 = 0x1000_0000;
+pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
+/// firewalld creates this directory when it starts.
+const FIREWALLD_DIR: &str = "/run/firewalld";
+const FIREWALLD_BUS_NAME: &str = "org.fedoraproject.FirewallD1";
+
+/// Returns whether iptables sets [`FILTERED_MARK`]. Does nothing on a host without iptables.
+pub(crate) fn ensure_rules(prefix: Prefix, family: Family, report: &mut Report) -> Result<bool, Error> {
+    let has_firewalld = Path::new(FIREWALLD_DIR).exists();
+    let mark = mark_rule(prefix);
+    // A reload that starts after this listing must not get the mark back in this pass.
+    let mangle = if has_firewalld { list(family, "mangle")? } else { None };
+    let lacks_mark = mangle.as_ref().is_some_and(|rules| !rules.lines().any(|line| line == format!("-A {mark}")));
+    if has_firewalld {
+        // firewalld responds only after it has finished a reload.
+        ensure_zone(&prefix.uplink(), report)?;
+    }
+    let Some(listing) = list(family, "filter")? else { return Ok(false) };
+    let chain = ForwardChain::compare(prefix, &listing);
+    if !chain.commands.is_empty() {
+        restore(family, "filter", &chain.commands)?;
+    }
+    chain.missing.iter().for_each(|subject| report.record_addition(format!("{} {subject}", iptables(family))));
+    if lacks_mark {
+        restore(family, "mangle", &[format!("-I {mark}")])?;
+        report.record_addition(format!("{} rule -t mangle {mark}", iptables(family)));
+    }
+    Ok(mangle.is_some())
+}
+
+/// Returns the missing parts of the agent's chain. `None` means that the host has no iptables.
+pub(crate) fn observe_missing(prefix: Prefix, family: Family) -> Result<Option<Vec<String>>, Error> {
+    Ok(list(family, "filter")?.map(|listing| ForwardChain::compare(prefix, &listing).missing))
+}
+
+/// Returns whether `FORWARD` drops packets by default and has none of dockerd's rules, which cuts off its bridges. Blocks.
+pub fn observe_blocked_bridges() -> Result<bool, Error> {
+    let is_of_engine = |line: &str| line.starts_with("-A FORWARD ") && line.to_ascii_lowercase().contains("docker");
+    let is_blocked = |listing: String| listing.lines().any(|line| line == "-P FORWARD DROP") && !listing.lines().any(is_of_engine);
+    Ok(list(Family::V4, "filter")?.is_some_and(is_blocked))
+}
+
+pub(crate) fn remove_rules(prefix: Prefix, family: Family) -> Result<(), Error> {
+    let chain = prefix.forward_chain();
+    for (table, rule) in [("filter", format!("FORWARD -j {chain}")), ("mangle", mark_rule(prefix))] {
+        // A table that iptables cannot read has never got a rule from the agent.
+        let listing = list(family, table).ok().flatten().unwrap_or_default();
+        let mut commands: Vec<_> = listing.lines().filter(|line| *line == format!("-A {rule}")).map(|_| format!("-D {rule}")).collect();
+        if listing.lines().any(|line| line == format!("-N {chain}")) {
+            commands.extend([format!("-F {chain}"), format!("-X {chain}")]);
+        }
+        if !commands.is_empty() {
+            restore(family, table, &commands)?;
+        }
+    }
+    Ok(())
+}
+
+/// Takes the uplink out of its zone.
+pub(crate) fn remove_from_zone(prefix: Prefix) -> Result<(), Error> {
+    if !Path::new(FIREWALLD_DIR).exists() || !is_firewalld_running() {
+        return Ok(());
+    }
+    let device = prefix.uplink();
+    match call_firewalld("getZoneOfInterface", &[&device])?.first() {
+        Some(zone) => call_firewalld("removeInterface", &[zone, &device]).map(drop),
+        None => Ok(()),
+    }
+}
+
+/// The difference between the `filter` table and the agent's chain with its jump.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct ForwardChain {
+    /// The input for `iptables-restore` that removes the difference.
+    commands: Vec<String>,
+    /// Omits the changes that only follow dockerd's normal work.
+    missing: Vec<String>,
+}
+
+impl ForwardChain {
+    /// `listing` is the output of `iptables -S`.
+    fn compare(prefix: Prefix, listing: &str) -> Self {
+        let chain = prefix.forward_chain();
+        let rules_of = |chain: &str| Vec::from_iter(listing.lines().filter_map(|line| line.strip_prefix(&format!("-A {chain} "))));
+        let (to_docker_user, to_chain) = (format!("-j {DOCKER_USER}"), format!("-j {chain}"));
+        let mut desired = vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
+        let observed = rules_of(&chain);
+        let is_complete = observed == desired;
+        if listing.lines().any(|line| line == format!("-N {DOCKER_USER}")) {
+            desired.insert(1, to_docker_user.clone());
+        }
+        let mut diff = Self::default();
+        if observed != desired {
+            diff.commands.push(format!(":{chain} - [0:0]"));
+            diff.commands.extend(desired.iter().map(|rule| format!("-A {chain} {rule}")));
+            diff.missing.extend((!is_complete).then(|| format!("chain {chain}")));
+        }
+        let forward = rules_of("FORWARD");
+        let position = |rule: &str| forward.iter().position(|known| *known == rule);
+        match (position(&to_chain), position(&to_docker_user)) {
+            (None, _) => {
+                diff.commands.push(format!("-I FORWARD 1 {to_chain}"));
+                diff.missing.push(format!("rule FORWARD {to_chain}"));
+            }
+            // dockerd moves its jump to the top. A packet must pass DOCKER-USER only once, because its rules may count packets.
+            (Some(own), Some(dockers)) if dockers < own => {
+                diff.commands.extend([format!("-D FORWARD {to_chain}"), format!("-I FORWARD {} {to_chain}", dockers + 1)]);
+            }
+            // The rules that the operator inserts above keep their precedence.
+            (Some(_), _) => {}
+        }
+        diff
+    }
+}
+
+/// In the form that `iptables -S` prints.
+fn mark_rule(prefix: Prefix) -> String {
+    format!("FORWARD -o {prefix}+ -j MARK --set-xmark {FILTERED_MARK:#x}/{FILTERED_MARK:#x}")
+}
+
+/// Returns `None` if iptables is not installed.
+fn list(family: Family, table: &str) -> Result<Option<String>, Error> {
+    match program::run(iptables(family), &["--wait", "--table", table, "--list-rules"], "") {
+        Err(Error::Run { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        listing => listing.map(Some),
+    }
+}
+
+/// Applies the commands atomically.
+fn restore(family: Family, table: &str, commands: &[String]) -> Result<(), Error> {
+    let name = match family {
+        Family::V4 => "iptables-restore",
+        Family::V6 => "ip6tables-restore",
+    };
+    program::run(name, &["--wait", "--noflush"], &format!("*{table}\n{}\nCOMMIT\n", commands.join("\n"))).map(drop)
+}
+
+pub(crate) fn iptables(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "iptables",
+        Family::V6 => "ip6tables",
+    }
+}
+
+/// Puts the device into the zone `docker`, unless the operator has chosen a zone. firewalld keeps that across reloads, but not restarts.
+fn ensure_zone(device: &str, report: &mut Report) -> Result<(), Error> {
+    if !is_firewalld_running() || !call_firewalld("getZoneOfInterface", &[device])?.is_empty() {
+        return Ok(());
+    }
+    // dockerd creates its zone only if firewalld ran first. Both zones accept everything.
+    let zone = if call_firewalld("getZones", &[])?.iter().any(|zone| zone == "docker") { "docker" } else { "trusted" };
+    call_firewalld("addInterface", &[zone, device])?;
+    report.record_addition(format!("device {device} in firewalld's zone {zone}"));
+    Ok(())
+}
+
+/// The call fails on a host without D-Bus, where firewalld cannot run either.
+fn is_firewalld_running() -> bool {
+    const BUS: &str = "org.freedesktop.DBus";
+    let response = program::run("busctl", &["call", BUS, "/org/freedesktop/DBus", BUS, "NameHasOwner", "s", FIREWALLD_BUS_NAME], "");
+    response.is_ok_and(|response| response.trim() == "b true")
+}
+
+/// Calls a method of the zone interface, and returns the non-empty strings of the response. `busctl` comes with systemd, and takes a
+/// hundredth of the time of `firewall-cmd`.
+fn call_firewalld(method: &str, arguments: &[&str]) -> Result<Vec<String>, Error> {
+    let (interface, signature) = (format!("{FIREWALLD_BUS_NAME}.zone"), "s".repeat(arguments.len()));
+    let call = ["call", "--auto-start=no", "--timeout=10", FIREWALLD_BUS_NAME, "/org/fedoraproject/FirewallD1", &interface, method];
+    let response = program::run("busctl", &[&call[..], &[&signature], arguments].concat(), "")?;
+    Ok(response.split('"').skip(1).step_by(2).filter(|text| !text.is_empty()).map(str::to_owned).collect())
+}
