@@ -30,6 +30,9 @@ pub struct Flags {
     /// Configuration file (TOML) with the same keys as these flags; flags win
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Remove the manager process, the tasks and the networks that a stopped agent has left on this host, and exit; the state stays
+    #[arg(long)]
+    pub clean_up: bool,
     #[command(flatten)]
     settings: Settings,
 }

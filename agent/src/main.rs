@@ -21,14 +21,16 @@ fn main() -> ExitCode {
     {
         return outcome(start_standby(state_dir.as_ref(), socket.as_ref()));
     }
-    let config = match Flags::parse().config() {
+    let flags = Flags::parse();
+    let is_clean_up = flags.clean_up;
+    let config = match flags.config() {
         Ok(config) => config,
         Err(error) => {
             eprintln!("swarm-agent: {}", chain(&error));
             return ExitCode::FAILURE;
         }
     };
-    outcome(daemon::run(config))
+    outcome(if is_clean_up { daemon::clean_up(&config) } else { daemon::run(config) })
 }
 
 fn outcome(result: Result<(), impl std::error::Error>) -> ExitCode {

@@ -52,6 +52,7 @@ pub fn router(control: Control) -> Router {
         .route(paths::INTERNAL_STATUS, get(status))
         .route(paths::INTERNAL_ADDRESSES, post(set_addresses))
         .route(paths::INTERNAL_STOP, post(stop))
+        .route(paths::INTERNAL_PREPARE_RESTART, post(prepare_restart))
         .route(paths::INTERNAL_CERTS_CHANGED, post(certs_changed))
         .route(paths::INTERNAL_RENEW, post(renew))
         .route(paths::INTERNAL_LEAVE, post(leave))
@@ -63,7 +64,7 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
     let raft = control.raft.borrow().clone();
     let store = raft.as_ref().map(RaftNode::store);
     let clock_fault = raft.as_ref().and_then(|raft| raft.clock_fault()).map(|fault| fault.to_string());
-    let warnings = raft.as_ref().and_then(RaftNode::slow_disk_warning).into_iter().collect();
+    let warnings = raft.iter().flat_map(|raft| [raft.slow_disk_warning(), raft.restart_warning()]).flatten().collect();
     Json(ManagerStatus { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
 }
 
@@ -115,6 +116,11 @@ async fn set_addresses(State(control): State<Control>, Json(new): Json<ManagerAd
 
 async fn stop(State(control): State<Control>) {
     control.stop.notify_one();
+}
+
+async fn prepare_restart(State(control): State<Control>) -> Result<(), (StatusCode, String)> {
+    let raft = control.raft.borrow().clone().ok_or_else(|| (StatusCode::CONFLICT, "it is still starting".to_owned()))?;
+    raft.prepare_restart().await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))
 }
 
 async fn certs_changed(State(control): State<Control>) {

@@ -10,11 +10,11 @@ use std::{env, fs};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::json;
-use swarm_testkit::{AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir};
+use swarm_testkit::{AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir, run_with_timeout};
 use swarm_tests::networks::{get_from, task_endpoints};
-use swarm_tests::scenario::{CheckOrder, Scenario};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, service, swarm_stdout, update};
-use swarm_tests::{TIMEOUT, task_containers_on};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
 use crate::failover::writer::{WriteRecorder, config_names, expect_on_all_managers};
 use crate::failover::{expect_no_restarts, leader};
@@ -28,8 +28,14 @@ const NEW_BUILD: &str = "new-build";
 /// The link from a host's directory to its installed build.
 const INSTALLED_BUILD: &str = "installed-build";
 
+const CHECKS: &[Check<Cluster>] = &[
+    ("containers and writes survive", containers_and_writes_survive),
+    ("agents replace their managers one at a time, and only with a quorum", agents_replace_their_managers),
+    ("a clean-up leaves nothing running, and the next agent resumes", clean_up_keeps_the_membership),
+];
+
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("upgrade", CheckOrder::Sequence, set_up, &[("containers and writes survive", containers_and_writes_survive)])]
+    vec![Scenario::new("upgrade", CheckOrder::Sequence, set_up, CHECKS)]
 }
 
 fn set_up() -> Result<Cluster> {
@@ -67,6 +73,59 @@ fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
     expect_on_all_managers(cluster, &recorder.names())?;
     expect_overlay_traffic(cluster)?;
     expect_no_restarts(cluster, &containers)
+}
+
+fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
+    let manager_pids = || Vec::from_iter((1..=MANAGERS).map(|number| cluster.agent(number).manager().map(|manager| manager.pid)));
+    let (before, containers) = (manager_pids(), task_containers_on(cluster, 1..=HOSTS)?);
+    // A package manager renames the new program over the old one.
+    let program = cluster.testbed().dir().join(NEW_BUILD).join("swarm-manager");
+    fs::copy(&program, program.with_extension("new"))?;
+    fs::rename(program.with_extension("new"), &program)?;
+
+    let paused = cluster.agent(3).manager().context("the manager does not run")?;
+    paused.signal(Signal::SIGSTOP)?;
+    let postponed = cluster.agent(1).restart().and_then(|()| {
+        cluster.until("the reason for the delay", LONG_TIMEOUT, || {
+            let findings = cluster.swarm(1, &["doctor", "--local"])?;
+            ensure!(findings.stdout.contains("still runs its previous build: 1 other managers are up to date, and 2 are"), "{findings}");
+            Ok(())
+        })
+    });
+    let during = manager_pids();
+    paused.signal(Signal::SIGCONT)?;
+    postponed?;
+    ensure!(during == before, "a manager restarted without a quorum");
+
+    (2..=MANAGERS).try_for_each(|number| cluster.agent(number).restart())?;
+    cluster.until("new manager processes", LONG_TIMEOUT, || {
+        ensure!(manager_pids().iter().all(|pid| pid.is_some() && !before.contains(pid)), "some managers are old");
+        Ok(())
+    })?;
+    wait_for_cluster(cluster)?;
+    expect_no_restarts(cluster, &containers)
+}
+
+fn clean_up_keeps_the_membership(cluster: &Cluster) -> Result<()> {
+    let (agent, host) = (cluster.agent(2), cluster.host(2));
+    let clean_up = || {
+        let mut command = agent.command()?;
+        command.arg("--clean-up");
+        run_with_timeout(command, LONG_TIMEOUT, None)
+    };
+    ensure!(!clean_up()?.status.success(), "a clean-up ran beside the agent");
+    agent.stop()?;
+    clean_up()?.ok()?;
+    ensure!(agent.manager().is_none(), "the manager runs");
+    let objects =
+        host.sh("{ ip -o link; ip netns; nft list ruleset; iptables-save; ls /run/docker/plugins; } | grep -E 'sw[0-9a-f]{6}' || true")?;
+    let left = [objects, host.docker(&["ps", "--all", "--quiet"])?, host.docker(&["network", "ls", "--quiet", "--filter", "name=front"])?];
+    ensure!(left.iter().all(|output| output.status.success() && output.stdout.is_empty()), "{left:?}");
+    agent.start_again()?;
+    wait_for_cluster(cluster)?;
+    update_service(cluster, "reinstalled")?;
+    cluster.wait_running("steady", HOSTS.into(), TIMEOUT)?;
+    expect_overlay_traffic(cluster)
 }
 
 fn upgrade_hosts(cluster: &Cluster, recorder: &WriteRecorder) -> Result<()> {

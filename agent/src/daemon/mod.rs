@@ -1,5 +1,6 @@
 //! Wires the agent's modules together, spawns their loops and handles signals.
 
+mod clean_up;
 mod description;
 mod host;
 mod lock;
@@ -9,6 +10,7 @@ mod node;
 mod paths;
 mod systemd;
 
+pub use clean_up::clean_up;
 pub use lock::LockError;
 pub use node::NodeStartError;
 
@@ -75,13 +77,19 @@ pub enum DaemonError {
     NodeLoopExit,
     #[error("the loops of cluster networks ended unexpectedly")]
     NetworkLoopExit,
+    #[error("the clean-up is incomplete: {}", .0.join("; "))]
+    CleanUp(Vec<String>),
 }
 
 /// Runs the agent until SIGTERM or SIGINT, or until a loop exits unexpectedly. Containers and the manager keep running.
 pub fn run(config: Config) -> Result<(), DaemonError> {
     logging::init(config.log_level, config.log_format);
+    with_runtime(serve(config))
+}
+
+fn with_runtime(work: impl Future<Output = Result<(), DaemonError>>) -> Result<(), DaemonError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(DaemonError::Start)?;
-    let result = runtime.block_on(serve(config));
+    let result = runtime.block_on(work);
     // Aborts open requests and does not wait for blocking jobs.
     runtime.shutdown_background();
     result
@@ -123,7 +131,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     };
     let driver_fault = description.driver_fault.subscribe();
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
-    let doctor = Arc::new(Doctor::new(config.hostname.clone(), config.docker_host.clone(), paths.state_dir.clone()));
+    let doctor =
+        Arc::new(Doctor::new(config.hostname.clone(), config.docker_host.clone(), paths.state_dir.clone(), paths.manager_socket.clone()));
     let host = HostContext {
         doctor: Arc::clone(&doctor),
         config: config.clone(),

@@ -1,9 +1,10 @@
-//! Checks the engine, the kernel, the disks, the clock and the address of this host.
+//! Checks the engine, the kernel, the disks, the manager, the clock and the address of this host.
 
 use crate::{
     backend::{self, BackendError, Endpoint},
     chain,
     identity::{address::system_address, interfaces::interfaces},
+    supervisor,
 };
 use http::Method;
 use nix::sys::statvfs::statvfs;
@@ -35,20 +36,29 @@ const MTU_LOW: u32 = 1410;
 pub(super) struct HostChecks {
     pub(super) engine: Endpoint,
     pub(super) state_dir: PathBuf,
+    pub(super) manager_socket: PathBuf,
 }
 
 impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
-        let (info, kernel) = tokio::join!(self.fetch_engine_info(), blocking(check_kernel));
+        let (info, kernel, manager) = tokio::join!(self.fetch_engine_info(), blocking(check_kernel), self.fetch_manager_warnings());
         let mut dirs = vec![self.state_dir.clone()];
         dirs.extend(info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from));
         // The engine's directory is absent if the engine runs in another mount namespace.
         let disks: Vec<_> = blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
-        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks].concat()
+        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks, manager].concat()
     }
 
     pub(super) async fn errors(&self) -> Vec<Finding> {
         self.check().await.into_iter().filter(|finding| finding.severity == Severity::Error).collect()
+    }
+
+    /// A host without a running manager has none. Other checks report a manager that should run.
+    async fn fetch_manager_warnings(&self) -> Vec<Finding> {
+        let warnings = supervisor::status(&self.manager_socket).await.into_iter().flat_map(|status| status.warnings);
+        warnings
+            .map(|text| Finding::warning("manager", text.trim_start_matches("WARNING: "), "Remove the cause, and the warning ends"))
+            .collect()
     }
 
     async fn fetch_engine_info(&self) -> Result<Value, Box<Finding>> {
@@ -106,10 +116,21 @@ fn check_kernel() -> Vec<Finding> {
         (features.vxlan, Finding::ok("vxlan", "the kernel creates VXLAN devices"), "Install the kernel module vxlan"),
         (features.conntrack, conntrack, "Install the kernel module nf_conntrack_netlink"),
     ];
-    Vec::from(checks.map(|(result, finding, advice)| match result {
+    let findings = checks.map(|(result, finding, advice)| match result {
         Ok(()) => finding,
         Err(error) => Finding::error(&finding.check, chain(&error), advice),
-    }))
+    });
+    findings.into_iter().chain(check_bridges()).collect()
+}
+
+fn check_bridges() -> Option<Finding> {
+    const BLOCKED: &str = "FORWARD drops packets and lacks the rules of dockerd, so only tasks with a published port can reach the outside";
+    match swarm_dataplane::observe_blocked_bridges() {
+        Ok(is_blocked) => {
+            is_blocked.then(|| Finding::warning("firewall", BLOCKED, "Restart dockerd, or accept docker_gwbridge in FORWARD"))
+        }
+        Err(error) => Some(Finding::warning("firewall", chain(&error), "Check that `iptables -S` works")),
+    }
 }
 
 fn check_conntrack_usage(count: u64, max: u64) -> Finding {

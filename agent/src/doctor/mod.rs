@@ -36,8 +36,8 @@ pub(crate) struct Doctor {
 }
 
 impl Doctor {
-    pub(crate) fn new(hostname: String, engine: Endpoint, state_dir: PathBuf) -> Self {
-        Self { hostname, host: HostChecks { engine, state_dir }, member: watch::Sender::default() }
+    pub(crate) fn new(hostname: String, engine: Endpoint, state_dir: PathBuf, manager_socket: PathBuf) -> Self {
+        Self { hostname, host: HostChecks { engine, state_dir, manager_socket }, member: watch::Sender::default() }
     }
 
     pub(crate) fn hostname(&self) -> &str {

@@ -82,6 +82,5 @@ fn check_membership(view: &NodeView, manager: ManagerStatus) -> Vec<Finding> {
         other => Finding::error("node", format!("the state of the node is {other}"), READ_LOG),
     };
     let clock = manager.clock_fault.map(|fault| Finding::error("clock", fault, "Enable NTP on all hosts"));
-    let warnings = manager.warnings.iter().map(|warning| Finding::warning("node", warning.trim_start_matches("WARNING: "), READ_LOG));
-    std::iter::once(state).chain(clock).chain(warnings).collect()
+    std::iter::once(state).chain(clock).collect()
 }

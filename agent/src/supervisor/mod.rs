@@ -1,9 +1,11 @@
 //! Starts, monitors, restarts and stops the local manager process. The node loop decides whether a manager should run.
 //!
-//! At most one manager runs per state directory. The manager outlives the agent, and the next agent adopts it.
+//! At most one manager runs per state directory. The manager outlives the agent, and the next agent adopts it. After an upgrade, that
+//! agent restarts it as soon as the other managers can do without it.
 
 mod log_file;
 mod process;
+mod replacement;
 mod unit;
 
 pub use unit::Unit;
@@ -17,6 +19,7 @@ use crate::{
 use http::Method;
 use log_file::LogFile;
 use process::ManagerProcess;
+use replacement::Replacement;
 use std::{path::PathBuf, time::Duration};
 use swarm_protocol::{EXIT_NOT_MEMBER, ManagerAddresses, ManagerPhase, ManagerStatus, UnlockRequest, paths};
 use swarm_types::{Backoff, Node, NodeId, Reachability};
@@ -136,7 +139,7 @@ impl Supervisor {
             let started_at = Instant::now();
             match self.run_once().await {
                 RunOutcome::Stopped => return,
-                RunOutcome::Relocated => drop(self.state.send_replace(ManagerState::Starting)),
+                RunOutcome::Restarted => drop(self.state.send_replace(ManagerState::Starting)),
                 RunOutcome::NotMember => {
                     tracing::info!("the manager of this host was removed from the Raft membership");
                     self.state.send_replace(ManagerState::NotMember);
@@ -166,7 +169,7 @@ impl Supervisor {
             Ok(process) => process,
             Err(error) => return RunOutcome::Failed(crate::chain(&error)),
         };
-        let mut poll_at = Instant::now();
+        let (mut poll_at, mut replacement) = (Instant::now(), Replacement::of(&process));
         loop {
             // All are cancel-safe.
             tokio::select! {
@@ -193,7 +196,14 @@ impl Supervisor {
                     if !self.update_addresses(status.as_ref()).await {
                         tracing::info!("restarting the manager with its new addresses");
                         process.stop(STOP_TIMEOUT).await;
-                        return RunOutcome::Relocated;
+                        return RunOutcome::Restarted;
+                    }
+                    if let (Some(replacement), Some(status)) = (&mut replacement, &status)
+                        && replacement.is_due(&self.command.socket, status).await
+                    {
+                        tracing::info!("restarting the manager to run the installed build");
+                        process.stop(STOP_TIMEOUT).await;
+                        return RunOutcome::Restarted;
                     }
                     let is_settled = self.publish_status(status);
                     log.rotate_if_large();
@@ -246,8 +256,8 @@ async fn stop_requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMod
 }
 
 enum RunOutcome {
-    /// The supervisor stopped the manager to start it with new addresses.
-    Relocated,
+    /// The supervisor stopped the manager to start it with new addresses or from a new build.
+    Restarted,
     Stopped,
     NotMember,
     Failed(String),

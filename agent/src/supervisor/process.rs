@@ -163,6 +163,12 @@ impl ManagerProcess {
         Ok(Self::of(identity, Some(child), command))
     }
 
+    /// Whether another file has taken the place of the program that the process runs.
+    pub(super) fn is_program_replaced(&self) -> bool {
+        let program = fs::read_link(format!("/proc/{}/exe", self.identity.pid)).unwrap_or_default();
+        program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).is_some_and(|path| Path::new(path).exists())
+    }
+
     /// Returns the exit code if it is known. Cancel-safe.
     pub(super) async fn wait_for_exit(&mut self) -> Option<i32> {
         match &mut self.child {

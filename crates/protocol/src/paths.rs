@@ -75,6 +75,8 @@ pub const INTERNAL_STATUS: &str = "/internal/status";
 pub const INTERNAL_ADDRESSES: &str = "/internal/addresses";
 /// Stops the manager process.
 pub const INTERNAL_STOP: &str = "/internal/stop";
+/// Succeeds if the other managers can do without this one during a restart. A 409 has the reason as text.
+pub const INTERNAL_PREPARE_RESTART: &str = "/internal/prepare-restart";
 /// Reloads the certificates from disk.
 pub const INTERNAL_CERTS_CHANGED: &str = "/internal/certs-changed";
 /// `RenewRequest` → `RenewResponse`, for the manager's own node.

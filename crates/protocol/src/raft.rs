@@ -61,6 +61,9 @@ pub struct MemberStatus {
     /// The member's release, such as `0.1.0`. A later release must not store new fields until every member reports that release.
     #[serde(default)]
     pub version: String,
+    /// Whether the member is about to restart for an upgrade.
+    #[serde(default)]
+    pub is_restarting: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -27,10 +27,10 @@ pub struct Process {
 }
 
 impl Process {
-    /// The file name of the executable.
+    /// The file name of the executable, also after an upgrade has replaced it.
     #[must_use]
     pub fn program(&self) -> &str {
-        self.exe.as_deref().and_then(Path::file_name).and_then(|name| name.to_str()).unwrap_or_default()
+        self.exe.as_deref().and_then(Path::file_name).and_then(|name| name.to_str()).unwrap_or_default().trim_end_matches(" (deleted)")
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {

@@ -19,6 +19,7 @@ mod message_check;
 pub mod network;
 pub mod node;
 pub mod pipeline;
+mod planned_restart;
 pub mod proposal;
 pub mod proposer;
 mod removed_member;

@@ -63,6 +63,7 @@ pub struct RaftNode {
     pub(super) may_campaign: Arc<watch::Sender<bool>>,
     /// Whether this leader rejects reads and writes to let another manager win an election.
     pub(super) is_transferring: Arc<AtomicBool>,
+    pub(super) restart: watch::Sender<super::planned_restart::RestartState>,
     pub(super) clock_fault: watch::Receiver<Option<ClockFault>>,
     /// The size of the last received snapshot if it did not fit on the disk, otherwise zero.
     pub(super) rejected_snapshot_bytes: Arc<AtomicU64>,

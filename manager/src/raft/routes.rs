@@ -195,6 +195,7 @@ pub async fn status(
         clock,
         has_clock_fault,
         version,
+        is_restarting: routes.node.is_restarting(),
     }))
 }
 

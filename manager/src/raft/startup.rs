@@ -113,6 +113,7 @@ impl RaftNode {
             sync_time,
             may_campaign,
             is_transferring,
+            restart: watch::Sender::default(),
             clock_fault,
             rejected_snapshot_bytes,
         };

@@ -41,7 +41,7 @@ impl Transport for StalledPeer {
     }
 }
 
-fn member_status() -> MemberStatus {
+pub(super) fn member_status() -> MemberStatus {
     MemberStatus {
         node_id: id(2),
         raft_id: 2,
@@ -50,6 +50,7 @@ fn member_status() -> MemberStatus {
         clock: None,
         has_clock_fault: false,
         version: String::new(),
+        is_restarting: false,
     }
 }
 

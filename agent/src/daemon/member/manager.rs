@@ -1,7 +1,8 @@
 //! Starts the supervisor of the local manager, and derives this node's addresses from its record.
 
 use crate::{
-    daemon::host::HostContext,
+    config::Config,
+    daemon::{host::HostContext, paths::Paths},
     identity::{
         address::{self, Interface},
         record::{NodeRecord, Phase},
@@ -39,19 +40,18 @@ impl RunningManager {
     }
 }
 
-pub(crate) fn manager_command(host: &HostContext, record: &NodeRecord, start: StartMode) -> ManagerCommand {
-    let paths = &host.paths;
+pub(crate) fn manager_command(config: &Config, paths: &Paths, record: &NodeRecord, start: StartMode) -> ManagerCommand {
     ManagerCommand {
-        unit: host.config.manager_unit.as_ref().map(|name| Unit::new(name, &host.config.runtime_dir)),
-        bin: host.config.manager_bin.clone(),
+        unit: config.manager_unit.as_ref().map(|name| Unit::new(name, &config.runtime_dir)),
+        bin: config.manager_bin.clone(),
         state_dir: paths.manager.clone(),
         certificates: CertStore::new(&paths.state_dir).dir().to_owned(),
         socket: paths.manager_socket.clone(),
         lock: paths.manager_lock.clone(),
         log_file: paths.manager_log.clone(),
         addresses: manager_addresses(record),
-        log_level: host.config.log_level,
-        log_format: host.config.log_format,
+        log_level: config.log_level,
+        log_format: config.log_format,
         start,
     }
 }
@@ -75,13 +75,13 @@ pub(super) fn manager_addresses(record: &NodeRecord) -> ManagerAddresses {
 /// Starts the manager of an existing member. A manager without Raft state joins the other managers.
 pub(crate) fn start_manager(host: &HostContext, record: &NodeRecord, local_id: NodeId) -> RunningManager {
     let start = StartMode::Join(record.other_manager_addrs(Some(local_id)));
-    RunningManager::start(manager_command(host, record, start))
+    RunningManager::start(manager_command(&host.config, &host.paths, record, start))
 }
 
 /// Stops a manager that a previous agent left running, if there is one.
-pub(crate) async fn stop_orphaned_manager(host: &HostContext) {
+pub(crate) async fn stop_orphaned_manager(config: &Config, paths: &Paths) {
     let record = NodeRecord::new(Phase::Leaving);
-    supervisor::stop_orphan(&manager_command(host, &record, StartMode::Join(vec![]))).await;
+    supervisor::stop_orphan(&manager_command(config, paths, &record, StartMode::Join(vec![]))).await;
 }
 
 /// The advertise address comes first if it is local, so that the manager sees the node under that address.

@@ -221,7 +221,7 @@ impl Member {
         self.publish_description().await;
         // Runs last, because it can take seconds and the session waits for the steps above.
         if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
-            stop_orphaned_manager(&self.host).await;
+            stop_orphaned_manager(&self.host.config, &self.host.paths).await;
             self.stop_sealing();
             self.manager = ManagerLifecycle::PendingWipe { then_await_role: false };
             self.wipe_manager();

@@ -103,7 +103,7 @@ impl NodeLoop {
         let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone(), restore_from };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
-        let command = manager_command(&self.host, &record, StartMode::Init(paths.init.clone()));
+        let command = manager_command(&self.host.config, &self.host.paths, &record, StartMode::Init(paths.init.clone()));
         tracing::info!(node = %node_id, advertise = %record.advertise_addr, "creating a swarm");
         Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline })
     }

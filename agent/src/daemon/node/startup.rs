@@ -61,7 +61,7 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         (StoredMembership::Member(record) | StoredMembership::CertificateMissing(record), ..) => {
             let error = format!("this node cannot take part in its swarm: {damage}. Leave the swarm and join again.");
             tracing::error!(error, "this node's swarm state is damaged");
-            stop_orphaned_manager(host).await;
+            stop_orphaned_manager(&host.config, &host.paths).await;
             Ok(State::Failed { record: Box::new(record), error, retry_at: None })
         }
         (StoredMembership::Leaving(record), stored, _) => {
@@ -70,13 +70,13 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
             if stored.as_ref().is_some_and(|s| role_of(s.credentials.identity().role) == Role::Manager) {
                 supervisor::leave_raft(&host.paths.manager_socket).await;
             }
-            stop_orphaned_manager(host).await;
+            stop_orphaned_manager(&host.config, &host.paths).await;
             leave_raft(&record, stored).await;
             let error = "this node is leaving its swarm".to_owned();
             Ok(State::Failed { record: Box::new(record), error, retry_at: Some(Instant::now()) })
         }
         (StoredMembership::NotMember, ..) => {
-            stop_orphaned_manager(host).await;
+            stop_orphaned_manager(&host.config, &host.paths).await;
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
             host.networks.leave_cluster();

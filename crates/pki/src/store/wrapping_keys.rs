@@ -70,7 +70,8 @@ impl CertStore {
         opened.ok_or_else(|| StoreError::Locked { path: path.to_owned() })
     }
 
-    pub(super) fn remove_key_ring(&self) -> Result<(), StoreError> {
+    /// Forgets the wrapping keys, as a reboot does.
+    pub fn remove_key_ring(&self) -> Result<(), StoreError> {
         let dir = self.key_ring_dir();
         tmpfs::unmount_and_remove(&dir).map_err(io_error("remove", &dir))
     }

@@ -1,0 +1,63 @@
+//! Removes what a stopped agent has left running on the host, before its programs are removed.
+
+use super::{
+    DaemonError, Paths, StateLock, logging, member::stop_orphaned_manager, prepare_containers, systemd::InheritedSockets, with_runtime,
+};
+use crate::{
+    chain,
+    config::Config,
+    executor::{Executor, ExecutorError},
+    identity::record::RecordFile,
+};
+use futures_util::future::join_all;
+use std::time::Duration;
+use swarm_pki::CertStore;
+use swarm_types::NodeId;
+
+/// Docker's default. The specs of the tasks are not loaded.
+const STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// Stops the manager, and removes the task containers, their secrets, the cluster networks and the driver's socket. Standalone containers
+/// lose their cluster networks and keep running. The state directory keeps the membership, so a later agent resumes it.
+///
+/// Continues after a failure. Fails at once if an agent runs.
+pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
+    logging::init(config.log_level, config.log_format);
+    let paths = Paths::new(&config.state_dir);
+    // No agent has run with this configuration.
+    if !paths.state_dir.exists() {
+        return Ok(());
+    }
+    let _lock = StateLock::acquire(&paths.lock)?;
+    with_runtime(async {
+        stop_orphaned_manager(config, &paths).await;
+        let (executor, networks, network_loops) = prepare_containers(config, &paths, InheritedSockets::from_environment().await)?;
+        let removal = async {
+            let mut errors = Vec::new();
+            match RecordFile::new(&paths.state_dir).load().map(|record| record.and_then(|record| record.node_id)) {
+                Ok(Some(node)) => errors.extend(remove_tasks(&*executor, node).await.err().map(|error| chain(&error))),
+                Ok(None) => {}
+                Err(error) => errors.push(chain(&error)),
+            }
+            errors.extend(executor.remove_all_files().await.err().map(|error| chain(&error)));
+            errors.extend(CertStore::new(&paths.state_dir).remove_key_ring().err().map(|error| chain(&error)));
+            networks.leave_cluster();
+            errors.extend((!networks.wait_until_cleared().await).then(|| "some cluster networks remain".to_owned()));
+            if errors.is_empty() { Ok(()) } else { Err(DaemonError::CleanUp(errors)) }
+        };
+        // dockerd calls the network driver while it removes containers and networks.
+        tokio::select! {
+            result = removal => result,
+            () = network_loops => Err(DaemonError::NetworkLoopExit),
+        }
+    })
+}
+
+async fn remove_tasks(executor: &dyn Executor, node: NodeId) -> Result<(), ExecutorError> {
+    let containers = executor.list_containers(node).await?;
+    let removals = containers.iter().map(async |container| {
+        executor.stop(&container.id, STOP_GRACE).await?;
+        executor.remove(&container.id).await
+    });
+    join_all(removals).await.into_iter().collect()
+}
