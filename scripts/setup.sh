@@ -2,6 +2,17 @@
 # Installs the missing Debian packages for the build, the tests and the demo. The script is idempotent.
 set -eu
 
+# Debian's own cargo is too old, and fails with an error about the manifest.
+rust_needed=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml")
+for program in cargo rustc; do
+	found=$("$program" --version 2>/dev/null | cut -d ' ' -f 2)
+	if ! printf '%s\n' "$rust_needed" "${found:-0}" | sort --check=quiet --version-sort; then
+		echo "setup: Swarm needs Rust $rust_needed or later, and $program is ${found:-missing}." >&2
+		echo "setup: Install rustup (https://rustup.rs, or \`apt install rustup\` from Debian 13 on), and run \`rustup default stable\`." >&2
+		exit 1
+	fi
+done
+
 # Each line has a command and the package that provides it.
 needed="
 cc gcc
@@ -55,11 +66,6 @@ fi
 /usr/bin/python3 -c "import ensurepip, venv" 2>/dev/null || need python3-venv
 # Crates with C code need the libc headers.
 [ -e /usr/include/stdio.h ] || need libc6-dev
-
-command -v cargo >/dev/null 2>&1 || {
-	echo "setup: cargo is missing: install Rust first" >&2
-	exit 1
-}
 
 as_root=
 if [ "$(id -u)" -ne 0 ]; then
