@@ -34,6 +34,13 @@ demo-down: ## Remove everything that `make demo` started
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
 
+.PHONY: packages test-packages
+packages: setup ## Write a .deb, an .rpm and a .tar.gz to target/packages
+	@sh scripts/packages.sh
+
+test-packages: packages ## Test the packages on Debian 11 to 13 under systemd, and beside firewalld and ufw; needs root, debootstrap and systemd-container
+	@sh scripts/systemd.sh && sh scripts/firewalls.sh
+
 .PHONY: reference
 reference: ## Write docs/reference.md from the flags
 	@cargo run --quiet --locked --package swarm-cli -- reference >docs/reference.md

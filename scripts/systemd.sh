@@ -1,92 +1,132 @@
 #!/bin/sh
-# Boots Debian with a real systemd in a container, installs the units of packaging/ and checks that only leaving the swarm stops the
-# manager. Needs root, debootstrap, systemd-container, and the binaries of `make build`. Takes some minutes.
+# Installs, upgrades, removes and purges the packages of `make packages` under a real systemd, with the commands of the guides.
+# usage: systemd.sh [DEBIAN_RELEASE]...
+#
+# Needs root, debootstrap and systemd-container. Takes some minutes per release.
 set -eu
 cd "$(dirname "$0")/.."
+. scripts/systemd_lib.sh
 
-root=$(mktemp -d)
-group=swarm-systemd-$$
-# The container gets a control group of version 2, whatever this machine has mounted.
-with_cgroup2='umount -R /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup'
-clean_up() {
-	if [ "${nspawn:-}" ]; then
-		kill "$nspawn" && wait "$nspawn" || true
-		unshare --mount sh -c "$with_cgroup2 && find /sys/fs/cgroup/$group -depth -type d -delete"
-	fi
-	rm -rf --one-file-system "$root"
+pid_of() { inside systemctl show --value --property MainPID "$1"; }
+manager_is() { [ "$(pid_of swarm-manager)" = "$1" ]; }
+runs_installed_manager() { is_ready && inside sh -c "[ /proc/$(pid_of swarm-manager)/exe -ef /usr/bin/swarm-manager ]"; }
+containers() { inside docker ps --quiet --no-trunc | sort; }
+
+start_swarm() {
+	expect "the agent runs and is enabled" inside sh -c 'systemctl is-active swarm-agent && systemctl is-enabled swarm-agent'
+	expect "the manual and the completions are installed" inside sh -c 'cd /usr/share && ls man/man1/swarm-service-create.1.gz \
+		bash-completion/completions/swarm zsh/vendor-completions/_swarm fish/vendor_completions.d/swarm.fish /etc/swarm/agent.toml'
+	inside sh -ec 'swarm init --advertise-addr 192.0.2.1
+		swarm network create --driver overlay --attachable --opt encrypted shared
+		echo text | swarm secret create password -
+		swarm service create --detach --name web --no-resolve-image --network shared --secret password --publish 8080:80 \
+			--stop-grace-period 1s --init web
+		docker --host unix:///run/swarm/swarm.sock run --detach --name attached --network shared --init web' >/dev/null
+	expect "a published port responds" is_published 8080
 }
-trap clean_up EXIT
-trap 'exit 1' HUP INT TERM
 
-chmod 755 "$root"
-debootstrap --variant=minbase --include=systemd-sysv,dbus,iproute2,procps,docker.io,nftables bookworm "$root" >/dev/null
-cp target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager "$root/usr/bin/"
-cp packaging/systemd/*.service packaging/systemd/*.socket packaging/systemd/*.timer "$root/usr/lib/systemd/system/"
-install -D packaging/agent.toml "$root/etc/swarm/agent.toml"
-systemctl --quiet --root "$root" enable swarm-agent
-
-SYSTEMD_NSPAWN_API_VFS_WRITABLE=1 unshare --mount sh -c "$with_cgroup2 && mkdir /sys/fs/cgroup/$group &&
-	echo 0 >/sys/fs/cgroup/$group/cgroup.procs && exec systemd-nspawn --boot --directory '$root' --private-network --capability=all \
-	--system-call-filter='bpf @keyring' --register=no --keep-unit" </dev/null >"$root/console.log" 2>&1 &
-nspawn=$!
-
-inside() { nsenter --all --target "$(pgrep --parent "$nspawn" --exact systemd)" "$@"; }
-manager_pid() { inside systemctl show --value --property MainPID swarm-manager; }
-manager_is() { [ "$(manager_pid)" = "$1" ]; }
-is_ready() { [ "$(inside swarm node ls --format '{{.Status}} {{.ManagerStatus}}')" = 'Ready Leader' ]; }
-# usage: expect WHAT COMMAND...
-expect() {
-	what=$1
-	shift
-	deadline=$(($(date +%s) + 120))
-	until "$@" >/dev/null 2>&1; do
-		if [ "$(date +%s)" -ge "$deadline" ]; then
-			echo "FAILED: $what" >&2
-			tail -n 10 "$root/console.log" >&2
-			inside journalctl --no-pager --lines 40 --unit 'swarm-*' --unit docker >&2
-			exit 1
-		fi
-		sleep 0.2
+check_units() {
+	first=$(pid_of swarm-manager)
+	# A bind mount of the socket file behaves like that of a task.
+	inside sh -c 'touch /run/mounted.sock && mount --bind /run/swarm/swarm.sock /run/mounted.sock'
+	expect "the manager is a unit" [ "$first" -ne 0 ]
+	for action in restart 'kill --signal KILL'; do
+		# shellcheck disable=SC2086 # The action has flags.
+		inside systemctl $action swarm-agent
+		expect "the node is ready after: systemctl $action swarm-agent" is_ready
+		expect "the manager is the same process" manager_is "$first"
+		expect "a mount of the socket still works" inside swarm --host unix:///run/mounted.sock node ls
 	done
-	echo "ok: $what"
+	inside umount /run/mounted.sock
+	inside systemctl kill --signal KILL swarm-manager
+	expect "the node is ready after a kill of the manager" is_ready
+	run_documented upgrade.md 'systemctl restart'
+	expect "the node is ready after a restart of the manager" is_ready
+	age-keygen 2>/dev/null | age-keygen -y >"$root/etc/swarm/backup-recipients"
+	expect "the backup timer starts" inside systemctl enable --now swarm-backup.timer
+	inside systemctl start --no-block swarm-backup.service
+	expect "the backup unit saves a file" inside sh -c 'ls /var/backups/swarm/swarm-*.backup'
+	rm "$root/etc/swarm/backup-recipients"
+	inside docker --host unix:///run/swarm/swarm.sock run --detach --name short --network shared web >/dev/null
+	inside systemctl stop swarm-agent.socket
+	inside timeout 14 sh -ec 'docker volume ls; docker rm --force short' >/dev/null
+	echo "ok: dockerd does not wait for a stopped agent"
+	inside systemctl start swarm-agent
+	expect "the standby exits" inside sh -c '! pgrep --full "driver-standb[y]"'
+	expect "a published port responds" is_published 8080
 }
 
-expect "the agent and dockerd respond" inside docker --host unix:///run/swarm/swarm.sock version
-inside swarm init --advertise-addr 127.0.0.1 >/dev/null
-first=$(manager_pid)
-# A bind mount of the socket file behaves like that of a task.
-inside sh -c 'touch /run/mounted.sock && mount --bind /run/swarm/swarm.sock /run/mounted.sock'
-expect "the manager is a unit" [ "$first" -ne 0 ]
-for action in restart 'kill --signal KILL'; do
-	# shellcheck disable=SC2086 # The action has flags.
-	inside systemctl $action swarm-agent
-	expect "the node is ready after: systemctl $action swarm-agent" is_ready
-	expect "the manager is the same process" manager_is "$first"
-	expect "a mount of the socket still works" inside swarm --host unix:///run/mounted.sock node ls
+# usage: check_upgrades COUNT COMMAND...
+check_upgrades() {
+	count=$1
+	shift
+	echo '# kept' >>"$root/etc/swarm/agent.toml"
+	before=$(containers)
+	for round in $(seq "$count"); do
+		agent=$(pid_of swarm-agent)
+		"$@"
+		is_published 8080 >/dev/null || fail "the published port is closed after upgrade $round"
+		[ "$(pid_of swarm-agent)" != "$agent" ] || fail "upgrade $round has not restarted the agent"
+		inside systemctl --quiet is-active swarm-agent.socket || fail "upgrade $round has stopped the socket unit"
+		expect "upgrade $round replaces the manager" runs_installed_manager
+	done
+	[ "$(containers)" = "$before" ] || fail "the upgrades have replaced containers"
+	expect "the configuration is kept" grep '# kept' "$root/etc/swarm/agent.toml"
+}
+
+# Prints what Swarm has on the host outside its state directory. The names of its kernel objects start with sw34ca50.
+leftovers() {
+	inside sh -c '{ ip -o link; ip netns; ip route; nft list ruleset; iptables-save; ip6tables-save; ls /run/docker/plugins; docker network ls; } |
+			grep sw34ca50
+		docker ps --all --quiet --filter is-task=true
+		docker ps --all --quiet --filter label=com.docker.swarm.task.id
+		grep /var/lib/swarm /proc/mounts
+		pgrep --list-full "^swarm"
+		ls -d /usr/bin/swarm* /run/swarm' 2>/dev/null || true
+}
+is_removed() { ! leftovers | grep .; }
+is_purged() { ! inside find /etc /var/lib /usr -name '*swarm*' -not -path '/var/lib/docker/*' -not -path '/var/lib/systemd/*' \
+	-not -name 'docker*' | grep .; }
+
+check_removal() {
+	expect "the removal leaves no process, container, socket, device, rule or namespace" is_removed
+	expect "a standalone container keeps running" inside docker exec attached /busybox true
+	expect "dockerd does not wait for the removed driver" inside timeout 10 docker volume ls
+	inside docker rm --force attached >/dev/null
+}
+
+[ $# -gt 0 ] || set -- bullseye bookworm trixie
+for release in "$@"; do
+	boot "$release"
+	run_documented install.md 'apt install'
+	# debootstrap has left the package lists, which hold Debian's unrelated package of the same name.
+	inside sh -c 'cd /var/lib/apt/lists && grep -qx "Package: swarm" ./*Packages' || fail "the package lists are missing"
+	inside apt-get --simulate upgrade | grep 'Inst swarm' && fail "apt would replace the package"
+	start_swarm
+	check_units
+	check_upgrades 10 run_documented upgrade.md 'apt install'
+	run_documented install.md 'apt remove'
+	check_removal
+	run_documented install.md 'apt install'
+	expect "the next installation resumes the swarm" is_published 8080
+	run_documented install.md 'apt purge'
+	expect "the purge leaves nothing running" is_removed
+	expect "the purge leaves no state" is_purged
+
+	run_documented install.md 'tar '
+	start_swarm
+	check_upgrades 1 run_documented install.md 'tar '
+	run_documented install.md 'swarm-\*/install.sh --purge'
+	check_removal
+	expect "install.sh leaves no state" is_purged
+
+	# Debian's rpm does not know the installed packages.
+	inside sh -c 'rpm --quiet --install --nodeps /root/*.rpm'
+	start_swarm
+	check_upgrades 1 inside sh -c 'rpm --quiet --upgrade --force --nodeps /root/*.rpm'
+	inside swarm leave --force >/dev/null
+	expect "leaving stops the manager" manager_is 0
+	inside rpm --quiet --erase swarm
+	check_removal
+	shut_down
 done
-for action in restart 'kill --signal KILL'; do
-	# shellcheck disable=SC2086
-	inside systemctl $action swarm-manager
-	expect "the node is ready after: systemctl $action swarm-manager" is_ready
-done
-age-keygen 2>/dev/null | age-keygen -y >"$root/etc/swarm/backup-recipients"
-expect "the backup timer starts" inside systemctl enable --now swarm-backup.timer
-inside systemctl start --no-block swarm-backup.service
-expect "the backup unit saves a file" inside sh -c 'ls /var/backups/swarm/swarm-*.backup'
-cp "$(command -v busybox)" "$root/sleep"
-inside sh -ec 'export DOCKER_HOST=unix:///run/swarm/swarm.sock
-	tar -cC / sleep | docker import - sleep
-	docker network create --driver overlay --attachable shared
-	docker run --detach --name attached --network shared sleep /sleep 9999' >/dev/null
-inside systemctl stop swarm-agent.socket
-mv "$root/usr/bin/swarm-agent" "$root/"
-inside timeout 14 sh -ec 'docker volume ls; docker rm --force attached' >/dev/null
-echo "ok: dockerd does not wait for a removed agent"
-mv "$root/swarm-agent" "$root/usr/bin/"
-inside systemctl start swarm-agent
-expect "the next agent releases the address" inside swarm network rm shared
-expect "the standby exits" inside sh -c '! pgrep --full "driver-standb[y]"'
-inside swarm leave --force >/dev/null
-expect "leaving stops the manager" manager_is 0
-inside systemctl stop swarm-agent.socket
-expect "a stopped agent does not delay dockerd" inside timeout 10 docker volume ls
