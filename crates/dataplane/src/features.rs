@@ -15,6 +15,8 @@ use crate::{conntrack, nft};
 /// Uses the expressions of the load balancers, which are separate kernel modules.
 const SAMPLE_RULES: &str = "add table ip sample
 add chain ip sample pre { type nat hook prerouting priority dstnat; }
+add counter ip sample tcp_80
+add rule ip sample pre counter name tcp_80
 add rule ip sample pre fib daddr type local ct mark 0 dnat to numgen inc mod 1 map { 0 : 192.0.2.1 }
 ";
 

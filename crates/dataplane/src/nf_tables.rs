@@ -1,18 +1,19 @@
 //! Applies incremental nftables changes over netlink, in the calling thread's namespace.
 //!
 //! `nft` reads the whole ruleset before each change, which is slow with many services. This module encodes the frequent changes directly,
-//! in the same form as `nft`: load balancer chains and map elements. `nft` handles everything else.
+//! in the same form as `nft`: load balancer chains, counters and map elements. `nft` handles everything else.
 //!
 //! The kernel numbers the versions of a ruleset (its *generation*). Each transaction names the generation that it expects, so it fails
 //! after a concurrent change.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
 use crate::desired::{Family, Protocol};
-use crate::netlink::octets;
+use crate::netlink::{messages, octets};
 
 /// `NFNL_SUBSYS_NFTABLES` (linux/netfilter/nfnetlink.h), the upper byte of the message type.
 const SUBSYSTEM: u16 = 10;
@@ -27,13 +28,18 @@ const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
 const NEW_ELEMENTS: u16 = SUBSYSTEM << 8 | 12;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM << 8 | 14;
 const GET_GENERATION: u16 = SUBSYSTEM << 8 | 16;
-/// `NLM_F_REQUEST`, with `NLM_F_ACK`, `NLM_F_CREATE` and `NLM_F_APPEND`.
+const NEW_OBJECT: u16 = SUBSYSTEM << 8 | 18;
+const GET_OBJECT: u16 = SUBSYSTEM << 8 | 19;
+const DELETE_OBJECT: u16 = SUBSYSTEM << 8 | 20;
+/// `NLM_F_REQUEST`, with `NLM_F_ACK`, `NLM_F_CREATE`, `NLM_F_APPEND` and `NLM_F_DUMP`.
 const REQUEST: u16 = 0x001;
 const ACKNOWLEDGE: u16 = 0x004;
 const CREATE: u16 = 0x401;
 const APPEND: u16 = 0xc01;
-/// `NLMSG_ERROR`.
+const DUMP: u16 = 0x301;
+/// `NLMSG_ERROR` and `NLMSG_DONE`.
 const ERROR: u16 = 2;
+const DONE: u16 = 3;
 /// Bytes of `nlmsghdr` and of `nfgenmsg`.
 const HEADERS: usize = 20;
 /// `NLA_F_NESTED`.
@@ -60,6 +66,8 @@ const REGISTER_2: u32 = 2;
 const DNAT: u32 = 1;
 /// `NF_NAT_RANGE_PROTO_SPECIFIED`.
 const WITH_PORT: u32 = 2;
+/// `NFT_OBJECT_COUNTER`.
+const COUNTER: u32 = 1;
 
 /// Elements per attribute. An attribute's length field has 16 bits.
 const ELEMENTS_MAX: usize = 1024;
@@ -75,6 +83,51 @@ pub(crate) fn generation() -> io::Result<u32> {
     // The first attribute is the number.
     let number = response.get(HEADERS + 4..HEADERS + 8).and_then(|bytes| bytes.try_into().ok());
     number.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("the kernel did not report the ruleset generation"))
+}
+
+/// Returns the packets of each named counter, summed over the tables with this name in all address families.
+pub(crate) fn read_counters(table: &str) -> io::Result<BTreeMap<String, u64>> {
+    let socket = open()?;
+    let request = Message::new(GET_OBJECT, DUMP, 0, [0; 4]).text(1, table).number(3, COUNTER).finish();
+    socket.send_to(&request, &SocketAddr::new(0, 0), 0)?;
+    // A dump repeats an object if the ruleset changes meanwhile, so the key includes the family.
+    let mut by_family = BTreeMap::new();
+    'dump: loop {
+        let (responses, _) = socket.recv_from_full()?;
+        check(&responses)?;
+        for (kind, body) in messages(&responses) {
+            if kind == DONE {
+                break 'dump;
+            }
+            let (key, packets) = parse_counter(body).ok_or_else(|| io::Error::other("the kernel sent a malformed counter"))?;
+            by_family.insert(key, packets);
+        }
+    }
+    let mut counters = BTreeMap::new();
+    for ((_, name), packets) in by_family {
+        *counters.entry(name).or_default() += packets;
+    }
+    Ok(counters)
+}
+
+/// Returns the address family and the name of a counter, and its packets.
+fn parse_counter(body: &[u8]) -> Option<((u8, String), u64)> {
+    let ([family, ..], attributes) = body.split_first_chunk::<4>()?;
+    let name = String::from_utf8_lossy(find_attribute(attributes, 2)?.strip_suffix(&[0])?).into_owned();
+    let packets = find_attribute(find_attribute(attributes, 4)?, 2)?;
+    Some(((*family, name), u64::from_be_bytes(packets.try_into().ok()?)))
+}
+
+fn find_attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    loop {
+        let header = attributes.first_chunk::<4>()?;
+        let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
+        let value = attributes.get(4..length)?;
+        if u16::from_ne_bytes([header[2], header[3]]) & !NESTED == kind {
+            return Some(value);
+        }
+        attributes = attributes.get(length.next_multiple_of(4)..)?;
+    }
 }
 
 /// A round-robin DNAT rule.
@@ -111,6 +164,18 @@ impl Transaction {
 
     pub(crate) fn flush_chain(&mut self, chain: &str) {
         self.message(DELETE_RULE, REQUEST).text(2, chain);
+    }
+
+    /// Appends a rule that counts packets. Creates the counter unless it exists.
+    pub(crate) fn add_counter_rule(&mut self, chain: &str, counter: &str) {
+        self.message(NEW_OBJECT, CREATE).text(2, counter).number(3, COUNTER).nest(4, |data| data);
+        let rule = self.message(NEW_RULE, APPEND);
+        rule.text(2, chain).nest(4, |rule| rule.expression("objref", |reference| reference.number(1, COUNTER).text(2, counter)));
+    }
+
+    /// Removes a counter that no rule refers to.
+    pub(crate) fn remove_counter(&mut self, counter: &str) {
+        self.message(DELETE_OBJECT, REQUEST).text(2, counter).number(3, COUNTER);
     }
 
     pub(crate) fn add_balancer(&mut self, chain: &str, balancer: &LoadBalancer) {

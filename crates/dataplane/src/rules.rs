@@ -23,12 +23,18 @@ pub(crate) enum Frontend {
 }
 
 impl Frontend {
-    fn chain(self) -> String {
+    /// Also names the counter of a port.
+    pub(crate) fn chain(self) -> String {
         match self {
             Self::Vip(IpAddr::V4(vip)) => format!("vip_{:08x}", u32::from(vip)),
             Self::Vip(IpAddr::V6(vip)) => format!("vip_{:032x}", u128::from(vip)),
             Self::Port(protocol, port) => format!("{protocol}_{port}"),
         }
+    }
+
+    /// A named counter survives the replacement of its rule, and older kernels have no counters in maps.
+    fn counter(self) -> Option<String> {
+        matches!(self, Self::Port(..)).then(|| self.chain())
     }
 
     /// Encodes the map key. The kernel pads each field to four bytes.
@@ -85,7 +91,13 @@ impl Table {
         let Self { family, name, map: (map, kind), .. } = self;
         let mut text = format!("table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n");
         for (frontend, balancer) in &self.entries {
-            block(&mut text, &format!("chain {}", frontend.chain()), &[balancer.to_string()]);
+            let mut rules = Vec::new();
+            if let Some(counter) = frontend.counter() {
+                block(&mut text, &format!("counter {counter}"), &["packets 0 bytes 0".into()]);
+                rules.push(format!("counter name {counter}"));
+            }
+            rules.push(balancer.to_string());
+            block(&mut text, &format!("chain {}", frontend.chain()), &rules);
         }
         let hairpin: Vec<_> = self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
         let address = type_of(*family);
@@ -115,6 +127,9 @@ impl Table {
         for frontend in old.entries.keys().filter(|frontend| !self.entries.contains_key(frontend)) {
             transaction.remove_element(map, &frontend.key());
             transaction.remove_chain(&frontend.chain());
+            if let Some(counter) = frontend.counter() {
+                transaction.remove_counter(&counter);
+            }
         }
         for (frontend, balancer) in &self.entries {
             let (before, chain) = (old.entries.get(frontend), frontend.chain());
@@ -122,6 +137,9 @@ impl Table {
                 Some(before) if before == balancer => continue,
                 Some(_) => transaction.flush_chain(&chain),
                 None => transaction.add_chain(&chain),
+            }
+            if let Some(counter) = frontend.counter() {
+                transaction.add_counter_rule(&chain, &counter);
             }
             transaction.add_balancer(&chain, balancer);
             if before.is_none() {

@@ -6,7 +6,7 @@ use std::os::fd::FromRawFd as _;
 use std::time::Duration;
 
 use crate::testbed::{NET, Testbed, desired, ip};
-use swarm_dataplane::{Dataplane, Mesh, Netns, Protocol, PublishedPort};
+use swarm_dataplane::{Dataplane, Mesh, Netns, PortCounters, Protocol, PublishedPort};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
@@ -178,6 +178,33 @@ fn listing(plane: &Dataplane) -> Vec<String> {
     let mut words: Vec<String> = text.split([' ', '\n', '\t', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect();
     words.sort();
     words
+}
+
+#[test]
+fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
+    let mut bed = Testbed::new();
+    let (client, host, prefix) = (bed.external_client(), bed.pin("h1"), bed.prefix(1));
+    let mut publish = |ports: &[u16], backends: &[Ipv4Addr]| {
+        let mut state = desired(1, &[(1, ONE), (2, TWO)], &[]);
+        let to = || PublishedPort { target: 53, backends: backends.iter().map(|task| IpAddr::V4(*task)).collect() };
+        let ports = ports.iter().map(|port| ((Protocol::Udp, *port), to())).collect();
+        state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
+        assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
+    };
+    // The kernel handles the datagram before the call returns.
+    let send = |from, to| socket_in(&client, from).send_to(b"?", (Ipv4Addr::new(198, 51, 100, 1), to)).expect("a route");
+    let counts = || {
+        let counters = host.enter(|| PortCounters::observe(prefix)).expect("the counters");
+        [5353, 5354].map(|port| counters.connections((Protocol::Udp, port)))
+    };
+    publish(&[5353], &[ONE]);
+    send(4000, 5353);
+    publish(&[5353, 5354], &[ONE, TWO]);
+    send(4001, 5353);
+    send(4002, 5354);
+    assert_eq!(counts(), [Some(2), Some(1)]);
+    publish(&[5353], &[TWO]);
+    assert_eq!(counts(), [Some(2), None]);
 }
 
 #[test]
