@@ -65,6 +65,9 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
         let (path, cluster) = save_backup(cli, &recipients, &destination).await.map_err(failed)?;
         let removal = args.keep.map_or(Ok(()), |keep| destination.remove_old_backups(&cluster, &path, keep));
         print_line(&format!("Saved the swarm to {}.", path.display()))?;
+        if let Err(error) = cli.api.post_empty("/swarm/backup/saved", None::<&()>).await {
+            warn(&format!("WARNING: The backup is complete, but the swarm could not record its time for the metrics: {error}"));
+        }
         removal.map_err(|error| CliError::new(format!("could not remove old backups from {target}: {error}")))
     };
     let Some(period) = args.every else {

@@ -31,8 +31,10 @@ impl Fixture {
     /// Responds to backup requests with `responses`, in a cycle.
     fn with_responses(responses: Vec<Response>) -> Self {
         let count = AtomicUsize::new(0);
-        Self::new(FakeDaemon::new(move |request| {
-            (request.route == "POST /swarm/backup").then(|| responses[count.fetch_add(1, Ordering::SeqCst) % responses.len()].clone())
+        Self::new(FakeDaemon::new(move |request| match request.route.as_str() {
+            "POST /swarm/backup" => Some(responses[count.fetch_add(1, Ordering::SeqCst) % responses.len()].clone()),
+            "POST /swarm/backup/saved" => Some((200, String::new())),
+            _ => None,
         }))
     }
 
@@ -84,6 +86,16 @@ fn age_and_zstd_open_a_backup_with_each_key() {
     }
     assert!(fixture.run_shell("age -d -i identity file >file.zst && zstd -l file.zst").contains("XXH64"));
     assert_eq!(fixture.run_shell("stat -c %a file"), "600\n");
+}
+
+#[test]
+fn only_a_saved_backup_is_recorded_and_a_failure_to_record_is_a_warning() {
+    let is_recorded = |fixture: &Fixture| fixture.daemon.writes().iter().any(|request| request.route == "POST /swarm/backup/saved");
+    let truncated = Fixture::with_responses(vec![(200, build_stream(9)[..200].to_owned())]);
+    assert_eq!((truncated.run("backup --recipients-file recipients file").code, is_recorded(&truncated)), (1, false));
+    let older = Fixture::new(FakeDaemon::new(|request| (request.route == "POST /swarm/backup").then(|| (200, build_stream(1)))));
+    let run = older.run("backup --recipients-file recipients file");
+    assert!(run.code == 0 && run.err.starts_with("WARNING: The backup is complete") && is_recorded(&older), "{run:?}");
 }
 
 #[test]

@@ -38,6 +38,9 @@ pub struct Cluster {
     /// The time of the last `swarm restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<Timestamp>,
+    /// The time at which a client last reported a saved backup. Only the metrics use it, so an older manager may drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backed_up_at: Option<Timestamp>,
 }
 
 /// The key that protects the managers' data keys at rest. It leaves the managers only at an operator's request.
@@ -90,6 +93,7 @@ impl Cluster {
             former_roots: Vec::new(),
             epoch: 0,
             restored_at: None,
+            backed_up_at: None,
         }
     }
 

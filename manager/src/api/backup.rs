@@ -3,14 +3,20 @@
 //! A `State` is immutable, so the backup is consistent and blocks no write. The method is `POST`, because proxies that give tools read-only
 //! access to the socket allow `GET`, and a backup contains all secrets.
 
-use super::{Context, commit::require_cluster, request::ApiRequest, status::ApiResult};
+use super::{
+    Context,
+    commit::{WritePlan, commit, require_cluster},
+    request::ApiRequest,
+    status::{ApiResult, empty},
+};
 use crate::body_writer::write_body;
 use axum::{body::Body, response::IntoResponse as _};
 use futures_util::StreamExt as _;
-use http::header::CONTENT_TYPE;
+use http::{StatusCode, header::CONTENT_TYPE};
 use std::io::{self, Write as _};
+use std::sync::Arc;
 use std::time::Duration;
-use swarm_state::State;
+use swarm_state::{Change, Cluster, Object, State};
 use swarm_types::backup::{BackupHeader, FORMAT, TRAILER, VERSION};
 use tokio::sync::watch;
 
@@ -39,6 +45,15 @@ pub(super) fn stream(context: &Context, _: &ApiRequest, state: &State) -> ApiRes
         out.write_all(TRAILER)
     });
     Ok(([(CONTENT_TYPE, "application/octet-stream")], yield_to_writes(body, context.store.watch_state())).into_response())
+}
+
+/// Records the time of a backup for the metrics. The end of the stream proves nothing, because the client may fail to write its file.
+pub(super) async fn record_saved(context: &Context) -> ApiResult {
+    let plan = |state: &State| {
+        let cluster = Cluster { backed_up_at: Some(Context::now()), ..(**require_cluster(state)?).clone() };
+        Ok(WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], empty(StatusCode::OK)))
+    };
+    commit(&context.store, plan).await
 }
 
 /// Delays each chunk that follows a commit. The backup of an idle cluster runs at full speed.

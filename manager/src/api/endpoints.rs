@@ -18,6 +18,7 @@ const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm/doctor", Managers, LeaderFanOutRead(|c, _, s| doctor::check_cluster(c, s).boxed())),
     endpoint("POST", "/swarm/update", Managers, Write(|c, r| swarm::update(c, r).boxed())),
     endpoint("POST", "/swarm/backup", LocalSocket, Read(backup::stream)),
+    endpoint("POST", "/swarm/backup/saved", Managers, Write(|c, _| backup::record_saved(c).boxed())),
     endpoint("GET", "/events", Managers, Stream(events::stream)),
     endpoint("GET", "/nodes", Managers, LeaderRead(nodes::list)),
     endpoint("GET", "/nodes/{id}", Managers, LeaderRead(nodes::inspect)),
