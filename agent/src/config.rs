@@ -18,6 +18,8 @@ const MANAGER_BINARY: &str = "swarm-manager";
 /// dockerd's API ports.
 const PORT_PLAIN: u16 = 2375;
 const PORT_TLS: u16 = 2376;
+/// Follows dockerd's conventional port for metrics.
+const PORT_METRICS: u16 = 9324;
 /// WireGuard's conventional UDP port.
 const TUNNEL_PORT: u16 = 51_820;
 /// The value `1` sets [`Config::prefer_offline_images`].
@@ -89,6 +91,9 @@ struct Settings {
     /// UDP port that other nodes send packets of encrypted networks to [default: 51820]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     encrypted_port: Option<u16>,
+    /// Where to serve metrics for Prometheus, without authentication: unix://PATH or tcp://IP:PORT [default: off]
+    #[arg(long, value_name = "HOST")]
+    metrics_addr: Option<String>,
     /// Minimum log level [default: info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<LogLevel>,
@@ -217,6 +222,8 @@ pub struct Config {
     pub default_advertise_addr: String,
     /// The UDP port of encrypted networks.
     pub encrypted_port: u16,
+    /// `None` serves no metrics.
+    pub metrics_addr: Option<Endpoint>,
     /// The log level and format also apply to the manager.
     pub log_level: LogLevel,
     pub log_format: LogFormat,
@@ -284,6 +291,7 @@ impl Settings {
             manager_unit: self.manager_unit.or(fallback.manager_unit),
             default_advertise_addr: self.default_advertise_addr.or(fallback.default_advertise_addr),
             encrypted_port: self.encrypted_port.or(fallback.encrypted_port),
+            metrics_addr: self.metrics_addr.or(fallback.metrics_addr),
             log_level: self.log_level.or(fallback.log_level),
             log_format: self.log_format.or(fallback.log_format),
         }
@@ -327,6 +335,7 @@ impl Settings {
             runtime_dir: environment.runtime_dir.clone().unwrap_or_else(|| DEFAULT_RUNTIME_DIR.into()),
             default_advertise_addr: self.default_advertise_addr.unwrap_or_default(),
             encrypted_port: self.encrypted_port.unwrap_or(TUNNEL_PORT),
+            metrics_addr: self.metrics_addr.map(|value| endpoint("metrics-addr", &value, PORT_METRICS)).transpose()?,
             log_level: self.log_level.unwrap_or_default(),
             log_format: self.log_format.unwrap_or_default(),
             prefer_offline_images: environment.prefer_offline.as_deref() == Some("1"),
@@ -423,6 +432,7 @@ mod tests {
         assert_eq!(config.docker_host, Endpoint::Unix("/var/run/docker.sock".into()));
         assert_eq!((config.tls.is_none(), config.log_level, config.prefer_offline_images), (true, LogLevel::Info, false));
         assert_eq!(config.manager_bin, Path::new("swarm-manager"));
+        assert_eq!(config.metrics_addr, None);
         assert!(!config.hostname.is_empty());
     }
 

@@ -22,6 +22,7 @@ pub mod executor;
 pub mod gateway;
 pub mod identity;
 mod logs;
+mod metrics;
 pub mod network;
 pub mod session;
 pub mod supervisor;

@@ -14,8 +14,9 @@ use crate::{
     logs::Logs,
     loops::Loops,
     member::MemberFile,
+    metrics,
     peer::Peers,
-    planner_loop,
+    planner_loop::{self, PlannerMetrics},
     process_lock::ProcessLock,
     raft::{Member, OpenError, RaftNode, Tuning, TypeConfig, announce, membership::Membership, routes::RaftRoutes},
     rebuild, restore,
@@ -227,9 +228,11 @@ async fn start(
     let socket = control::listen(&config.socket).with_context(|| format!("could not listen on {}", config.socket.display()))?;
     let loops = Loops::default();
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
-    let local = control::router(control).merge(docker_api);
+    let planner_metrics = PlannerMetrics::default();
+    let local =
+        control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone())).merge(docker_api);
     let local = loops.spawn("private socket", control::serve(socket, local));
-    let planner = loops.spawn("planner", planner_loop::run(store.clone()));
+    let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));
     let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {
         supervised.ended().await;

@@ -21,6 +21,7 @@ pub mod leader_client;
 pub mod logs;
 pub mod loops;
 pub mod member;
+mod metrics;
 pub mod peer;
 pub mod planner_loop;
 pub mod process_lock;

@@ -1,11 +1,18 @@
 //! Drives the planner while this manager leads: snapshot, plan, commit, wait.
 
 use crate::store::{Leadership, ProposeError, Store};
-use std::time::{Duration, SystemTime};
-use swarm_planner::Planner;
-use swarm_state::Batch;
-use swarm_types::{Actor, Timestamp};
-use tokio::sync::broadcast;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
+use swarm_metrics::{Counter, Histogram, duration_histogram};
+use swarm_planner::{Planner, is_restart};
+use swarm_state::{Batch, Event, Object};
+use swarm_types::{Actor, ServiceId, Timestamp};
+use tokio::{
+    sync::{broadcast, watch},
+    time::Instant,
+};
 
 /// The delay after a failed commit. A leader without a quorum usually loses leadership within this time.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -16,8 +23,41 @@ const CONFLICTS_MAX: u32 = 5;
 /// An idle planner still runs this often, as a safety net.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
+/// Clones share their values.
+#[derive(Clone)]
+pub struct PlannerMetrics {
+    pub(crate) pass_durations: Histogram,
+    pub(crate) failed_commits: Counter,
+    /// The restarts since this manager became the leader.
+    pub(crate) restarts: watch::Sender<BTreeMap<ServiceId, u64>>,
+}
+
+impl Default for PlannerMetrics {
+    fn default() -> Self {
+        let pass_durations = duration_histogram(Duration::from_millis(1));
+        Self { pass_durations, failed_commits: Counter::default(), restarts: watch::Sender::default() }
+    }
+}
+
+impl PlannerMetrics {
+    fn count_restarts(&self, events: &[Event]) {
+        for event in events {
+            match (&event.old, &event.new) {
+                (Some(Object::Task(old)), Some(Object::Task(new))) if is_restart(old, new) => {
+                    let Some(service) = new.service_id else { continue };
+                    self.restarts.send_modify(|restarts| *restarts.entry(service).or_default() += 1);
+                }
+                (Some(Object::Service(removed)), None) => self.restarts.send_modify(|restarts| {
+                    restarts.remove(&removed.id);
+                }),
+                _ => {}
+            }
+        }
+    }
+}
+
 /// Runs until the store's leadership watch ends.
-pub async fn run(store: Store) {
+pub async fn run(store: Store, metrics: PlannerMetrics) {
     let mut leadership = store.leadership();
     let mut previous = None;
     loop {
@@ -29,7 +69,7 @@ pub async fn run(store: Store) {
             if is_same_term {
                 commit_barrier(&store).await;
             }
-            plan_while_leader(&store).await;
+            plan_while_leader(&store, &metrics).await;
         };
         let lost = {
             let mut watch = leadership.clone();
@@ -43,7 +83,8 @@ pub async fn run(store: Store) {
 }
 
 /// Plans as long as it is polled; dropped when leadership is lost.
-async fn plan_while_leader(store: &Store) {
+async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
+    metrics.restarts.send_modify(BTreeMap::clear);
     let mut changes = store.subscribe_without_payloads();
     let mut state = store.state();
     let leader_since = Timestamp::from_system(SystemTime::now());
@@ -52,16 +93,19 @@ async fn plan_while_leader(store: &Store) {
     let mut conflicts = 0;
     let mut is_disk_full = false;
     loop {
-        let now = Timestamp::from_system(SystemTime::now());
+        let (now, started_at) = (Timestamp::from_system(SystemTime::now()), Instant::now());
         // A full disk accepts only removals. The following pass tries the full plan again.
         let plan = if std::mem::take(&mut is_disk_full) {
             planner.plan_removals(&state, now, &mut ids)
         } else {
             planner.plan(&state, now, &mut ids)
         };
+        metrics.pass_durations.observe(started_at.elapsed().as_secs_f64());
         let mut pause = plan.next_pass_in.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         if !plan.changes.is_empty() {
-            match store.propose_in_parts(Actor::Planner, plan.changes).await {
+            let result = store.propose_in_parts(Actor::Planner, plan.changes).await;
+            metrics.failed_commits.inc_by(u64::from(result.is_err()));
+            match result {
                 Ok(()) => conflicts = 0,
                 // The conflicting change is among the queued events.
                 Err(ProposeError::Conflict(conflict)) => {
@@ -96,6 +140,7 @@ async fn plan_while_leader(store: &Store) {
                 // Already in the state that was read after subscribing.
                 Ok(committed) if committed.index <= state.applied() => {}
                 Ok(committed) if !committed.replaced => {
+                    metrics.count_restarts(&committed.events);
                     planner.observe(&committed.events, &committed.state);
                     state = committed.state.clone();
                 }
@@ -140,7 +185,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
         let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
-        tokio::spawn(run(store.clone()));
+        tokio::spawn(run(store.clone(), PlannerMetrics::default()));
         for (next, empty_batches) in [
             (Leadership::Local { term: 1 }, 0),
             (Leadership::None, 0),

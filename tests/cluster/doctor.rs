@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
-use swarm_testkit::{Cluster, Role, WEB_1};
+use swarm_testkit::{AgentOptions, Cluster, Role, Testbed, WEB_1};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::walkthrough::run_walkthrough;
@@ -18,7 +18,7 @@ const CHECKS: &[Check<Cluster>] = &[
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("doctor", CheckOrder::Sequence, || Cluster::up(3), CHECKS)]
+    vec![Scenario::new("doctor", CheckOrder::Sequence, || Cluster::with_options(Testbed::up(3)?, |_| AgentOptions::with_metrics()), CHECKS)]
 }
 
 /// Waits until `swarm doctor` exits with `code` and prints each of the texts.

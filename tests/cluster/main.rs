@@ -22,6 +22,7 @@ mod jobs;
 mod joining;
 mod logs;
 mod macvlan;
+mod metrics;
 mod nat;
 mod network_changes;
 mod network_views;
@@ -68,6 +69,7 @@ fn main() -> ExitCode {
         docker_cli::scenarios,
         swarm_cli::scenarios,
         doctor::scenarios,
+        metrics::scenarios,
         clocks::scenarios,
         encrypted::scenarios,
         ipv6::scenarios,

@@ -6,10 +6,12 @@ use std::process::{Child, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use swarm_testkit::{Cluster, Output, Request, SLEEP, run};
+use swarm_testkit::{AgentOptions, Cluster, Output, Request, SLEEP, Testbed, run};
 use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{expect_failure, expect_fields, remove, service, swarm, words};
 use swarm_tests::{TIMEOUT, text_at};
+
+use crate::metrics::expect_metric;
 
 /// The bcrypt hash of the password below, at a low cost.
 const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0Q7I9qxG\n";
@@ -27,6 +29,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         &[
             ("without credentials", |setup| without_credentials(&setup.cluster)),
             ("our client", |setup| with_our_client(&setup.cluster)),
+            ("the metrics count the pull", |setup| {
+                expect_metric(&setup.cluster, WORKER, "/metrics", "swarm_image_pull_seconds_count", |pulls| pulls >= 1.0).map(drop)
+            }),
             ("the docker client", |setup| with_the_docker_client(&setup.cluster)),
             ("a credential helper", |setup| with_a_credential_helper(&setup.cluster)),
             ("a stack", |setup| stack(&setup.cluster)),
@@ -44,7 +49,7 @@ struct Setup {
 
 impl Setup {
     fn up() -> Result<Self> {
-        let cluster = Cluster::formed(1, 1)?;
+        let cluster = Cluster::with_options(Testbed::up(2)?, |_| AgentOptions::with_metrics())?.form(1, 1)?;
         let registry = Registry::start(&cluster)?;
         registry.push_images(&cluster)?;
         Ok(Self { cluster, _registry: registry })

@@ -52,6 +52,13 @@ pub fn build_images(names: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Builds an image of the examples and loads it on every host.
+pub fn load_image(cluster: &Cluster, name: &str) -> Result<()> {
+    build_images(&[name])?;
+    let archive = target_dir().join(format!("examples/{name}.tar")).display().to_string();
+    cluster.testbed().hosts().iter().try_for_each(|host| host.docker(&["load", "--input", &archive])?.ok().map(drop))
+}
+
 /// Runs all commands of a document of the repository on a cluster. The error lists every failed command.
 ///
 /// A failed `console wait` command does not stop the run, because it only observes. Any other failure does.

@@ -1,7 +1,7 @@
 //! The parts of the agent that exist whether or not the host is in a swarm.
 
 use super::paths::Paths;
-use crate::{config::Config, doctor::Doctor, executor::Executor, network::Networks};
+use crate::{config::Config, doctor::Doctor, executor::Executor, metrics::Metrics, network::Networks};
 use std::sync::Arc;
 use swarm_types::NodeDescription;
 use tokio::sync::watch;
@@ -13,6 +13,7 @@ pub(crate) struct HostContext {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) networks: Networks,
     pub(crate) doctor: Arc<Doctor>,
+    pub(crate) metrics: Arc<Metrics>,
     /// The node description without its TLS information.
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
     /// Explains that the engine cannot reach the network driver. Empty otherwise.

@@ -18,12 +18,13 @@ use crate::{
     Endpoint, chain,
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
-    executor::{DockerExecutor, Executor},
+    executor::DockerExecutor,
     gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, server_tls},
+    metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
 };
 use description::DescriptionLoop;
-use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
 use host::HostContext;
 use lock::StateLock;
 use node::Node;
@@ -68,7 +69,7 @@ pub enum DaemonError {
     Engine { host: String, reason: String },
     #[error(transparent)]
     Node(#[from] NodeStartError),
-    /// The loop served the API or watched the engine.
+    /// The loop served the API or the metrics, or watched the engine.
     #[error("a loop of the agent ended unexpectedly")]
     LoopExit,
     #[error(transparent)]
@@ -109,6 +110,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let _lock = StateLock::acquire(&paths.lock)?;
     let mut inherited = InheritedSockets::from_environment().await;
     let listeners = bind(&config, &mut inherited).await?;
+    let metrics_listener = OptionFuture::from(config.metrics_addr.as_ref().map(|addr| Listener::bind(addr, None))).await.transpose()?;
 
     let (executor, networks, network_loops) = prepare_containers(&config, &paths, inherited)?;
     let engine = Engine::new(config.docker_host.clone());
@@ -121,7 +123,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let mut network_loops = loops.spawn(stop.clone().run_until_cancelled_owned(network_loops));
     let (description, described) = watch::channel(None);
     let description = DescriptionLoop {
-        executor: Arc::clone(&executor),
+        executor: Arc::clone(&executor) as _,
         engine_disconnects_rx: engine.disconnects(),
         hostname: config.hostname.clone(),
         labels: config.labels.clone(),
@@ -133,7 +135,12 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
     let doctor =
         Arc::new(Doctor::new(config.hostname.clone(), config.docker_host.clone(), paths.state_dir.clone(), paths.manager_socket.clone()));
+    let metrics = Arc::new(Metrics::new(executor.pull_metrics(), networks.clone()));
+    if let Some(listener) = metrics_listener {
+        critical_loops.push(loops.spawn(metrics::serve(listener, Arc::clone(&metrics), paths.manager_socket.clone(), stop.clone())));
+    }
     let host = HostContext {
+        metrics,
         doctor: Arc::clone(&doctor),
         config: config.clone(),
         paths: paths.clone(),
@@ -180,7 +187,7 @@ fn prepare_containers(
     config: &Config,
     paths: &Paths,
     mut inherited: InheritedSockets,
-) -> Result<(Arc<dyn Executor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
+) -> Result<(Arc<DockerExecutor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
     let docker_host = config.docker_host.to_string();
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)

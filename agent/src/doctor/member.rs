@@ -58,6 +58,12 @@ impl MemberChecks {
         tokio::join!(self.prober.serve(true, &self.config), self.prober.serve(false, &self.config), rounds);
     }
 
+    /// Returns the number of failed paths that the monitor knows, by the name of their transport.
+    pub(crate) fn count_failed_paths(&self) -> [(&'static str, usize); 2] {
+        let count = |transport| self.failed_paths.borrow().keys().filter(|path| path.transport == transport).count();
+        [("vxlan", count(Transport::Vxlan)), ("wireguard", count(Transport::Wireguard))]
+    }
+
     async fn run_round(&self, monitor: &mut PathMonitor) {
         let small = |path: &PeerPath| (*path, SMALL_BYTES);
         let mut paths = list_paths(self.node_id, &self.view());

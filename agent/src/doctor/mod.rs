@@ -16,10 +16,10 @@ mod prober;
 mod published_ports;
 
 pub(crate) use managers::ManagerChecks;
+pub(crate) use member::MemberChecks;
 
 use crate::{backend::Endpoint, network::Networks};
 use host::HostChecks;
-use member::MemberChecks;
 use std::{
     path::PathBuf,
     sync::{Arc, Weak},

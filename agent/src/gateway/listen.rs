@@ -4,7 +4,7 @@ use super::{
     Gateway,
     request_reader::{ResponseProgress, normalize_requests},
 };
-use crate::backend::Endpoint;
+use crate::backend::{ByteStream, Endpoint};
 use http::{Method, Request, StatusCode};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -111,6 +111,19 @@ impl Listener {
         match &self.transport {
             Transport::Unix { .. } => None,
             Transport::Tcp { listener, .. } => listener.local_addr().ok().map(|addr| addr.port()),
+        }
+    }
+
+    /// Accepts a connection without TLS, for a server other than the gateway. Returns `None` when `stop` is cancelled.
+    pub(crate) async fn accept_plain(&self, stop: &CancellationToken) -> Option<Box<dyn ByteStream>> {
+        loop {
+            let accepted = match &self.transport {
+                Transport::Unix { listener, .. } => accept(listener.accept(), stop).await?.map(|(stream, _)| Box::new(stream) as _),
+                Transport::Tcp { listener, .. } => accept(listener.accept(), stop).await?.map(|(stream, _)| Box::new(stream) as _),
+            };
+            if let Ok(stream) = accepted {
+                return Some(stream);
+            }
         }
     }
 

@@ -26,6 +26,7 @@ mod host_ports;
 mod link_repair;
 mod options;
 mod plan;
+mod port_connections;
 mod reservations;
 mod resolver;
 mod routes;
@@ -82,6 +83,7 @@ pub enum NetworkError {
 /// A handle to this host's network loops. Cheap to clone.
 #[derive(Clone)]
 pub struct Networks {
+    prefix: Prefix,
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
     applied_generation: watch::Receiver<Generation>,
@@ -190,6 +192,7 @@ impl Networks {
         };
         let loops = NetworkLoops { dataplane_loop, driver, attachments, socket, gc, dns, config: config_rx };
         let networks = Self {
+            prefix,
             config: Arc::new(config),
             status: status_rx,
             applied_generation: applied_generation_rx,

@@ -208,7 +208,7 @@ fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(P
 }
 
 /// Returns the published protocol and port, and the target port.
-fn port_mapping(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
+pub(super) fn port_mapping(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
     let protocol = match port.protocol {
         PortProtocol::Tcp => Protocol::Tcp,
         PortProtocol::Udp => Protocol::Udp,

@@ -9,7 +9,7 @@ use super::{
     watcher::ENGINE_BACKOFF,
 };
 use crate::{
-    executor::{ContainerConfig, Executor, ExecutorError, FilesError, NodeContext, Phase, TaskFile, task_files},
+    executor::{ContainerConfig, Executor, ExecutorError, FilesError, NodeContext, Phase, RunningStatus, TaskFile, task_files},
     network::NetworkConfig,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -63,6 +63,8 @@ pub(super) struct Actor {
     pub(super) record: TaskRecord,
     pub(super) observed: Observation,
     pub(super) directives: watch::Receiver<Directive>,
+    /// The result of the last inspection, if the container ran then.
+    pub(super) running_tx: watch::Sender<Option<RunningStatus>>,
     pub(super) context: ActorContext,
 }
 
@@ -287,6 +289,10 @@ impl Actor {
             observed = inspection => {
                 let observed = observed.map_err(|error| StepError::Temporary { error, is_reported: false })?;
                 self.record.set_container(observed.as_ref());
+                self.running_tx.send_replace(match observed.as_ref().map(|container| &container.phase) {
+                    Some(Phase::Running(running)) => Some(running.clone()),
+                    _ => None,
+                });
                 self.observed = observed.map_or(Observation::Missing, Observation::Present);
                 Ok(())
             }

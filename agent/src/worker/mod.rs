@@ -21,12 +21,12 @@ mod watcher;
 pub use crate::executor::NodeContext;
 pub use record_store::RecordStoreError;
 
-use crate::executor::{ContainerId, Executor, ExecutorError};
+use crate::executor::{ContainerId, Executor, ExecutorError, RunningStatus};
 use crate::network::{MemberConfig, NetworkConfig};
 use reconciler::{Reconciler, Request};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use swarm_protocol::{Assignment, AssignmentError, Generation, StatusReport};
-use swarm_types::{NodeId, TaskId};
+use swarm_types::{NodeId, SharedSpec, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Further callers wait.
@@ -63,6 +63,14 @@ pub enum AssignError {
     Refused(#[from] AssignmentError),
     #[error("the worker has stopped")]
     Stopped,
+}
+
+/// A task whose container ran at its last inspection. Its health check may not have passed yet.
+pub(crate) struct RunningTask {
+    pub(crate) spec: Arc<SharedSpec>,
+    pub(crate) slot: u64,
+    pub(crate) container: ContainerId,
+    pub(crate) status: RunningStatus,
 }
 
 /// The worker stops when the last handle is dropped. Containers keep running.
@@ -126,6 +134,11 @@ impl WorkerHandle {
     /// Omits the tasks that have no container.
     pub async fn containers(&self, tasks: Vec<TaskId>) -> BTreeMap<TaskId, ContainerId> {
         self.call(|reply_tx| Request::Containers(tasks, reply_tx)).await.unwrap_or_default()
+    }
+
+    /// Empty after a shutdown.
+    pub(crate) async fn running_tasks(&self) -> Vec<RunningTask> {
+        self.call(Request::RunningTasks).await.unwrap_or_default()
     }
 
     /// Kills and removes all containers of this node and deletes all records, when the node leaves its swarm.

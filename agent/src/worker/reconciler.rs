@@ -1,7 +1,7 @@
 //! Owns the assignment and the task records, and runs one actor per task.
 
 use super::{
-    WorkerConfig, WorkerError,
+    RunningTask, WorkerConfig, WorkerError,
     actor::{Actor, ActorContext, Directive, Report, Template},
     record::{HostPort, TaskRecord},
     record_store::RecordStore,
@@ -9,7 +9,7 @@ use super::{
     watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
-use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext};
+use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, RunningStatus};
 use crate::network::{MemberConfig, NetworkConfig};
 use crate::watch_ext::send_if_changed;
 use std::{
@@ -40,12 +40,14 @@ pub(super) enum Request {
     ReportAllAgain(oneshot::Sender<()>),
     SetNode(Box<NodeContext>, oneshot::Sender<()>),
     Containers(Vec<TaskId>, oneshot::Sender<BTreeMap<TaskId, ContainerId>>),
+    RunningTasks(oneshot::Sender<Vec<RunningTask>>),
     Clear(oneshot::Sender<Result<(), WorkerError>>),
     Shutdown(oneshot::Sender<()>),
 }
 
 struct TaskEntry {
     directives: watch::Sender<Directive>,
+    running_tx: watch::Sender<Option<RunningStatus>>,
     record: TaskRecord,
     template: Template,
     /// Whether the managers have acknowledged the current status.
@@ -56,6 +58,12 @@ struct TaskEntry {
 impl TaskEntry {
     fn goal(&self) -> TaskGoal {
         self.directives.borrow().goal
+    }
+
+    fn running_task(&self) -> Option<RunningTask> {
+        let (task, spec) = self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
+        let (container, status) = (self.record.container.clone()?, self.running_tx.borrow().clone()?);
+        Some(RunningTask { spec: Arc::clone(spec), slot: task.slot, container, status })
     }
 
     fn wake(&self, reported_exit_code: Option<i64>) {
@@ -234,6 +242,9 @@ impl Reconciler {
                 let container = |task: TaskId| Some((task, self.tasks.get(&task)?.record.container.clone()?));
                 let _ = reply_tx.send(tasks.into_iter().filter_map(container).collect());
             }
+            Request::RunningTasks(reply_tx) => {
+                let _ = reply_tx.send(self.tasks.values().filter_map(TaskEntry::running_task).collect());
+            }
             Request::Clear(reply_tx) => {
                 let _ = reply_tx.send(self.clear().await);
             }
@@ -317,7 +328,7 @@ impl Reconciler {
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
         let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, halt: false };
         let (directives, _) = watch::channel(directive);
-        let entry = TaskEntry { directives, record, template, reported: false, actor: None };
+        let entry = TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reported: false, actor: None };
         self.tasks.insert(id, entry);
     }
 
@@ -335,6 +346,7 @@ impl Reconciler {
             record: entry.record.clone(),
             observed,
             directives: entry.directives.subscribe(),
+            running_tx: entry.running_tx.clone(),
             context: self.context.clone(),
         };
         let started = self.actors.spawn(actor.run()).id();

@@ -38,6 +38,7 @@ mod predicates;
 mod slots;
 mod spec_diff;
 mod template;
+mod waiting;
 
 pub use allocator::addresses::FreeAddresses;
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
@@ -52,3 +53,4 @@ pub use planner::Planner;
 pub use service_status::{job_size, replicas, service_status};
 pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
+pub use waiting::{is_restart, waiting_reason};

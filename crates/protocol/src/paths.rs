@@ -71,6 +71,8 @@ pub const FORWARD_PREFIX: &str = "/forward";
 
 /// `GET`: returns `ManagerStatus`.
 pub const INTERNAL_STATUS: &str = "/internal/status";
+/// `GET`: returns the metrics as OpenMetrics text.
+pub const INTERNAL_METRICS: &str = "/internal/metrics";
 /// `ManagerAddresses`: the agent reports the current addresses of the host.
 pub const INTERNAL_ADDRESSES: &str = "/internal/addresses";
 /// Stops the manager process.

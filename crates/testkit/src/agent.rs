@@ -20,6 +20,8 @@ use crate::wait;
 /// How long an agent may take to respond after its start, and to exit after SIGTERM.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+pub const METRICS_PORT: u16 = 9324;
+
 /// The settings of an agent. The defaults suit a host with one agent.
 #[derive(Debug, Clone)]
 pub struct AgentOptions {
@@ -38,6 +40,15 @@ pub struct AgentOptions {
 impl Default for AgentOptions {
     fn default() -> Self {
         Self { name: "swarm".to_owned(), hostname: None, labels: Vec::new(), extra_args: Vec::new(), env: Vec::new(), bin_dir: None }
+    }
+}
+
+impl AgentOptions {
+    /// Serves the metrics, and also the API on its default socket, as `examples/observability` needs.
+    #[must_use]
+    pub fn with_metrics() -> Self {
+        let extra_args = vec![format!("--metrics-addr=tcp://0.0.0.0:{METRICS_PORT}"), "--host=unix:///run/swarm/swarm.sock".into()];
+        Self { extra_args, ..Self::default() }
     }
 }
 

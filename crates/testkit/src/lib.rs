@@ -27,7 +27,7 @@ mod switch;
 mod testbed;
 mod wait;
 
-pub use agent::{AgentOptions, AgentProcess};
+pub use agent::{AgentOptions, AgentProcess, METRICS_PORT};
 pub use capture::{Capture, Frame};
 pub use client::{DockerClient, docker_client};
 pub use cluster::{Cluster, Role};

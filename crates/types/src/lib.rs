@@ -44,7 +44,7 @@ pub use diagnosis::*;
 pub use finding::{Finding, Severity};
 pub use ids::*;
 pub(crate) use metadata::is_default;
-pub use metadata::{Labels, Version};
+pub use metadata::{Labels, STACK_LABEL, Version};
 pub use mount::*;
 pub use network::*;
 pub use node::*;

@@ -18,3 +18,6 @@ pub struct Version {
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
+
+/// The label that names the stack of an object.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";

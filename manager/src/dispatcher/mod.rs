@@ -118,6 +118,10 @@ impl Dispatcher {
         *self.shared.store.leadership().borrow() != Leadership::None
     }
 
+    pub(crate) fn session_count(&self) -> usize {
+        self.shared.sessions.lock().expect("the lock is not poisoned").len()
+    }
+
     /// Handles a message for the leader, from this manager or another one.
     pub async fn handle_leader_message(&self, from: NodeId, message: LeaderMessage) -> LeaderResponse {
         tracing::trace!(%from, ?message, "message for the leader");

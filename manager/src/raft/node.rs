@@ -19,6 +19,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
+use swarm_metrics::Exposition;
 use swarm_pki::ClockFault;
 use swarm_raftlog::{LogError, LogStatus, LogUsage, SnapshotError, SnapshotStore, SyncTime};
 use tokio::sync::{Notify, watch};
@@ -82,6 +83,20 @@ impl RaftNode {
         self.sync_time.is_slow().then(|| {
             format!("WARNING: The disk of this manager is slow: a write takes {average} ms, and each change of the swarm waits for it")
         })
+    }
+
+    /// Adds the metrics of this member, its log and its snapshots. Blocks on the disk.
+    pub(crate) fn add_metrics(&self, out: &mut Exposition) -> Result<(), SnapshotError> {
+        let raft = self.raft.metrics().borrow().clone();
+        let (last, applied) = (raft.last_log_index.unwrap_or_default(), raft.last_applied.map_or(0, |id| id.index));
+        out.add_gauge("raft_term", "The current term", raft.current_term);
+        out.add_gauge("raft_last_log_index", "The index of the last entry in the log", last);
+        out.add_gauge("raft_applied_index", "The index of the last applied entry", applied);
+        out.add_gauge("raft_log_bytes", "The size of the entries in the log", self.log_usage.bytes(0..u64::MAX));
+        out.add_gauge("raft_log_sync_seconds", "The moving average of the time to sync the log", self.sync_time.average().as_secs_f64());
+        out.add_gauge("raft_snapshot_index", "The index of the last entry in the newest snapshot", raft.snapshot.map_or(0, |id| id.index));
+        out.add_gauge("raft_snapshot_bytes", "The size of the newest snapshot", self.snapshots.newest_bytes()?);
+        Ok(())
     }
 
     /// Returns an error if the other managers contradict this manager's clock.

@@ -6,6 +6,7 @@ use crate::{
     daemon::host::HostContext,
     doctor::ManagerChecks,
     logs::LogReader,
+    metrics::MemberSources,
     network::{AttachmentApi, Networks},
     session::{HintListener, Session, SessionState, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
@@ -84,6 +85,13 @@ impl SessionRunner {
             session: self.state.subscribe(),
         };
         let checks = self.host.doctor.add_member_checks(self.node_id, manager_checks, self.host.networks.clone());
+        let _metric_sources = self.host.metrics.add_member(MemberSources {
+            worker: worker.clone(),
+            checks: Arc::clone(&checks),
+            identity: Arc::clone(&self.identity),
+            roots: self.roots.clone(),
+            session: self.state.subscribe(),
+        });
         let session = Session {
             tunnel,
             node_id: self.node_id,

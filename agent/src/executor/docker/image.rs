@@ -18,6 +18,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
+use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_types::RegistryAuth;
 use tokio::time::Instant;
 
@@ -88,6 +89,29 @@ type PullKey = (String, Option<Arc<RegistryAuth>>);
 #[derive(Default)]
 pub(super) struct ImagePuller {
     pulls: Mutex<HashMap<PullKey, PullState>>,
+    pub(super) metrics: PullMetrics,
+}
+
+/// Counts a shared pull once, and a cancelled pull not at all. Clones share their values.
+#[derive(Clone)]
+pub(crate) struct PullMetrics {
+    pub(crate) durations: Histogram,
+    pub(crate) failures: Counter,
+}
+
+impl Default for PullMetrics {
+    fn default() -> Self {
+        Self { durations: duration_histogram(Duration::from_millis(250)), failures: Counter::default() }
+    }
+}
+
+impl PullMetrics {
+    async fn measure(self, pull: impl Future<Output = PullResult>) -> PullResult {
+        let started_at = Instant::now();
+        pull.await.inspect(|()| self.durations.observe(started_at.elapsed().as_secs_f64())).inspect_err(|_| {
+            self.failures.inc();
+        })
+    }
 }
 
 impl ImagePuller {
@@ -134,7 +158,7 @@ impl ImagePuller {
             .unwrap_or_else(|| {
                 let idle_timeout = if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
                 let (client, engine) = (client.clone(), engine.clone());
-                let pull: Pull = pull(client, engine, key.clone(), idle_timeout).boxed().shared();
+                let pull: Pull = self.metrics.clone().measure(pull(client, engine, key.clone(), idle_timeout)).boxed().shared();
                 if let Some(weak) = pull.downgrade() {
                     pulls.insert(key.clone(), PullState::InProgress(weak));
                 }

@@ -20,6 +20,7 @@ mod socket_mounts;
 mod standalone;
 
 pub use client::InvalidEngineAddress;
+pub(crate) use image::PullMetrics;
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
@@ -122,6 +123,10 @@ impl DockerExecutor {
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
     pub fn watch_networks(&self, applied: watch::Receiver<NetworkStatus>) {
         self.network_status_rx.get_or_init(|| applied);
+    }
+
+    pub(crate) fn pull_metrics(&self) -> PullMetrics {
+        self.images.metrics.clone()
     }
 
     async fn file_mounts(&self, config: &ContainerConfig) -> Result<Vec<Mount>, ExecutorError> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use swarm_types::Labels;
 
 /// The label that holds the stack's name on each of its objects.
-pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+pub const NAMESPACE_LABEL: &str = swarm_types::STACK_LABEL;
 /// The label that records a service's image as written in the compose file, before it is pinned to a digest.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 

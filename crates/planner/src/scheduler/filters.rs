@@ -20,6 +20,8 @@ pub(crate) enum Filter {
 const FILTERS: [Filter; 7] =
     [Filter::Ready, Filter::Resource, Filter::Plugin, Filter::Constraint, Filter::Platform, Filter::HostPort, Filter::MaxReplicas];
 
+const NO_NODE: &str = "no suitable node";
+
 /// The requirements of a group of identical tasks.
 #[derive(Debug, Clone)]
 pub(crate) struct PlacementRequest<'a> {
@@ -123,25 +125,53 @@ impl FilterFailures {
             FILTERS.into_iter().map(|f| (self.0[f as usize], f)).filter(|(nodes, _)| *nodes > 0).collect();
         reasons.sort_by_key(|(nodes, filter)| (std::cmp::Reverse(*nodes), *filter));
         if reasons.is_empty() {
-            return "no suitable node".to_owned();
+            return NO_NODE.to_owned();
         }
         let texts: Vec<String> = reasons.into_iter().map(|(nodes, filter)| filter.explain(nodes)).collect();
-        format!("no suitable node ({})", texts.join("; "))
+        format!("{NO_NODE} ({})", texts.join("; "))
     }
 }
 
 impl Filter {
-    fn explain(self, nodes: u32) -> String {
-        let on = |what: &str| if nodes == 1 { format!("{what} on 1 node") } else { format!("{what} on {nodes} nodes") };
+    /// Returns the most frequent filter of a text from [`FilterFailures::explain`], and `None` for any other text. A task stores only that
+    /// text, which Docker defines.
+    pub(crate) fn first_in_explanation(text: &str) -> Option<Self> {
+        let reasons = text.strip_prefix(NO_NODE)?;
+        let found = FILTERS.into_iter().filter_map(|filter| Some((reasons.find(filter.phrase())?, filter)));
+        Some(found.min().map_or(Self::Ready, |(_, filter)| filter))
+    }
+
+    /// Names the filter in the metrics.
+    pub(crate) fn label(self) -> &'static str {
         match self {
-            Self::Ready if nodes == 1 => "1 node not available for new tasks".to_owned(),
-            Self::Ready => format!("{nodes} nodes not available for new tasks"),
-            Self::Resource => on("insufficient resources"),
-            Self::Plugin => on("missing plugin"),
-            Self::Constraint => on("scheduling constraints not satisfied"),
-            Self::Platform => on("unsupported platform"),
-            Self::HostPort => on("host-mode port already in use"),
-            Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
+            Self::Ready => "no_ready_node",
+            Self::Resource => "resources",
+            Self::Plugin => "plugin",
+            Self::Constraint => "constraint",
+            Self::Platform => "platform",
+            Self::HostPort => "host_port",
+            Self::MaxReplicas => "max_replicas",
+        }
+    }
+
+    fn phrase(self) -> &'static str {
+        match self {
+            Self::Ready => "not available for new tasks",
+            Self::Resource => "insufficient resources",
+            Self::Plugin => "missing plugin",
+            Self::Constraint => "scheduling constraints not satisfied",
+            Self::Platform => "unsupported platform",
+            Self::HostPort => "host-mode port already in use",
+            Self::MaxReplicas => "max replicas per node limit exceed",
+        }
+    }
+
+    fn explain(self, count: u32) -> String {
+        let (phrase, nodes) = (self.phrase(), if count == 1 { "node" } else { "nodes" });
+        match self {
+            Self::Ready => format!("{count} {nodes} {phrase}"),
+            Self::MaxReplicas => phrase.to_owned(),
+            _ => format!("{phrase} on {count} {nodes}"),
         }
     }
 }
@@ -166,6 +196,16 @@ mod tests {
             filter_failures.explain(),
             "no suitable node (host-mode port already in use on 2 nodes; 1 node not available for new tasks; max replicas per node limit exceed)"
         );
+    }
+
+    #[test]
+    fn the_most_frequent_filter_is_found_in_its_explanation() {
+        for filter in FILTERS {
+            let mut failures = FilterFailures([1; FILTERS.len()]);
+            failures.record(filter);
+            assert_eq!(Filter::first_in_explanation(&failures.explain()), Some(filter));
+        }
+        assert_eq!(Filter::first_in_explanation(&FilterFailures::default().explain()), Some(Filter::Ready));
     }
 
     #[test]

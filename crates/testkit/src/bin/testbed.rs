@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use swarm_testkit::{Cluster, PersistentTestbed, Testbed, bin_dir, sweep_leftovers};
+use swarm_testkit::{AgentOptions, Cluster, PersistentTestbed, Testbed, bin_dir, sweep_leftovers};
 
 const USAGE: &str = "usage: testbed up [HOSTS] | shell [hN] | list | down | clean
 
@@ -50,7 +50,8 @@ fn up(hosts: &str) -> Result<()> {
     }
     if bin_dir().is_ok() {
         let first = testbed.host(1).ip();
-        let cluster = Cluster::on(testbed).context("the hosts are up (`testbed down` removes them)")?;
+        let cluster =
+            Cluster::with_options(testbed, |_| AgentOptions::with_metrics()).context("the hosts are up (`testbed down` removes them)")?;
         cluster.persist();
         println!("\nEvery host has an agent. On h1 (`testbed shell h1`):");
         println!("  swarm init --advertise-addr {first}");

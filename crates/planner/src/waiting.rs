@@ -1,0 +1,58 @@
+//! Classifies waiting and restarted tasks for the metrics.
+
+use crate::{
+    predicates::{ended_by_itself, is_desired, is_unschedulable},
+    scheduler::filters::Filter,
+};
+use swarm_state::Task;
+use swarm_types::{TaskState, Timestamp};
+
+/// Returns one of a fixed set of words for a task that should run and does not yet.
+#[must_use]
+pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
+    let state = task.status.state;
+    (is_desired(task) && state < TaskState::Running).then(|| match () {
+        // Only the allocator and the scheduler keep a task pending.
+        () if is_unschedulable(task) => Filter::first_in_explanation(&task.status.err).map_or("network", Filter::label),
+        () if state < TaskState::Assigned => "scheduling",
+        () if task.start_after.is_some_and(|start| start > now) => "restart_delay",
+        () if state == task.desired_state => "predecessor",
+        () if state < TaskState::Ready => "preparing",
+        () => "starting",
+    })
+}
+
+/// Whether this change gives up the slot of a task that ended by itself, so that a successor takes it.
+#[must_use]
+pub fn is_restart(old: &Task, new: &Task) -> bool {
+    let is_completed_job = new.job_iteration.is_some() && new.status.state == TaskState::Complete;
+    is_desired(old) && !is_desired(new) && new.replaced && ended_by_itself(new) && !is_completed_job
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use TaskState::{Pending, Preparing, Ready, Running, Shutdown, Starting};
+    use swarm_types::{SpecId, TaskId};
+
+    #[test]
+    fn each_phase_of_a_start_has_its_reason() {
+        let now = Timestamp::from_nanos(1);
+        for (state, desired_state, err, is_delayed, expected) in [
+            (Pending, Running, "", false, Some("scheduling")),
+            (Pending, Running, "no suitable node (insufficient resources on 2 nodes)", false, Some("resources")),
+            (Pending, Running, "network a not found", false, Some("network")),
+            (Ready, Ready, "", true, Some("restart_delay")),
+            (Ready, Ready, "", false, Some("predecessor")),
+            (Preparing, Running, "the engine is unreachable", false, Some("preparing")),
+            (Starting, Running, "", false, Some("starting")),
+            (Running, Running, "", false, None),
+            (Pending, Shutdown, "", false, None),
+        ] {
+            let mut task = swarm_fixtures::task(TaskId::from_random([1; 16]), SpecId::from_random([1; 16]), now);
+            (task.status.state, task.desired_state, task.status.err) = (state, desired_state, err.to_owned());
+            task.start_after = is_delayed.then_some(Timestamp::from_nanos(2));
+            assert_eq!(waiting_reason(&task, now), expected);
+        }
+    }
+}
