@@ -15,7 +15,7 @@ services:
       resources:
         limits: {memory: 64M}
 
-  # Scrapes the exporters, keeps the data for two weeks and evaluates the alert rules.
+  # Scrapes the exporters, the agents and the managers, keeps the data for two weeks and evaluates the alert rules.
   prometheus:
     image: swarm-example/prometheus:1
     command:
@@ -29,7 +29,9 @@ services:
       - {source: prometheus, target: /etc/prometheus/prometheus.yml}
       - {source: rules, target: /etc/prometheus/rules.yml}
       - {source: dashboard, target: /etc/prometheus/consoles/hosts.html}
-    volumes: ["data:/data"]
+      - {source: swarm-dashboard, target: /etc/prometheus/consoles/swarm.html}
+    # The discovery needs the socket of a manager, which gives full control of the swarm.
+    volumes: ["data:/data", "/run/swarm/swarm.sock:/run/swarm/swarm.sock"]
     ports: ["9090:9090"]
     healthcheck:
       test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9090/-/ready"]
@@ -37,7 +39,7 @@ services:
       start_period: 5m
     deploy:
       placement:
-        constraints: ["node.labels.metrics==yes"]
+        constraints: ["node.labels.metrics==yes", "node.role==manager"]
       # Two instances on one volume would corrupt the data.
       update_config: {order: stop-first}
 
@@ -57,6 +59,7 @@ configs:
   prometheus: {file: ./prometheus.yml}
   rules: {file: ./rules.yml}
   dashboard: {file: ./hosts.html}
+  swarm-dashboard: {file: ./swarm.html}
   alerts: {file: ./alertmanager.yml}
 
 volumes:

@@ -1,7 +1,7 @@
 //! Runs the walkthrough in each example's README.
 
 use anyhow::Result;
-use swarm_testkit::Cluster;
+use swarm_testkit::{AgentOptions, Cluster, Testbed};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::walkthrough::{build_images, run_walkthrough};
 
@@ -42,5 +42,5 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn with_images(names: &[&str]) -> Result<Cluster> {
     build_images(names)?;
-    Cluster::formed(3, 0)
+    Cluster::with_options(Testbed::up(3)?, |_| AgentOptions::with_metrics())?.form(3, 0)
 }
