@@ -9,6 +9,7 @@ mod host_gone;
 mod idle;
 mod logs;
 mod ls;
+mod metrics;
 mod network;
 mod place;
 mod rules;
@@ -41,4 +42,5 @@ pub const BENCHMARKS: &[Benchmark] = &[
     ls::BENCHMARK,
     logs::BENCHMARK,
     backup::BENCHMARK,
+    metrics::BENCHMARK,
 ];
