@@ -23,6 +23,7 @@ mod joining;
 mod logs;
 mod macvlan;
 mod metrics;
+mod migration;
 mod nat;
 mod network_changes;
 mod network_views;
@@ -69,6 +70,7 @@ fn main() -> ExitCode {
         docker_cli::scenarios,
         swarm_cli::scenarios,
         doctor::scenarios,
+        migration::scenarios,
         metrics::scenarios,
         clocks::scenarios,
         encrypted::scenarios,
