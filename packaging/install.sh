@@ -52,7 +52,10 @@ case ${1:-} in
 --purge)
 	[ -e "$manifest" ] || [ ! -e /usr/bin/swarm-agent ] || fail "a package has installed Swarm; purge that package"
 	remove_files
-	rm -rf /var/lib/swarm /etc/swarm/agent.toml
+	# The directory may be a mount point.
+	[ ! -d /var/lib/swarm ] || find /var/lib/swarm/ -mindepth 1 -delete
+	mountpoint -q /var/lib/swarm || rm -rf /var/lib/swarm
+	rm -f /etc/swarm/agent.toml
 	[ ! -d /etc/swarm ] || rmdir --ignore-fail-on-non-empty /etc/swarm
 	;;
 *) fail "usage: install.sh [--remove | --purge]" ;;

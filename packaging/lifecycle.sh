@@ -8,6 +8,8 @@ case $1 in
 start)
 	systemd-tmpfiles --create swarm.conf
 	systemctl daemon-reload
+	# On Debian, the operator can forbid packages to start services.
+	[ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d swarm-agent restart || [ $? -ne 101 ] || exit 0
 	# The socket unit, the containers and the manager keep running. The new agent replaces the manager.
 	if systemctl --quiet is-enabled swarm-agent.service || systemctl --quiet is-active swarm-agent.service; then
 		systemctl restart swarm-agent.service

@@ -113,10 +113,13 @@ for release in "$@"; do
 	expect "the purge leaves nothing running" is_removed
 	expect "the purge leaves no state" is_purged
 
+	# The state has a disk of its own.
+	inside sh -c 'mkdir /var/lib/swarm && mount -t tmpfs state /var/lib/swarm'
 	run_documented install.md 'tar '
 	start_swarm
 	check_upgrades 1 run_documented install.md 'tar '
 	run_documented install.md 'swarm-\*/install.sh --purge'
+	inside sh -c '[ ! "$(ls -A /var/lib/swarm)" ] && umount /var/lib/swarm && rmdir /var/lib/swarm' || fail "the state remains"
 	check_removal
 	expect "install.sh leaves no state" is_purged
 

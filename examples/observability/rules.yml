@@ -18,7 +18,7 @@ groups:
   - name: swarm
     rules:
       - alert: NoLeader
-        expr: absent(swarm_raft_is_leader == 1)
+        expr: max(swarm_raft_is_leader) == 0
         for: 1m
         annotations: {summary: "The swarm has no leader. Start more than half of the managers."}
       - alert: ManagerUnreachable

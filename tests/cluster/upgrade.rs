@@ -114,9 +114,13 @@ fn clean_up_keeps_the_membership(cluster: &Cluster) -> Result<()> {
         run_with_timeout(command, LONG_TIMEOUT, None)
     };
     ensure!(!clean_up()?.status.success(), "a clean-up ran beside the agent");
+    swarm_stdout(cluster, "network create --driver overlay --attachable front-door")?;
+    cluster.docker(2, &["run", "--detach", "--name", "disconnected", "--network", "front-door", SLEEP])?.ok()?;
+    cluster.docker(2, &["network", "disconnect", "front-door", "disconnected"])?.ok()?;
     agent.stop()?;
     clean_up()?.ok()?;
     ensure!(agent.manager().is_none(), "the manager runs");
+    host.docker(&["rm", "--force", "disconnected"])?.ok()?;
     let objects =
         host.sh("{ ip -o link; ip netns; nft list ruleset; iptables-save; ls /run/docker/plugins; } | grep -E 'sw[0-9a-f]{6}' || true")?;
     let left = [objects, host.docker(&["ps", "--all", "--quiet"])?, host.docker(&["network", "ls", "--quiet", "--filter", "name=front"])?];

@@ -53,12 +53,10 @@ impl HostChecks {
         self.check().await.into_iter().filter(|finding| finding.severity == Severity::Error).collect()
     }
 
-    /// A host without a running manager has none. Other checks report a manager that should run.
+    /// Returns nothing if no manager responds. Other checks report a manager that should run.
     async fn fetch_manager_warnings(&self) -> Vec<Finding> {
         let warnings = supervisor::status(&self.manager_socket).await.into_iter().flat_map(|status| status.warnings);
-        warnings
-            .map(|text| Finding::warning("manager", text.trim_start_matches("WARNING: "), "Remove the cause, and the warning ends"))
-            .collect()
+        warnings.map(|text| Finding::warning("manager", text.trim_start_matches("WARNING: "), "Read the log of swarm-agent")).collect()
     }
 
     async fn fetch_engine_info(&self) -> Result<Value, Box<Finding>> {

@@ -12,7 +12,7 @@
 use super::{
     config::{MemberConfig, NetworkConfig},
     dns::DnsService,
-    link_repair::restore_links,
+    link_repair::{LinkSpec, restore_links},
     plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan},
     routes::{ContainerRoutes, container_routes},
     tunnel_key::KeyFile,
@@ -20,8 +20,7 @@ use super::{
 use crate::error_chain::chain;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, Ipv6Addr},
-    path::PathBuf,
+    net::Ipv4Addr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -78,20 +77,6 @@ pub(super) struct ContainerLink {
     pub(super) routes: ContainerRoutes,
     pub(super) internal: bool,
     pub(super) ingress: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LinkSpec {
-    pub(super) network: NetworkId,
-    pub(super) address: Ipv4Addr,
-    pub(super) ipv6: Option<Ipv6Addr>,
-    pub(super) mac: [u8; 6],
-    /// dockerd's endpoint id.
-    pub(super) endpoint: String,
-    /// The requested name of the interface in the container.
-    pub(super) interface: Option<String>,
-    /// The container's network namespace.
-    pub(super) sandbox: Option<PathBuf>,
 }
 
 /// A request to the loop. It takes effect even if the caller stops waiting.

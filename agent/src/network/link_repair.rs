@@ -1,10 +1,30 @@
 //! Reconnects running containers whose links were deleted, for example together with the namespace of their network.
 
-use super::{config::MemberConfig, dataplane_loop::LinkSpec, routes::container_routes};
+use super::{config::MemberConfig, routes::container_routes};
 use crate::error_chain::chain;
 use ipnet::IpNet;
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
+};
 use swarm_dataplane::{ContainerInterface, Dataplane, DesiredState, Error, Network, Report};
+use swarm_types::NetworkId;
+
+/// The link between a container and a network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct LinkSpec {
+    pub(super) network: NetworkId,
+    pub(super) address: Ipv4Addr,
+    pub(super) ipv6: Option<Ipv6Addr>,
+    pub(super) mac: [u8; 6],
+    /// dockerd's endpoint id.
+    pub(super) endpoint: String,
+    /// The requested name of the interface in the container.
+    pub(super) interface: Option<String>,
+    /// The container's network namespace.
+    pub(super) sandbox: Option<PathBuf>,
+}
 
 /// `links` are those that dockerd has joined and not left.
 pub(super) fn restore_links(dataplane: &Dataplane, desired: &DesiredState, member: &MemberConfig, links: &[LinkSpec], report: &mut Report) {

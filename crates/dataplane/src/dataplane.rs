@@ -44,8 +44,8 @@ pub struct Dataplane {
     pub(crate) prefix: Prefix,
     pub(crate) host: Netns,
     last: Option<DesiredState>,
-    /// The networks that the last pass did not complete. Later changes to them do not count as repairs.
-    unfinished: BTreeSet<String>,
+    /// The networks that the last pass did not complete, with their problems.
+    unfinished: BTreeMap<String, Vec<String>>,
     pub(crate) tables: BTreeMap<(String, Family), LoadedTable>,
     /// Keeps the namespaces of the networks alive, so that deleting their names interrupts no traffic.
     namespaces: BTreeMap<String, Netns>,
@@ -68,7 +68,7 @@ impl Dataplane {
             prefix,
             host,
             last: None,
-            unfinished: BTreeSet::new(),
+            unfinished: BTreeMap::new(),
             tables: BTreeMap::new(),
             namespaces: BTreeMap::new(),
             marked: BTreeSet::new(),
@@ -108,42 +108,42 @@ impl Dataplane {
 
     fn pass(&mut self, desired: &DesiredState, scope: PassScope) -> Report {
         let mut report = Report::default();
-        let mut unfinished = BTreeSet::new();
-        let is_mesh_unchanged = self.is_mesh_unchanged(desired);
+        let mut unfinished = BTreeMap::new();
+        let (is_mesh_unchanged, marked) = (self.is_mesh_unchanged(desired), self.marked.clone());
         for namespace in self.namespaces.values().chain(self.tunnel.as_ref().map(Tunnel::namespace)) {
             let named = namespace.ensure_name(&mut report);
             report.errors.extend(named.err().map(|error| chain("cluster networks", &error)));
         }
         report.end_step("cluster networks", true);
-        let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.is_unchanged(desired, id));
+        let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
         self.ensure_tunnel(desired, &mut report);
         report.end_step("encrypted networks", is_tunnel_unchanged);
         for (id, network) in &desired.networks {
-            let is_unchanged = self.is_unchanged(desired, id);
             // Encrypted networks are never skipped, because recreating the tunnel removes their VXLAN devices.
-            if scope == PassScope::Incremental && is_unchanged && !network.encrypted {
+            if scope == PassScope::Incremental && self.is_unchanged(desired, id) && !network.encrypted {
                 continue;
             }
-            let before = report.problems();
+            let before = report.problem_counts();
             match self.ensure_network(desired, id, network, scope, &mut report) {
                 Ok(()) => {}
                 // Only a warning, because no task can be connected to this network.
                 Err(error @ Error::NoIpv6) => report.warnings.push(chain(&format!("network {id}"), &error)),
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
-            report.end_step(&format!("network {id}"), is_unchanged);
-            if report.problems() > before || network.encrypted && self.tunnel.is_none() {
-                unfinished.insert(id.clone());
-            }
+            let mut problems = report.problems_since(before);
+            problems.extend((network.encrypted && self.tunnel.is_none()).then(|| "no tunnel".to_owned()));
+            report.end_step(&format!("network {id}"), self.has_same_settings(desired, id) && self.had_problems(id, &problems));
+            unfinished.extend((!problems.is_empty()).then(|| (id.clone(), problems)));
         }
-        let before = report.problems();
+        let before = report.problem_counts();
         if scope == PassScope::Full || !is_mesh_unchanged {
             self.ensure_mesh(desired, &mut report);
         }
-        report.end_step("routing mesh", is_mesh_unchanged);
-        if report.problems() > before {
-            unfinished.insert(MESH.to_owned());
-        }
+        let problems = report.problems_since(before);
+        let is_ingress_same = desired.mesh.as_ref().is_none_or(|mesh| unfinished.get(&mesh.network) == self.unfinished.get(&mesh.network));
+        let is_same = self.has_same_mesh(desired) && is_ingress_same && marked == self.marked;
+        report.end_step("routing mesh", is_same && self.had_problems(MESH, &problems));
+        unfinished.extend((!problems.is_empty()).then(|| (MESH.to_owned(), problems)));
         self.remove_leftovers(desired, &mut report);
         self.last = Some(desired.clone());
         self.unfinished = unfinished;
@@ -185,22 +185,35 @@ impl Dataplane {
 
     /// Returns whether the last pass completed this network with the same desired state.
     fn is_unchanged(&self, desired: &DesiredState, id: &str) -> bool {
+        self.has_same_settings(desired, id) && !self.unfinished.contains_key(id)
+    }
+
+    /// Returns whether the last pass had exactly these problems. The changes that follow the end of a problem are no repairs.
+    fn had_problems(&self, id: &str, problems: &[String]) -> bool {
+        self.unfinished.get(id).map_or(&[][..], Vec::as_slice) == problems
+    }
+
+    fn has_same_settings(&self, desired: &DesiredState, id: &str) -> bool {
         let shared_settings = |of: &DesiredState| (of.node, of.vtep, of.data_port, of.mesh.as_ref().map(|mesh| mesh.network.clone()));
         self.last.as_ref().is_some_and(|last| {
             let is_same = last.networks.get(id) == desired.networks.get(id)
                 && last.nodes == desired.nodes
                 && shared_settings(last) == shared_settings(desired);
-            is_same && last.tunnel == desired.tunnel && !self.unfinished.contains(id)
+            is_same && last.tunnel == desired.tunnel
         })
     }
 
+    fn has_same_mesh(&self, desired: &DesiredState) -> bool {
+        self.last.as_ref().is_some_and(|last| last.mesh == desired.mesh)
+            && desired.mesh.as_ref().is_none_or(|mesh| self.has_same_settings(desired, &mesh.network))
+    }
+
     fn is_mesh_unchanged(&self, desired: &DesiredState) -> bool {
-        let is_same = self.last.as_ref().is_some_and(|last| last.mesh == desired.mesh);
         let is_same_network = desired.mesh.as_ref().is_none_or(|mesh| self.is_unchanged(desired, &mesh.network));
         // Recreating the tunnel removes the mesh device of an encrypted ingress network.
         let is_encrypted =
             desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network)).is_some_and(|ingress| ingress.encrypted);
-        is_same && is_same_network && !is_encrypted && !self.unfinished.contains(MESH)
+        self.has_same_mesh(desired) && is_same_network && !is_encrypted && !self.unfinished.contains_key(MESH)
     }
 
     /// Returns whether the last pass configured the uplink with the same subnets and MTU.
@@ -208,7 +221,7 @@ impl Dataplane {
         let network = |of: &DesiredState| of.networks.get(id).map(|network| (network.subnets.clone(), network.mtu));
         let is_unchanged =
             self.last.as_ref().is_some_and(|last| last.mesh.as_ref().is_some_and(|m| m.network == id) && network(last) == network(desired));
-        is_unchanged && !self.uplinks.is_empty() && !self.unfinished.contains(id) && !self.unfinished.contains(MESH)
+        is_unchanged && !self.uplinks.is_empty() && !self.unfinished.contains_key(id) && !self.unfinished.contains_key(MESH)
     }
 
     /// Returns whether tracked flows may point to a removed task. Dumping conntrack is slow on a busy host, so other changes skip it.
@@ -218,8 +231,8 @@ impl Dataplane {
         let is_periodic_pass = self.last.as_ref() == Some(desired);
         let mut previous = before.local.iter().chain(before.remote.keys());
         is_periodic_pass
-            || self.unfinished.contains(id)
-            || self.unfinished.contains(MESH)
+            || self.unfinished.contains_key(id)
+            || self.unfinished.contains_key(MESH)
             || previous.any(|address| now.is_unassigned(*address))
     }
 
@@ -338,7 +351,7 @@ impl Dataplane {
             }
         }
         for &family in &self.uplinks {
-            match self.host.enter(|| firewall::ensure_rules(prefix, family, report)) {
+            match self.host.enter(|| firewall::ensure_rules(prefix, family, self.marked.contains(&family), report)) {
                 Ok(true) => drop(self.marked.insert(family)),
                 Ok(false) => drop(self.marked.remove(&family)),
                 Err(error) => report.warnings.push(chain("routing mesh through the firewall", &error)),

@@ -2,7 +2,7 @@
 //!
 //! A drop in any table is final, so the agent's own nftables table cannot accept packets on behalf of iptables. The agent therefore has a
 //! chain in iptables' `filter` table. `FORWARD` jumps to it. It passes the packets of the agent's devices to `DOCKER-USER`, if that chain
-//! exists, and then accepts them.
+//! exists and they have not passed it yet, and then accepts them.
 //!
 //! firewalld needs two more things. The uplink must be in a zone that accepts its packets. And a reload flushes iptables but not the agent's
 //! DNAT rules, which would open the ports that `DOCKER-USER` closes. So a rule in iptables sets [`FILTERED_MARK`], and the agent's table
@@ -10,9 +10,10 @@
 
 use std::io;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use crate::desired::Family;
-use crate::error::Error;
+use crate::error::{Error, chain};
 use crate::names::Prefix;
 use crate::program;
 use crate::report::Report;
@@ -20,32 +21,45 @@ use crate::report::Report;
 /// The packet mark bit that shows that iptables has its rules. It exists only within the forward hook, for packets to the agent's devices.
 pub(crate) const FILTERED_MARK: u32 = 0x1000_0000;
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
-/// firewalld creates this directory when it starts.
+/// firewalld creates this directory when it starts, and may leave it behind.
 const FIREWALLD_DIR: &str = "/run/firewalld";
+/// The calls delay the starts of containers.
+const FIREWALLD_TIMEOUT: Duration = Duration::from_secs(5);
 const FIREWALLD_BUS_NAME: &str = "org.fedoraproject.FirewallD1";
 
-/// Returns whether iptables sets [`FILTERED_MARK`]. Does nothing on a host without iptables.
-pub(crate) fn ensure_rules(prefix: Prefix, family: Family, report: &mut Report) -> Result<bool, Error> {
-    let has_firewalld = Path::new(FIREWALLD_DIR).exists();
+/// Returns whether the agent's table must require [`FILTERED_MARK`]; `is_mark_required` is the previous result. Does nothing on a host
+/// without iptables.
+pub(crate) fn ensure_rules(prefix: Prefix, family: Family, is_mark_required: bool, report: &mut Report) -> Result<bool, Error> {
     let mark = mark_rule(prefix);
     // A reload that starts after this listing must not get the mark back in this pass.
-    let mangle = if has_firewalld { list(family, "mangle")? } else { None };
-    let lacks_mark = mangle.as_ref().is_some_and(|rules| !rules.lines().any(|line| line == format!("-A {mark}")));
-    if has_firewalld {
-        // firewalld responds only after it has finished a reload.
-        ensure_zone(&prefix.uplink(), report)?;
+    let mangle = if Path::new(FIREWALLD_DIR).exists() { list(family, "mangle")? } else { None };
+    let has_mark = mangle.as_ref().is_some_and(|rules| rules.lines().any(|line| line == format!("-A {mark}")));
+    let has_firewalld = mangle.is_some() && is_firewalld_running();
+    // firewalld responds only after it has finished a reload.
+    let started_at = Instant::now();
+    if has_firewalld && let Err(error) = ensure_zone(&prefix.uplink(), report) {
+        report.warnings.push(chain("could not put the uplink into a zone of firewalld", &error));
     }
+    let may_be_reloading = started_at.elapsed() >= FIREWALLD_TIMEOUT;
     let Some(listing) = list(family, "filter")? else { return Ok(false) };
-    let chain = ForwardChain::compare(prefix, &listing);
-    if !chain.commands.is_empty() {
-        restore(family, "filter", &chain.commands)?;
+    let forward = ForwardChain::compare(prefix, &listing);
+    if !forward.commands.is_empty() {
+        restore(family, "filter", &forward.commands)?;
     }
-    chain.missing.iter().for_each(|subject| report.record_addition(format!("{} {subject}", iptables(family))));
-    if lacks_mark {
-        restore(family, "mangle", &[format!("-I {mark}")])?;
-        report.record_addition(format!("{} rule -t mangle {mark}", iptables(family)));
+    forward.missing.iter().for_each(|subject| report.record_addition(format!("{} {subject}", iptables(family))));
+    match (has_firewalld, has_mark) {
+        (true, false) if may_be_reloading => {
+            report.warnings.push("the published ports wait for firewalld to finish its reload".to_owned());
+            return Ok(is_mark_required);
+        }
+        (true, false) => {
+            restore(family, "mangle", &[format!("-I {mark}")])?;
+            report.record_addition(format!("{} rule -t mangle {mark}", iptables(family)));
+        }
+        (false, true) if !is_mark_required => restore(family, "mangle", &[format!("-D {mark}")])?,
+        _ => {}
     }
-    Ok(mangle.is_some())
+    Ok(has_firewalld)
 }
 
 /// Returns the missing parts of the agent's chain. `None` means that the host has no iptables.
@@ -55,8 +69,9 @@ pub(crate) fn observe_missing(prefix: Prefix, family: Family) -> Result<Option<V
 
 /// Returns whether `FORWARD` drops packets by default and has none of dockerd's rules, which cuts off its bridges. Blocks.
 pub fn observe_blocked_bridges() -> Result<bool, Error> {
-    let is_of_engine = |line: &str| line.starts_with("-A FORWARD ") && line.to_ascii_lowercase().contains("docker");
-    let is_blocked = |listing: String| listing.lines().any(|line| line == "-P FORWARD DROP") && !listing.lines().any(is_of_engine);
+    let is_of_engine = |rule: &&str| rule.to_ascii_lowercase().contains("docker");
+    let is_blocked =
+        |listing: String| listing.lines().any(|line| line == "-P FORWARD DROP") && !rules_of(&listing, "FORWARD").iter().any(is_of_engine);
     Ok(list(Family::V4, "filter")?.is_some_and(is_blocked))
 }
 
@@ -101,36 +116,33 @@ impl ForwardChain {
     /// `listing` is the output of `iptables -S`.
     fn compare(prefix: Prefix, listing: &str) -> Self {
         let chain = prefix.forward_chain();
-        let rules_of = |chain: &str| Vec::from_iter(listing.lines().filter_map(|line| line.strip_prefix(&format!("-A {chain} "))));
         let (to_docker_user, to_chain) = (format!("-j {DOCKER_USER}"), format!("-j {chain}"));
-        let mut desired = vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
-        let observed = rules_of(&chain);
-        let is_complete = observed == desired;
-        if listing.lines().any(|line| line == format!("-N {DOCKER_USER}")) {
-            desired.insert(1, to_docker_user.clone());
-        }
+        let forward = rules_of(listing, "FORWARD");
+        let position = |rule: &str| forward.iter().position(|known| *known == rule);
+        let own = position(&to_chain);
+        // dockerd moves its jump to the top. A packet must pass DOCKER-USER only once, because its rules may count packets.
+        let has_passed = own.zip(position(&to_docker_user)).is_some_and(|(own, dockers)| dockers < own);
+        let short = vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
+        let long = vec![short[0].clone(), to_docker_user, short[1].clone()];
+        let has_docker_user = listing.lines().any(|line| line == format!("-N {DOCKER_USER}"));
+        let (desired, observed) = (if has_docker_user && !has_passed { &long } else { &short }, rules_of(listing, &chain));
         let mut diff = Self::default();
-        if observed != desired {
+        if observed != *desired {
             diff.commands.push(format!(":{chain} - [0:0]"));
             diff.commands.extend(desired.iter().map(|rule| format!("-A {chain} {rule}")));
-            diff.missing.extend((!is_complete).then(|| format!("chain {chain}")));
+            diff.missing.extend((observed != short && observed != long).then(|| format!("chain {chain}")));
         }
-        let forward = rules_of("FORWARD");
-        let position = |rule: &str| forward.iter().position(|known| *known == rule);
-        match (position(&to_chain), position(&to_docker_user)) {
-            (None, _) => {
-                diff.commands.push(format!("-I FORWARD 1 {to_chain}"));
-                diff.missing.push(format!("rule FORWARD {to_chain}"));
-            }
-            // dockerd moves its jump to the top. A packet must pass DOCKER-USER only once, because its rules may count packets.
-            (Some(own), Some(dockers)) if dockers < own => {
-                diff.commands.extend([format!("-D FORWARD {to_chain}"), format!("-I FORWARD {} {to_chain}", dockers + 1)]);
-            }
-            // The rules that the operator inserts above keep their precedence.
-            (Some(_), _) => {}
+        // An existing jump never moves, so the rules that the operator inserts above it keep their precedence.
+        if own.is_none() {
+            diff.commands.push(format!("-I FORWARD 1 {to_chain}"));
+            diff.missing.push(format!("rule FORWARD {to_chain}"));
         }
         diff
     }
+}
+
+fn rules_of<'a>(listing: &'a str, chain: &str) -> Vec<&'a str> {
+    listing.lines().filter_map(|line| line.strip_prefix(&format!("-A {chain} "))).collect()
 }
 
 /// In the form that `iptables -S` prints.
@@ -185,7 +197,8 @@ fn is_firewalld_running() -> bool {
 /// hundredth of the time of `firewall-cmd`.
 fn call_firewalld(method: &str, arguments: &[&str]) -> Result<Vec<String>, Error> {
     let (interface, signature) = (format!("{FIREWALLD_BUS_NAME}.zone"), "s".repeat(arguments.len()));
-    let call = ["call", "--auto-start=no", "--timeout=10", FIREWALLD_BUS_NAME, "/org/fedoraproject/FirewallD1", &interface, method];
+    let timeout = format!("--timeout={}", FIREWALLD_TIMEOUT.as_secs());
+    let call = ["call", "--auto-start=no", &timeout, FIREWALLD_BUS_NAME, "/org/fedoraproject/FirewallD1", &interface, method];
     let response = program::run("busctl", &[&call[..], &[&signature], arguments].concat(), "")?;
     Ok(response.split('"').skip(1).step_by(2).filter(|text| !text.is_empty()).map(str::to_owned).collect())
 }

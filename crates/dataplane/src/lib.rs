@@ -17,6 +17,7 @@ mod dataplane;
 mod desired;
 mod desired_entries;
 pub mod dns;
+mod entry_text;
 mod error;
 mod features;
 mod firewall;

@@ -18,7 +18,7 @@ pub struct Report {
     pub errors: Vec<String>,
     /// Resources that are unavailable on this host, such as a port that is in use. They misdirect no traffic.
     pub warnings: Vec<String>,
-    /// Describes the changes of the current step as repairs, in case they turn out to be some.
+    /// The changes of the current step. [`Self::end_step`] decides whether they are repairs.
     changes: Vec<String>,
 }
 
@@ -44,7 +44,12 @@ impl Report {
         self.repairs.extend(changes.map(|change| format!("{step}: {change}")));
     }
 
-    pub(crate) fn problems(&self) -> usize {
-        self.errors.len() + self.warnings.len()
+    pub(crate) fn problem_counts(&self) -> (usize, usize) {
+        (self.errors.len(), self.warnings.len())
+    }
+
+    /// Returns the problems that were added after [`Self::problem_counts`].
+    pub(crate) fn problems_since(&self, (errors, warnings): (usize, usize)) -> Vec<String> {
+        [&self.errors[errors..], &self.warnings[warnings..]].concat()
     }
 }

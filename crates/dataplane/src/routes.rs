@@ -11,8 +11,8 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, Ro
 use nix::libc;
 use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 
-use crate::compare::{DeviceContext, describe_entry};
 use crate::desired::Family;
+use crate::entry_text::{DeviceContext, describe_entry};
 use crate::error::Error;
 use crate::fwmark_rules::MarkRule;
 use crate::kernel::{Kernel, Link, ignore};

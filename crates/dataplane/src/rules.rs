@@ -260,6 +260,10 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     // The mesh device receives only replies from tasks. Any other packet is forged.
     let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");
     block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only]);
+    // A neighbour could route to a task directly, and so reach its unpublished and its closed ports. The engine's bridges may do that.
+    let from_outside = format!("iifgroup != {to_tasks} iifname != \"docker*\" iifname != \"br-*\"");
+    let published_only = format!("oifgroup {to_tasks} ct state new ct status & dnat == 0 {from_outside} drop");
+    block(&mut base, "chain published", &["type filter hook forward priority -1; policy accept;".into(), published_only]);
     let map = ("ports", "inet_proto . inet_service");
     Table { family, name: prefix.to_string(), map, entries: entries.collect(), hairpin: BTreeSet::new(), base }
 }

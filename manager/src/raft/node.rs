@@ -40,6 +40,14 @@ pub enum OpenError {
     Raft(String),
 }
 
+/// The progress of a restart after an upgrade.
+#[derive(Debug, Default)]
+pub(super) struct RestartState {
+    pub(super) announced_until: Option<tokio::time::Instant>,
+    /// Why the last finished attempt failed.
+    pub(super) obstacle: Option<String>,
+}
+
 /// A running member.
 #[derive(Clone)]
 pub struct RaftNode {
@@ -64,7 +72,7 @@ pub struct RaftNode {
     pub(super) may_campaign: Arc<watch::Sender<bool>>,
     /// Whether this leader rejects reads and writes to let another manager win an election.
     pub(super) is_transferring: Arc<AtomicBool>,
-    pub(super) restart: watch::Sender<super::planned_restart::RestartState>,
+    pub(super) restart: watch::Sender<RestartState>,
     pub(super) clock_fault: watch::Receiver<Option<ClockFault>>,
     /// The size of the last received snapshot if it did not fit on the disk, otherwise zero.
     pub(super) rejected_snapshot_bytes: Arc<AtomicU64>,

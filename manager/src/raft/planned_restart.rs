@@ -3,7 +3,7 @@
 //! A manager announces its restart before it queries the others, and withdraws if another one has announced too. Of two managers that try
 //! at once, at least one therefore sees the other. This needs no leader, so it also holds across an election.
 
-use super::{RaftNode, network::status_path};
+use super::{RaftNode, network::status_path, node::RestartState};
 use crate::store::{Leadership, Peer};
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -14,15 +14,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// An announcement expires, because the agent may fail before it stops the manager.
 const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Default)]
-pub(super) struct RestartState {
-    announced_until: Option<Instant>,
-    /// Why the last finished attempt failed.
-    obstacle: Option<RestartError>,
-}
-
 /// A reason to postpone a restart. The caller retries.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestartError {
     #[error("autolock would lock it; restart and unlock the managers by hand, one at a time")]
     Autolock,
@@ -35,9 +28,9 @@ pub enum RestartError {
 }
 
 impl RaftNode {
-    /// Succeeds if this manager may restart now. No other manager gets that result until this one is back.
+    /// Succeeds if this manager may restart now. The others keep their quorum, even if they make the same request.
     pub async fn prepare_restart(&self) -> Result<(), RestartError> {
-        let withdraw = |error: &RestartError| RestartState { announced_until: None, obstacle: Some(error.clone()) };
+        let withdraw = |error: &RestartError| RestartState { announced_until: None, obstacle: Some(error.to_string()) };
         self.announce_restart().await.inspect_err(|error| drop(self.restart.send_replace(withdraw(error))))
     }
 

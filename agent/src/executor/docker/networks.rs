@@ -208,8 +208,9 @@ impl DockerExecutor {
         if !evict {
             return Ok(dependents.next().is_none());
         }
-        for container in dependents.filter_map(|container| container.id.clone()) {
-            tracing::info!(container, network = id, "disconnecting a container from a cluster network because this host left the swarm");
+        // A container that was disconnected from its first network still names it as its network mode.
+        for container in dependents.filter(|container| is_connected(container, network)).filter_map(|container| container.id.clone()) {
+            tracing::info!(container, network = id, "disconnecting a container from a cluster network that this host removes");
             let request = NetworkDisconnectRequest { container, force: Some(true) };
             self.ignore_not_found(engine, engine.docker().disconnect_network(id, request).await)?;
         }
@@ -294,13 +295,16 @@ struct DesiredNetwork<'a> {
 
 /// Whether the container is standalone and is attached to the network, or will be when it starts.
 pub(super) fn depends_on(container: &ContainerSummary, network: &Network) -> bool {
-    if is_task(container) {
-        return false;
-    }
-    let is_match = |text: Option<&String>| text.is_some() && (text == network.name.as_ref() || text == network.id.as_ref());
-    let settings = container.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+    let mode = container.host_config.as_ref().and_then(|config| config.network_mode.as_ref());
+    !is_task(container) && (is_connected(container, network) || names_network(mode, network))
+}
+
+fn is_connected(container: &ContainerSummary, network: &Network) -> bool {
+    let mut endpoints = container.network_settings.iter().filter_map(|settings| settings.networks.as_ref()).flatten();
     // For a container that never ran, the engine reports only the network's name.
-    let is_on = settings
-        .is_some_and(|networks| networks.iter().any(|(name, endpoint)| is_match(Some(name)) || is_match(endpoint.network_id.as_ref())));
-    is_on || is_match(container.host_config.as_ref().and_then(|config| config.network_mode.as_ref()))
+    endpoints.any(|(name, endpoint)| names_network(Some(name), network) || names_network(endpoint.network_id.as_ref(), network))
+}
+
+fn names_network(text: Option<&String>, network: &Network) -> bool {
+    text.is_some() && (text == network.name.as_ref() || text == network.id.as_ref())
 }

@@ -4,7 +4,7 @@
 //! dockerd's own records. The garbage collector compares the endpoints with dockerd's containers. If a power failure destroys their
 //! file, standalone containers start only when a manager is reachable.
 
-use crate::network::{dataplane_loop::LinkSpec, options::AttachRequest};
+use crate::network::{link_repair::LinkSpec, options::AttachRequest};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{

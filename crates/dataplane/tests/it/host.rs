@@ -92,11 +92,12 @@ fn the_mesh_passes_a_dropping_forward_chain_and_obeys_docker_user() {
     let server = serve(&task, "one", 80, 2);
     assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
 
-    // dockerd creates DOCKER-USER later. A rule above its jump keeps its precedence.
-    sh(&host, "iptables -w -N DOCKER-USER; iptables -w -I FORWARD -j DOCKER-USER; iptables -w -I FORWARD -s 203.0.113.9 -j DROP");
+    // dockerd creates DOCKER-USER later. The operator's rule keeps its precedence, and packets pass DOCKER-USER once.
+    sh(&host, "iptables -w -I FORWARD -s 203.0.113.9 -j DROP; iptables -w -N DOCKER-USER; iptables -w -I FORWARD -j DOCKER-USER");
     assert_eq!(bed.planes[0].ensure(&published()), Report::default());
     let forward = sh(&host, "iptables -w -S FORWARD | cut -d ' ' -f 3- | sed -n 2,4p");
-    assert_eq!(forward, format!("-s 203.0.113.9/32 -j DROP\n-j {chain}\n-j DOCKER-USER\n"));
+    assert_eq!(forward, format!("-j DOCKER-USER\n-s 203.0.113.9/32 -j DROP\n-j {chain}\n"));
+    assert!(!sh(&host, &format!("iptables -w -S {chain}")).contains("DOCKER-USER"));
 
     sh(&host, "iptables -w -F");
     let compared = bed.planes[0].compare(&published()).remove(NET).expect("a network").expect("a comparison");
@@ -116,9 +117,25 @@ fn the_mesh_passes_a_dropping_forward_chain_and_obeys_docker_user() {
 }
 
 #[test]
+fn a_neighbour_cannot_route_to_a_task() {
+    let mut bed = Testbed::new();
+    let client = bed.external_client();
+    assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
+    let task = task(&mut bed);
+    let server = serve(&task, "one", 80, 1);
+    sh(&client, &format!("ip route add {ONE} via {ENTRY}"));
+    let direct = client.enter(|| Ok(TcpStream::connect_timeout(&(ONE, 80).into(), Duration::from_secs(2))));
+    assert_eq!(direct.expect("a namespace").map_err(|error| error.kind()).err(), Some(ErrorKind::TimedOut));
+    assert_eq!(query(&client, (ENTRY, 8080)), "one 198.51.100.2");
+    server.join().expect("a server that does not panic");
+}
+
+#[test]
 fn each_repair_of_the_host_is_described() {
     let mut bed = Testbed::new();
     let (host, uplink) = (bed.pin("h1"), format!("{}up", bed.prefix(1)));
+    // A lasting warning must not hide the repairs.
+    let _occupant = host.enter(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a namespace");
     assert_eq!(bed.planes[0].ensure(&published()).repairs, Vec::<String>::new());
     for (change, description) in [
         ("echo 0 >/proc/sys/net/ipv4/ip_forward".to_owned(), "sysctl net/ipv4/ip_forward=1 was changed".to_owned()),
@@ -130,6 +147,7 @@ fn each_repair_of_the_host_is_described() {
         sh(&host, &change);
         let report = bed.planes[0].ensure(&published());
         assert!(report.repairs.iter().any(|repair| repair.contains(&description)), "{change}: {report:?}");
-        assert_eq!(bed.planes[0].ensure(&published()), Report::default(), "{change}");
+        let report = bed.planes[0].ensure(&published());
+        assert_eq!((report.added, report.warnings.len()), (0, 1), "{change}: {report:?}");
     }
 }

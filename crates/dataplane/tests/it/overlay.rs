@@ -212,7 +212,7 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
         answers
     };
     assert_eq!(answers(), ["one 198.51.100.2", "one 198.51.100.2", "two 198.51.100.2", "two 198.51.100.2"]);
-    // The host can use a VIP, even from a source port that it used before. So can a client that routes through the host.
+    // The host can use a VIP, even from a source port that it used before. So can a container on a bridge of the engine.
     let host = bed.pin("h1");
     let both = |query: &dyn Fn() -> String| {
         let mut spread: Vec<_> = (0..2).map(|_| query().split(' ').next().map(str::to_owned)).collect();
@@ -225,6 +225,9 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
     }
     for port in [40_001, 40_002] {
         both(&|| query_from(&host, port, (VIP, 80)));
+    }
+    for change in ["out down", "out name docker0", "docker0 up"] {
+        ip(&format!("-n {} link set {change}", bed.full_name("h1")));
     }
     ip(&format!("-n {external_client} route add 10.0.1.0/24 via 198.51.100.1"));
     both(&|| query(&client, (VIP, 80)));
