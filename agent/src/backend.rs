@@ -161,7 +161,20 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let mut stream = connect(endpoint).await?;
+    send_on(endpoint, connect(endpoint).await?, request).await
+}
+
+/// Sends one request on `stream`. Errors name `endpoint`.
+pub(crate) async fn send_on<B>(
+    endpoint: &Endpoint,
+    mut stream: Box<dyn ByteStream>,
+    request: Request<B>,
+) -> Result<Response<Incoming>, BackendError>
+where
+    B: Body + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
     if let Some(query) = request.extensions().get::<LongQuery>().cloned() {
         let line_start = format!("{} {}", request.method(), request.uri());
         stream = Box::new(query.write_after(line_start, stream).await.map_err(|source| BackendError::broken(endpoint, source))?);

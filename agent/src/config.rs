@@ -94,6 +94,9 @@ struct Settings {
     /// Where to serve metrics for Prometheus, without authentication: unix://PATH or tcp://IP:PORT [default: off]
     #[arg(long, value_name = "HOST")]
     metrics_addr: Option<String>,
+    /// Let the clients of other managers reach this host's containers [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    remote_access: Option<bool>,
     /// Minimum log level [default: info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<LogLevel>,
@@ -224,6 +227,8 @@ pub struct Config {
     pub encrypted_port: u16,
     /// `None` serves no metrics.
     pub metrics_addr: Option<Endpoint>,
+    /// Whether the agent serves the streams that managers open to it.
+    pub remote_access: bool,
     /// The log level and format also apply to the manager.
     pub log_level: LogLevel,
     pub log_format: LogFormat,
@@ -292,6 +297,7 @@ impl Settings {
             default_advertise_addr: self.default_advertise_addr.or(fallback.default_advertise_addr),
             encrypted_port: self.encrypted_port.or(fallback.encrypted_port),
             metrics_addr: self.metrics_addr.or(fallback.metrics_addr),
+            remote_access: self.remote_access.or(fallback.remote_access),
             log_level: self.log_level.or(fallback.log_level),
             log_format: self.log_format.or(fallback.log_format),
         }
@@ -336,6 +342,7 @@ impl Settings {
             default_advertise_addr: self.default_advertise_addr.unwrap_or_default(),
             encrypted_port: self.encrypted_port.unwrap_or(TUNNEL_PORT),
             metrics_addr: self.metrics_addr.map(|value| endpoint("metrics-addr", &value, PORT_METRICS)).transpose()?,
+            remote_access: self.remote_access.unwrap_or(true),
             log_level: self.log_level.unwrap_or_default(),
             log_format: self.log_format.unwrap_or_default(),
             prefer_offline_images: environment.prefer_offline.as_deref() == Some("1"),

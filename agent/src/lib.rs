@@ -10,6 +10,8 @@ pub mod config;
 pub mod membership;
 
 mod backend;
+mod manager_dialer;
+mod node_stream;
 mod socket_file;
 mod task_labels;
 mod watch_ext;
@@ -25,6 +27,7 @@ mod logs;
 mod metrics;
 pub mod network;
 pub mod session;
+mod stream_calls;
 pub mod supervisor;
 pub mod worker;
 

@@ -8,23 +8,22 @@
 use crate::{
     error_chain::chain,
     executor::{ContainerId, Executor, ExecutorError},
+    manager_dialer::{ManagerDialer, chunk_body},
     worker::WorkerHandle,
 };
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream::BoxStream};
+use futures_util::StreamExt as _;
 use http::Method;
-use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::{Frame, Incoming};
-use std::{collections::HashMap, convert::Infallible, sync::Arc};
-use swarm_pki::{LiveIdentity, RootBundle};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use std::{collections::HashMap, sync::Arc};
 use swarm_protocol::{FrameDecoder, FrameError, LogCommand, LogMessage, LogSubscription, TaskLog, encode, headers, logs::cost, paths};
-use swarm_rpc::{ConnectOptions, Connection, RpcError};
-use swarm_types::{NodeId, RemoteManager, SubscriptionId, TaskId};
+use swarm_rpc::{ConnectOptions, RpcError};
+use swarm_types::{SubscriptionId, TaskId};
 use tokio::{
-    sync::{Semaphore, mpsc, watch},
+    sync::{Semaphore, mpsc},
     task::{Id as LoopId, JoinError, JoinSet},
 };
-use tokio_stream::wrappers::ReceiverStream;
 
 /// Further subscriptions are ignored. The manager resends them for a few seconds.
 const SUBSCRIPTIONS_MAX: usize = 1024;
@@ -34,15 +33,9 @@ const CONCURRENT_LOGS_MAX: usize = 8;
 const SEND_QUEUE: usize = 4;
 
 pub(crate) struct LogReader {
-    pub(crate) node_id: NodeId,
+    pub(crate) dialer: ManagerDialer,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) worker: WorkerHandle,
-    pub(crate) identity: Arc<LiveIdentity>,
-    pub(crate) roots: watch::Receiver<RootBundle>,
-    /// In order of preference.
-    pub(crate) local_manager_addrs: watch::Receiver<Vec<String>>,
-    /// Includes alternate addresses.
-    pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,8 +52,6 @@ enum SubscriptionError {
     #[error("the loop that reads a log panicked")]
     Panicked(#[from] JoinError),
 }
-
-type UploadBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
 impl LogReader {
     /// Serves subscriptions until the channel closes.
@@ -97,11 +88,10 @@ impl LogReader {
 
     /// Serves one subscription until the manager ends it.
     async fn serve(&self, subscription: &LogSubscription) -> Result<(), SubscriptionError> {
-        let mut connection = self.connect(&subscription.manager).await?;
+        let mut connection = self.dialer.connect(&subscription.manager, ConnectOptions::AGENT).await?;
         let (frames_tx, frames_rx) = mpsc::channel::<Bytes>(SEND_QUEUE);
-        let frames = ReceiverStream::new(frames_rx).map(|chunk| Ok(Frame::data(chunk))).boxed();
         let path = format!("{}?id={}", paths::LOGS, subscription.id);
-        let mut commands = connection.send(Method::POST, &path, headers::MSGPACK, StreamBody::new(frames)).await?.into_body();
+        let mut commands = connection.send(Method::POST, &path, headers::MSGPACK, chunk_body(frames_rx)).await?.into_body();
         let mut decoder = FrameDecoder::default();
         let sender =
             LogSender { frames_tx, credit: Arc::new(Semaphore::new(0)), concurrency: Arc::new(Semaphore::new(CONCURRENT_LOGS_MAX)) };
@@ -127,23 +117,6 @@ impl LogReader {
                 }
             }
         }
-    }
-
-    async fn connect(&self, manager: &RemoteManager) -> Result<Connection<UploadBody>, RpcError> {
-        let is_local = manager.node_id == self.node_id;
-        let mut addrs = if is_local { self.local_manager_addrs.borrow().clone() } else { Vec::new() };
-        addrs.extend(self.managers.borrow().iter().filter(|known| known.node_id == manager.node_id).map(|known| known.addr.clone()));
-        addrs.retain(|addr| *addr != manager.addr);
-        addrs.push(manager.addr.clone());
-        let mut last_error = None;
-        for addr in addrs {
-            let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-            match Connection::open(&addr, config.into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => last_error = Some(error),
-            }
-        }
-        Err(last_error.expect("there is at least one address"))
     }
 }
 

@@ -217,6 +217,11 @@ impl Api {
         self.client.version().await.unwrap_or(swarm_client::NEWEST_API_VERSION)
     }
 
+    /// For upgrades and for streamed request bodies.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Opens a raw connection to the daemon.
     pub(crate) async fn dial(&self) -> Result<swarm_client::Connection, ConnectError> {
         self.client.dial().await

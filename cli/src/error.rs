@@ -35,6 +35,10 @@ impl CliError {
         Self { text: text.into(), code: TEMPLATE }
     }
 
+    pub(crate) fn with_code(text: String, code: u8) -> Self {
+        Self { text, code }
+    }
+
     /// Exits with `code` and prints no message.
     pub(crate) fn silent(code: u8) -> Self {
         Self { text: String::new(), code }

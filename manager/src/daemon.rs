@@ -15,6 +15,7 @@ use crate::{
     loops::Loops,
     member::MemberFile,
     metrics,
+    node_streams::{self, NodeStreams},
     peer::Peers,
     planner_loop::{self, PlannerMetrics},
     process_lock::ProcessLock,
@@ -205,6 +206,7 @@ async fn start(
         ca: authority.clone(),
         dispatcher: dispatcher.clone(),
         logs,
+        streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
         api: docker_api.clone(),
         store: store.clone(),
         cluster_id: identity.cluster_id.to_string(),
@@ -229,8 +231,8 @@ async fn start(
     let loops = Loops::default();
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
-    let local =
-        control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone())).merge(docker_api);
+    let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
+    let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id)).merge(docker_api);
     let local = loops.spawn("private socket", control::serve(socket, local));
     let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));
     let supervised = dispatcher.clone();

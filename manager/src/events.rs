@@ -2,6 +2,8 @@
 //!
 //! Every manager derives events from its own replicated state, so all report the same events in the same order. Readers share one bounded
 //! ring, and a slow reader blocks nothing. There are no events for tasks (Docker has none) or for leader-only state.
+//!
+//! Only the events of remote access do not come from the state. `node_streams` adds them, and a restart of the manager loses them.
 
 use crate::store::Store;
 use serde::{Serialize, Serializer, ser::SerializeStruct as _};
@@ -23,7 +25,7 @@ pub struct ClusterEvent {
     /// `node`, `service` and so on.
     #[serde(rename = "Type")]
     pub kind: &'static str,
-    /// `create`, `update` or `remove`.
+    /// `create`, `update`, `remove` or `remote_access`.
     #[serde(rename = "Action")]
     pub action: &'static str,
     #[serde(rename = "Actor")]
@@ -42,7 +44,7 @@ pub struct ClusterEvent {
 pub struct Actor {
     pub id: String,
     pub name: String,
-    /// The attributes that an update changed, as `NAME.old` and `NAME.new`.
+    /// The attributes that an update changed, as `NAME.old` and `NAME.new`, or those of a remote access.
     pub changed: Vec<(String, String)>,
 }
 

@@ -5,6 +5,7 @@ use crate::{
     api,
     dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture},
     logs::NodeNotifier,
+    node_streams::StreamLink,
     peer::Peers,
     raft::membership::{Membership, MembershipError},
     store::{Leadership, Store},
@@ -12,15 +13,18 @@ use crate::{
 use axum::body::Body;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use http::Request;
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 use swarm_protocol::{
-    DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay, paths,
+    DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay,
+    node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
+    paths,
 };
 use swarm_rpc::RpcError;
-use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, SubscriptionId, Timestamp};
+use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, StreamId, SubscriptionId, Timestamp};
 
 /// The time that a former leader has to respond to a forwarded request.
 const DEPOSED_GRACE: Duration = Duration::from_millis(300);
@@ -117,6 +121,27 @@ impl LeaderClient {
         !is_leader_known
     }
 
+    /// Returns this manager as the nodes must dial it.
+    fn own_address(&self) -> Option<RemoteManager> {
+        let own = self.store.peers().into_iter().find(|peer| peer.node_id == self.node_id)?;
+        Some(RemoteManager { node_id: own.node_id, addr: own.addr })
+    }
+
+    /// Sends a message to all other managers, and returns the responses that arrive in time.
+    async fn relay<R: DeserializeOwned>(&self, path: &str, message: &impl Serialize) -> Vec<R> {
+        let others = self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id);
+        let requests = others.map(|other| async move {
+            let response = tokio::time::timeout(RELAY_TIMEOUT, self.peers.call(&other.addr, path, message)).await;
+            let response = response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: other.addr.clone() }));
+            response
+                .inspect_err(
+                    |error| tracing::debug!(manager = %other.node_id, path, error = crate::chain(error), "could not relay a message"),
+                )
+                .ok()
+        });
+        futures_util::future::join_all(requests).await.into_iter().flatten().collect()
+    }
+
     /// Returns `None` if the manager does not respond.
     async fn query_has_leader(&self, addr: String) -> Option<bool> {
         let request = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
@@ -164,26 +189,33 @@ impl LeaderLink for LeaderClient {
 impl NodeNotifier for LeaderClient {
     fn notify<'a>(&'a self, nodes: &'a [NodeId], subscription_id: SubscriptionId) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (local, others): (Vec<_>, Vec<_>) = self.store.peers().into_iter().partition(|peer| peer.node_id == self.node_id);
-            let (Some(local), Some(dispatcher)) = (local.into_iter().next(), self.dispatcher.get()) else { return };
-            let subscription = LogSubscription { id: subscription_id, manager: RemoteManager { node_id: local.node_id, addr: local.addr } };
+            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get()) else { return };
+            let subscription = LogSubscription { id: subscription_id, manager };
             let nodes = dispatcher.request_logs(nodes, &subscription);
-            if nodes.is_empty() {
-                return;
+            if !nodes.is_empty() {
+                self.relay::<()>(paths::DISPATCH_LOGS, &LogSubscriptionRelay { nodes, subscription }).await;
             }
-            let message = LogSubscriptionRelay { nodes, subscription };
-            let requests = others.iter().map(|other| async {
-                let request = self.peers.call::<_, ()>(&other.addr, paths::DISPATCH_LOGS, &message);
-                match tokio::time::timeout(RELAY_TIMEOUT, request).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(error)) => {
-                        tracing::debug!(manager = %other.node_id, error = crate::chain(&error), "could not relay a log subscription")
-                    }
-                    Err(_) => tracing::debug!(manager = %other.node_id, "relaying a log subscription timed out"),
-                }
-            });
-            futures_util::future::join_all(requests).await;
         })
+    }
+}
+
+impl StreamLink for LeaderClient {
+    fn call_node(&self, node: NodeId, id: StreamId) -> BoxFuture<'_, CallDelivery> {
+        Box::pin(async move {
+            let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get()) else { return CallDelivery::NoSession };
+            let call = StreamCall { id, manager };
+            match dispatcher.request_stream(node, call.clone()) {
+                CallDelivery::NoSession => {
+                    let deliveries = self.relay(paths::DISPATCH_STREAM, &StreamCallRelay { node, call }).await;
+                    deliveries.into_iter().fold(CallDelivery::NoSession, CallDelivery::max)
+                }
+                delivery => delivery,
+            }
+        })
+    }
+
+    fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()> {
+        Box::pin(async move { drop(self.relay::<()>(paths::ACCESS_RECORD, &record).await) })
     }
 }
 

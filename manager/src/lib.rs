@@ -22,6 +22,7 @@ pub mod logs;
 pub mod loops;
 pub mod member;
 mod metrics;
+pub mod node_streams;
 pub mod peer;
 pub mod planner_loop;
 pub mod process_lock;

@@ -19,6 +19,7 @@ use crate::{
     ca,
     dispatcher::Dispatcher,
     logs::Logs,
+    node_streams::{NodeStreams, routes as stream_routes},
     raft::routes::{self as raft_routes, RaftRoutes},
     store::Store,
 };
@@ -40,7 +41,7 @@ use tokio::net::TcpListener;
 use tower::ServiceExt;
 
 /// The bodies of these routes are streams of frames. Their handlers limit the frames and the number of streams.
-const STREAM_PATHS: [&str; 2] = [paths::SESSION, paths::LOGS];
+const STREAM_PATHS: [&str; 3] = [paths::SESSION, paths::LOGS, paths::STREAM];
 
 /// Binds the port. The error for an occupied port has Docker's wording, which scripts compare.
 pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
@@ -57,6 +58,7 @@ pub struct Handlers {
     pub ca: ca::Authority,
     pub dispatcher: Dispatcher,
     pub logs: Logs,
+    pub streams: NodeStreams,
     /// The Docker API, for requests that other managers forward.
     pub api: Router,
     pub store: Store,
@@ -87,6 +89,8 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::NETWORKS_DETACH, Permission::Node, post(dispatcher_routes::detach).with_state(dispatcher.clone())),
         route(paths::CONNECTED_NODES, Permission::Node, post(dispatcher_routes::connected_nodes).with_state(dispatcher.clone())),
         route(paths::LOGS, Permission::Node, post(logs_routes::stream_logs).with_state(handlers.logs.clone())),
+        route(paths::STREAM, Permission::Node, post(stream_routes::accept).with_state(handlers.streams.clone())),
+        route(paths::ACCESS_RECORD, Permission::ManagerOnly, post(stream_routes::receive_record).with_state(handlers.streams.clone())),
         route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(dispatcher.clone())),
         route(
             paths::DISPATCH_LEADER_MESSAGE,
@@ -100,6 +104,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
             Permission::ManagerOnly,
             post(dispatcher_routes::endpoints_removed).with_state(dispatcher.clone()),
         ),
+        route(paths::DISPATCH_STREAM, Permission::ManagerOnly, post(dispatcher_routes::relay_stream_call).with_state(dispatcher.clone())),
         route(paths::DISPATCH_LOGS, Permission::ManagerOnly, post(dispatcher_routes::relay_log_subscription).with_state(dispatcher)),
         route(paths::RAFT_APPEND, Permission::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
         route(paths::RAFT_VOTE, Permission::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),

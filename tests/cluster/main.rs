@@ -32,6 +32,7 @@ mod nodes;
 mod overlay;
 mod reboots;
 mod registry;
+mod remote_access;
 mod restarts;
 mod roles;
 mod secrets_and_configs;
@@ -59,6 +60,7 @@ fn main() -> ExitCode {
         updates::scenarios,
         reboots::scenarios,
         failover::scenarios,
+        remote_access::scenarios,
         addresses::scenarios,
         backup::scenarios,
         upgrade::scenarios,

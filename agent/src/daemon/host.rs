@@ -1,7 +1,7 @@
 //! The parts of the agent that exist whether or not the host is in a swarm.
 
 use super::paths::Paths;
-use crate::{config::Config, doctor::Doctor, executor::Executor, metrics::Metrics, network::Networks};
+use crate::{config::Config, doctor::Doctor, executor::Executor, metrics::Metrics, network::Networks, stream_calls::StreamSender};
 use std::sync::Arc;
 use swarm_types::NodeDescription;
 use tokio::sync::watch;
@@ -14,6 +14,7 @@ pub(crate) struct HostContext {
     pub(crate) networks: Networks,
     pub(crate) doctor: Arc<Doctor>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) streams_tx: StreamSender,
     /// The node description without its TLS information.
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
     /// Explains that the engine cannot reach the network driver. Empty otherwise.

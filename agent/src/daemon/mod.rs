@@ -19,7 +19,7 @@ use crate::{
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
     executor::DockerExecutor,
-    gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, server_tls},
+    gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, listen::serve_node_streams, server_tls},
     metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
 };
@@ -39,7 +39,7 @@ use std::{
 use systemd::InheritedSockets;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
-    sync::watch,
+    sync::{mpsc, watch},
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -139,8 +139,10 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     if let Some(listener) = metrics_listener {
         critical_loops.push(loops.spawn(metrics::serve(listener, Arc::clone(&metrics), paths.manager_socket.clone(), stop.clone())));
     }
+    let (streams_tx, streams_rx) = mpsc::channel(1);
     let host = HostContext {
         metrics,
+        streams_tx,
         doctor: Arc::clone(&doctor),
         config: config.clone(),
         paths: paths.clone(),
@@ -153,6 +155,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let mut node_loop = tokio::spawn(node_loop);
 
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone()).with_networks(networks).with_doctor(doctor);
+    critical_loops.push(loops.spawn(serve_node_streams(streams_rx, gateway.clone(), stop.clone())));
     for listener in listeners {
         critical_loops.push(loops.spawn(listener.serve(gateway.clone(), stop.clone())));
     }

@@ -9,8 +9,8 @@ use super::{
     backing::{BackingNetwork, cluster_name},
     body,
     container_networks::attach_request_of,
-    networks::{parse_success, relay},
-    reply::Body,
+    networks::parse_success,
+    reply::{Body, relay},
     route,
     status::ApiError,
     target::{percent_encoded, query_pairs},
@@ -171,7 +171,7 @@ impl Gateway {
         self.forward_to_engine(request, &target.with_query(query)).await
     }
 
-    async fn inspect_at_engine(&self, container: &str) -> Result<BufferedResponse, ApiError> {
+    pub(super) async fn inspect_at_engine(&self, container: &str) -> Result<BufferedResponse, ApiError> {
         self.fetch_from_engine(Method::GET, &Target::unversioned(format!("/containers/{container}/json")), Bytes::new()).await
     }
 

@@ -80,6 +80,12 @@ impl EngineInfo {
     }
 }
 
+/// Removes the headers that describe a manager or another node, so that clients see one consistent server.
+pub(super) fn remove_server_headers(headers: &mut HeaderMap) {
+    headers.remove(API_VERSION);
+    headers.remove(header::SERVER);
+}
+
 /// Probes the engine on first use. A disconnect invalidates the cache, because another version may return.
 #[derive(Debug)]
 pub struct Engine {

@@ -1,7 +1,7 @@
 //! Accepts API connections on Unix sockets and on TCP, with or without TLS. Never replaces the socket of a running agent.
 
 use super::{
-    Gateway,
+    Gateway, Scope,
     request_reader::{ResponseProgress, normalize_requests},
 };
 use crate::backend::{ByteStream, Endpoint};
@@ -21,7 +21,7 @@ use swarm_types::limits::{REQUEST_HEAD_BYTES_MAX, REQUEST_HEADERS_MAX};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
-    sync::watch,
+    sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
@@ -135,16 +135,19 @@ impl Listener {
             Transport::Unix { listener, file } => {
                 while let Some(stream) = accept(listener.accept(), &stop).await {
                     if let Ok((stream, _)) = stream {
-                        connections.spawn(serve_stream(stream, gateway.clone(), stop.clone()));
+                        let client =
+                            stream.peer_cred().map_or_else(|error| format!("unknown ({error})"), |peer| format!("uid {}", peer.uid()));
+                        connections.spawn(serve_stream(stream, Gateway { client: client.into(), ..gateway.clone() }, stop.clone()));
                     }
                 }
                 drop(file);
             }
             Transport::Tcp { listener, tls } => {
                 while let Some(stream) = accept(listener.accept(), &stop).await {
-                    if let Ok((stream, _)) = stream {
+                    if let Ok((stream, from)) = stream {
+                        let gateway = Gateway { client: from.ip().to_string().into(), ..gateway.clone() };
                         drop(stream.set_nodelay(true));
-                        connections.spawn(serve_tcp(stream, tls.clone(), gateway.clone(), stop.clone()));
+                        connections.spawn(serve_tcp(stream, tls.clone(), gateway, stop.clone()));
                     }
                 }
             }
@@ -153,6 +156,13 @@ impl Listener {
         if timeout(STOP_GRACE, connections.wait()).await.is_err() {
             tracing::debug!(endpoint = %self.endpoint, open = connections.len(), "aborting open requests");
         }
+    }
+}
+
+/// Serves the streams that managers open to this node, until `stop` is cancelled.
+pub(crate) async fn serve_node_streams(mut streams_rx: mpsc::Receiver<Box<dyn ByteStream>>, gateway: Gateway, stop: CancellationToken) {
+    while let Some(stream) = stop.run_until_cancelled(streams_rx.recv()).await.flatten() {
+        tokio::spawn(serve_stream(stream, Gateway { scope: Scope::NodeStream, ..gateway.clone() }, stop.clone()));
     }
 }
 
@@ -175,7 +185,13 @@ async fn serve_tcp(stream: tokio::net::TcpStream, tls: Option<Arc<ServerConfig>>
         return serve_stream(stream, gateway, stop).await;
     };
     match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await {
-        Ok(Ok(stream)) => serve_stream(stream, gateway, stop).await,
+        Ok(Ok(stream)) => {
+            let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            let subject =
+                certificate.and_then(|der| x509_parser::parse_x509_certificate(der).ok()).map(|(_, parsed)| parsed.subject().to_string());
+            let client = subject.map_or_else(|| Arc::clone(&gateway.client), |subject| format!("{subject} at {}", gateway.client).into());
+            serve_stream(stream, Gateway { client, ..gateway }, stop).await;
+        }
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake took too long"),
     }

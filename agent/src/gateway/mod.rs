@@ -1,7 +1,7 @@
 //! The Docker-compatible API of this host.
 //!
 //! Membership requests go to the node loop, cluster requests to the local manager, and all others to dockerd. For networks, events and
-//! `/info` the gateway merges the responses of both backends.
+//! `/info` the gateway merges the responses of both backends. On a manager, `remote` passes requests for the containers of other nodes on.
 //!
 //! Invariants:
 //! - Forwarded bodies and upgraded connections are streamed. The gateway buffers only the bodies that it decodes, up to a limit.
@@ -10,6 +10,7 @@
 
 mod backing;
 mod body;
+mod container_call;
 mod container_filter;
 mod container_networks;
 mod containers;
@@ -23,9 +24,11 @@ pub mod listen;
 mod local;
 mod manager_client;
 mod networks;
+mod node_client;
 mod node_networks;
 mod proxy;
 mod prune;
+mod remote;
 mod reply;
 mod request_reader;
 mod rewrite;
@@ -47,10 +50,12 @@ use crate::{
     membership::{ManagerView, Membership},
     network::Networks,
 };
+use container_call::{ContainerCall, split_exec_path};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use manager_client::ManagerClient;
-use reply::Body;
+use node_client::NodeClient;
+use reply::{Body, relay};
 use route::{Route, route};
 use status::ApiError;
 use std::{
@@ -67,6 +72,10 @@ pub struct Gateway {
     engine: Arc<Engine>,
     membership: Arc<dyn Membership>,
     manager: ManagerClient,
+    nodes: NodeClient,
+    scope: Scope,
+    /// Names the client of the connection in events.
+    client: Arc<str>,
     networks: Option<Networks>,
     doctor: Option<Arc<Doctor>>,
     /// Whether the last network query found the cluster without a leader.
@@ -75,11 +84,32 @@ pub struct Gateway {
     upgrades: TaskTracker,
 }
 
+/// The containers that the clients of a connection reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those of this host and, by name, those of other nodes.
+    Host,
+    /// The client is the agent of a manager. It reaches only the containers of this host, with the requests of remote access.
+    NodeStream,
+}
+
 impl Gateway {
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf) -> Self {
         let manager = ManagerClient::new(manager_socket);
-        Self { engine, membership, manager, networks: None, doctor: None, is_leaderless: Arc::default(), upgrades: TaskTracker::new() }
+        let nodes = NodeClient::new(manager.endpoint().clone());
+        Self {
+            engine,
+            membership,
+            manager,
+            nodes,
+            scope: Scope::Host,
+            client: Arc::default(),
+            networks: None,
+            doctor: None,
+            is_leaderless: Arc::default(),
+            upgrades: TaskTracker::new(),
+        }
     }
 
     /// Lets standalone containers attach to cluster networks.
@@ -116,21 +146,30 @@ impl Gateway {
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
             }
         };
+        let names_container = ContainerCall::of(request.method(), &target.path).is_some() || split_exec_path(&target.path).is_some();
+        match (self.scope, names_container) {
+            (Scope::Host, true) => self.serve_on_any_node(request, &target).await,
+            (Scope::Host, false) | (Scope::NodeStream, true) => self.serve_on_this_node(request, &target).await,
+            (Scope::NodeStream, false) => Err(ApiError::new(StatusCode::FORBIDDEN, "this node does not serve the request to other nodes")),
+        }
+    }
+
+    async fn serve_on_this_node(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         match route(request.method(), &target.path) {
             Route::Ping => Ok(self.ping(request.method() == Method::HEAD).await),
-            Route::Info => self.info(request, &target).await,
-            Route::Events => self.events(request, &target).await,
+            Route::Info => self.info(request, target).await,
+            Route::Events => self.events(request, target).await,
             Route::Networks => self.networks(&target.at("/networks").with_query(&target.query)).await,
-            Route::Network => self.network(request, &target).await,
-            Route::NetworkCreate => self.create_network(request, &target).await,
-            Route::NetworksPrune => self.prune_networks(&target).await,
-            Route::NetworkConnect => self.connect_container(request, &target).await,
-            Route::NetworkDisconnect => self.disconnect_container(request, &target).await,
-            Route::ContainerCreate => self.create_container(request, &target).await,
-            Route::Containers => self.list_containers(&target).await,
-            Route::Container => self.inspect_container(&target).await,
-            Route::Commit => self.commit_container(request, &target).await,
-            Route::DiskUsage => self.disk_usage(&target).await,
+            Route::Network => self.network(request, target).await,
+            Route::NetworkCreate => self.create_network(request, target).await,
+            Route::NetworksPrune => self.prune_networks(target).await,
+            Route::NetworkConnect => self.connect_container(request, target).await,
+            Route::NetworkDisconnect => self.disconnect_container(request, target).await,
+            Route::ContainerCreate => self.create_container(request, target).await,
+            Route::Containers => self.list_containers(target).await.map(relay),
+            Route::Container => self.inspect_container(target).await.map(relay),
+            Route::Commit => self.commit_container(request, target).await,
+            Route::DiskUsage => self.disk_usage(target).await.map(relay),
             Route::Doctor => self.doctor(&target.query).await,
             Route::Init => self.init(request).await,
             Route::Join => self.join(request).await,
@@ -138,9 +177,9 @@ impl Gateway {
             Route::Reconnect => self.reconnect(request).await,
             Route::Leave => self.leave(&target.query).await,
             Route::Unlock => self.unlock(request).await,
-            Route::Manager => self.forward_to_manager(request, &target).await,
+            Route::Manager => self.forward_to_manager(request, target).await,
             Route::NotFound => Err(ApiError::new(StatusCode::NOT_FOUND, "page not found")),
-            Route::Engine => self.forward_to_engine(request, &target).await,
+            Route::Engine => self.forward_to_engine(request, target).await,
         }
     }
 
@@ -167,10 +206,7 @@ impl Gateway {
                 ),
             }
         })?;
-        // `handle` adds the engine's headers instead, so that clients see one consistent server.
-        for name in [engine::API_VERSION, http::header::SERVER] {
-            response.headers_mut().remove(name);
-        }
+        engine::remove_server_headers(response.headers_mut());
         Ok(response)
     }
 

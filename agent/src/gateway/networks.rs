@@ -9,7 +9,7 @@ use super::{
     body,
     filters::Filters,
     node_networks,
-    reply::{self, Body},
+    reply::{self, Body, relay},
     status::{self, ApiError},
     target::query_pairs,
 };
@@ -302,15 +302,6 @@ fn as_predefined(mut network: Value) -> Value {
     network["Id"] = network["Name"].clone();
     network["Scope"] = "swarm".into();
     network
-}
-
-pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
-    let mut relayed = Response::new(reply::full(response.body));
-    *relayed.status_mut() = response.status;
-    if let Some(kind) = response.headers.get(header::CONTENT_TYPE) {
-        relayed.headers_mut().insert(header::CONTENT_TYPE, kind.clone());
-    }
-    relayed
 }
 
 /// The gateway applies the scope itself.

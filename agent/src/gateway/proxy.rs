@@ -6,7 +6,7 @@ use super::{
     route::is_raw_stream,
     target::BackendUri,
 };
-use crate::backend::{self, BackendError, Endpoint};
+use crate::backend::{self, BackendError, ByteStream, Endpoint};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt as _;
 use hyper::{
@@ -14,7 +14,10 @@ use hyper::{
     upgrade::{self, OnUpgrade},
 };
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::task::TaskTracker;
+
+const INPUT_BUFFER_BYTES: usize = 32 << 10;
 
 /// An upgrade request keeps `Connection` and `Upgrade`.
 const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
@@ -30,6 +33,17 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
 /// Streams a request over a new connection. After a `101`, spawns the copy loop on `upgrades`. Dropping the future closes the connection.
 pub(crate) async fn forward(
     endpoint: &Endpoint,
+    request: Request<Incoming>,
+    uri: BackendUri,
+    upgrades: &TaskTracker,
+) -> Result<Response<Body>, BackendError> {
+    forward_on(endpoint, backend::connect(endpoint).await?, request, uri, upgrades).await
+}
+
+/// Like [`forward`], on an open connection.
+pub(super) async fn forward_on(
+    endpoint: &Endpoint,
+    stream: Box<dyn ByteStream>,
     mut request: Request<Incoming>,
     uri: BackendUri,
     upgrades: &TaskTracker,
@@ -43,7 +57,7 @@ pub(crate) async fn forward(
     }
     let client = wants_upgrade(request.headers()).then(|| upgrade::on(&mut request));
     prepare_request(&mut request, uri, client.is_some());
-    let mut response = backend::send(endpoint, request).await?;
+    let mut response = backend::send_on(endpoint, stream, request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let server = upgrade::on(&mut response);
         if let Some(client) = client {
@@ -109,8 +123,25 @@ async fn join(client: OnUpgrade, server: OnUpgrade) {
             return;
         }
     };
-    let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
-    if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut server).await {
+    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
+    let input = async {
+        let mut buffer = vec![0; INPUT_BUFFER_BYTES];
+        loop {
+            let length = from_client.read(&mut buffer).await?;
+            let written = if length == 0 { to_server.shutdown().await } else { to_server.write_all(&buffer[..length]).await };
+            // A process may exit without reading its input. The rest of its output must still arrive.
+            if length == 0 || written.is_err() {
+                return Ok(());
+            }
+        }
+    };
+    let output = async {
+        let copied = tokio::io::copy(&mut from_server, &mut to_client).await;
+        // Unread input makes the engine's close a reset, which is not a failure of the stream to the client.
+        to_client.shutdown().await.and(copied)
+    };
+    if let Err(error) = tokio::try_join!(input, output) {
         tracing::trace!(%error, "an upgraded connection broke");
     }
 }

@@ -7,8 +7,8 @@ use super::{
     Gateway, Target,
     backing::{BACKING_NETWORK_LABEL, is_backing_network, read_list},
     filters::{Filters, has_all},
-    networks::{is_predefined, relay},
-    reply::{self, Body},
+    networks::is_predefined,
+    reply::{self, Body, relay},
     status::ApiError,
 };
 use bytes::Bytes;

@@ -1,5 +1,6 @@
 //! Builds the gateway's own responses.
 
+use crate::backend::BufferedResponse;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, Full, combinators::UnsyncBoxBody};
@@ -28,4 +29,13 @@ pub(crate) fn ok() -> Response<Body> {
 
 pub(crate) fn error(status: StatusCode, message: &str) -> Response<Body> {
     json(status, &serde_json::json!({ "message": message }))
+}
+
+pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
+    let mut relayed = Response::new(full(response.body));
+    *relayed.status_mut() = response.status;
+    if let Some(kind) = response.headers.get(header::CONTENT_TYPE) {
+        relayed.headers_mut().insert(header::CONTENT_TYPE, kind.clone());
+    }
+    relayed
 }

@@ -8,19 +8,18 @@ use super::{
     container_filter::ContainerFilter,
     container_networks::{network_of_event, show_cluster_event, show_cluster_networks},
     filters::Filters,
-    networks::relay,
-    reply::Body,
     status::ApiError,
     task_containers,
 };
+use crate::backend::BufferedResponse;
 use bytes::Bytes;
-use http::{Method, Response};
+use http::Method;
 use serde_json::{Value, value::RawValue};
 use std::collections::BTreeMap;
 
 impl Gateway {
     /// `GET /containers/json`
-    pub(super) async fn list_containers(&self, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(super) async fn list_containers(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
         let (filter, query) = ContainerFilter::split_query(&target.query);
         self.fetch_edited(&target.with_query(query), |list, backing| {
             if let Some(list) = list.as_array_mut() {
@@ -32,7 +31,7 @@ impl Gateway {
     }
 
     /// `GET /containers/{id}/json`
-    pub(super) async fn inspect_container(&self, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(super) async fn inspect_container(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
         self.fetch_edited(target, |container, backing| {
             task_containers::edit_inspection(container);
             show_cluster_networks(container, backing);
@@ -41,7 +40,7 @@ impl Gateway {
     }
 
     /// `GET /system/df`. API 1.52 moved the containers.
-    pub(super) async fn disk_usage(&self, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(super) async fn disk_usage(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
         self.fetch_edited(target, |usage, backing| {
             for pointer in ["/Containers", "/ContainerUsage/Items"] {
                 if let Some(list) = usage.pointer_mut(pointer).and_then(Value::as_array_mut) {
@@ -52,13 +51,13 @@ impl Gateway {
         .await
     }
 
-    async fn fetch_edited(&self, target: &Target, edit: impl FnOnce(&mut Value, &BackingNetworks)) -> Result<Response<Body>, ApiError> {
+    async fn fetch_edited(&self, target: &Target, edit: impl FnOnce(&mut Value, &BackingNetworks)) -> Result<BufferedResponse, ApiError> {
         let mut response = self.fetch_from_engine(Method::GET, target, Bytes::new()).await?;
         if response.status.is_success() {
             let backing = if self.networks.is_some() { self.backing_networks().await? } else { BackingNetworks::default() };
             response.body = edit_json(&response.body, |value| edit(value, &backing)).into();
         }
-        Ok(relay(response))
+        Ok(response)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
 use swarm_protocol::{
     Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION,
-    StatusReport, encode,
+    StatusReport, encode, node_stream::StreamCall,
 };
 use swarm_types::{
     Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
@@ -52,6 +52,7 @@ pub enum Effect {
     Acknowledged(Vec<StatusReport>),
     Configure(NodeConfig),
     ReadLogs(LogSubscription),
+    OpenStream(StreamCall),
     /// Runs a diagnosis and sends the result.
     Diagnose {
         request_id: u64,
@@ -96,6 +97,13 @@ pub struct SessionMachine {
     description: NodeDescription,
 }
 
+/// The calls of managers that this agent serves.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NodeServices {
+    pub has_logs: bool,
+    pub has_streams: bool,
+}
+
 impl SessionMachine {
     /// Returns a new session and the effect that sends its [`Hello`].
     #[must_use]
@@ -106,7 +114,7 @@ impl SessionMachine {
         config_generation: Generation,
         data_path_addr: Option<IpAddr>,
         tunnel: Option<TunnelEndpoint>,
-        has_logs: bool,
+        services: NodeServices,
     ) -> (Self, Effect) {
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
@@ -115,7 +123,8 @@ impl SessionMachine {
             generation: assignment_generation,
             data_path_addr,
             tunnel,
-            has_logs,
+            has_logs: services.has_logs,
+            remote_access: Some(services.has_streams),
         };
         let machine =
             Self { phase: Phase::AwaitingWelcome, config_generation, batch: None, next_seq: 1, has_new_statuses: false, description };
@@ -181,6 +190,7 @@ impl SessionMachine {
             }
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
+            FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network, run_checks } => {
                 vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]
@@ -284,8 +294,15 @@ mod tests {
 
     fn started() -> SessionMachine {
         let node_id = NodeId::from_random([1; 16]);
-        let (machine, first) =
-            SessionMachine::start(node_id, NodeDescription::default(), Generation::of(5), Generation::of(3), None, None, true);
+        let (machine, first) = SessionMachine::start(
+            node_id,
+            NodeDescription::default(),
+            Generation::of(5),
+            Generation::of(3),
+            None,
+            None,
+            NodeServices::default(),
+        );
         let Effect::Send(FromAgent::Hello(hello)) = first else { panic!("the first message is a Hello") };
         assert_eq!((hello.protocol, hello.node_id, hello.generation), (PROTOCOL_VERSION, node_id, Generation::of(5)));
         machine

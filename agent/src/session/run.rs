@@ -2,7 +2,7 @@
 
 use super::{
     dial::{Dialer, SessionStream},
-    machine::{Effect, Event, SessionEnd, SessionMachine},
+    machine::{Effect, Event, NodeServices, SessionEnd, SessionMachine},
     manager_selection::{self, FallbackRotation, RECONNECT_BACKOFF},
     tasks::TaskWorker,
 };
@@ -14,7 +14,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::ClockFault;
-use swarm_protocol::{DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode};
+use swarm_protocol::{
+    DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode, node_stream::StreamCall,
+};
 use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
@@ -72,6 +74,8 @@ pub struct Session<T> {
     pub tasks: T,
     /// `None` if this host serves no logs.
     pub log_subscriptions_tx: Option<mpsc::Sender<LogSubscription>>,
+    /// `None` if this host forbids remote access.
+    pub stream_calls_tx: Option<mpsc::Sender<StreamCall>>,
     pub dialer: Arc<dyn Dialer>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
@@ -237,7 +241,7 @@ impl<T: TaskWorker> Session<T> {
             config_generation,
             self.data_path_addr,
             self.tunnel,
-            self.log_subscriptions_tx.is_some(),
+            NodeServices { has_logs: self.log_subscriptions_tx.is_some(), has_streams: self.stream_calls_tx.is_some() },
         );
         let Effect::Send(hello) = hello else { unreachable!("a session starts with a Hello") };
         let transport = tokio::select! {
@@ -385,6 +389,13 @@ impl<T: TaskWorker> Session<T> {
                 if let Some(Err(error)) = self.log_subscriptions_tx.as_ref().map(|subscriptions_tx| subscriptions_tx.try_send(subscription))
                 {
                     tracing::debug!(%error, "dropped a log subscription");
+                }
+                Ok(None)
+            }
+            Effect::OpenStream(call) => {
+                // A full queue drops the call. The manager resends it.
+                if let Some(Err(error)) = self.stream_calls_tx.as_ref().map(|calls_tx| calls_tx.try_send(call)) {
+                    tracing::debug!(%error, "dropped a stream call");
                 }
                 Ok(None)
             }

@@ -100,6 +100,7 @@ impl Fixture {
             network_inspector: None,
             tasks: tasks.clone(),
             log_subscriptions_tx: None,
+            stream_calls_tx: None,
             dialer: Arc::new(TlsDialer {
                 identity: Arc::new(LiveIdentity::new(credentials)),
                 roots: watch::channel(cluster.shared.ca.roots().clone()).1,

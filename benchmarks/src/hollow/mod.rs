@@ -136,6 +136,7 @@ impl Node {
             network_inspector: None,
             tasks,
             log_subscriptions_tx: None,
+            stream_calls_tx: None,
             dialer: Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen }),
             managers: managers_seen,
             hint_rx: None,

@@ -3,6 +3,7 @@
 mod backup;
 mod create;
 mod drain;
+mod exec;
 mod failover;
 mod hollow;
 mod host_gone;
@@ -41,6 +42,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     idle::BENCHMARK,
     ls::BENCHMARK,
     logs::BENCHMARK,
+    exec::BENCHMARK,
     backup::BENCHMARK,
     metrics::BENCHMARK,
 ];

@@ -1,8 +1,11 @@
 //! The `service` commands.
 
+mod containers;
+mod cp;
 pub(crate) mod create;
 pub(crate) mod credentials;
 pub(crate) mod environment;
+mod exec;
 pub(crate) mod flags;
 mod inspect;
 mod logs;
@@ -15,10 +18,12 @@ mod ps;
 mod rollback;
 mod scale;
 mod spec;
+mod stats;
+mod top;
 pub(crate) mod update;
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
+use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::inspect::InspectFlags;
 use crate::list::ListFlags;
@@ -38,6 +43,18 @@ pub(crate) enum ServiceCommand {
     /// Fetch the logs of a service or task
     #[command(override_usage = "[OPTIONS] SERVICE|TASK")]
     Logs(LogsArgs),
+    /// Execute a command in a running task
+    #[command(override_usage = "[OPTIONS] SERVICE|TASK COMMAND [ARG...]")]
+    Exec(ExecArgs),
+    /// Display the resource usage of the running tasks
+    #[command(override_usage = "[OPTIONS] SERVICE|TASK [SERVICE|TASK...]")]
+    Stats(StatsArgs),
+    /// Display the processes of the running tasks
+    #[command(override_usage = "SERVICE|TASK [ps OPTIONS]")]
+    Top(TopArgs),
+    /// Copy files between a task and the local filesystem
+    #[command(override_usage = "[OPTIONS] [SERVICE|TASK:]SRC_PATH [SERVICE|TASK:]DEST_PATH")]
+    Cp(CpArgs),
     /// List the tasks of one or more services
     #[command(override_usage = "[OPTIONS] SERVICE [SERVICE...]")]
     Ps(PsArgs),
@@ -81,6 +98,37 @@ pub(crate) struct LogsArgs {
     flags: logs::LogsFlags,
     #[arg(hide = true)]
     target: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct ExecArgs {
+    #[command(flatten)]
+    flags: exec::ExecFlags,
+    #[arg(hide = true, trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct StatsArgs {
+    #[command(flatten)]
+    flags: stats::StatsFlags,
+    #[arg(hide = true)]
+    targets: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct TopArgs {
+    #[arg(hide = true, trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct CpArgs {
+    /// Copy to all running tasks
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    all: Option<bool>,
+    #[arg(hide = true)]
+    paths: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -143,6 +191,22 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
             let target = invocation.one_arg(&args.target)?;
             logs::logs(&args.flags, target, cli).await
         }
+        ServiceCommand::Exec(args) => match &args.words[..] {
+            [target, command @ ..] if !command.is_empty() => exec::exec(&args.flags, target, command, cli).await,
+            _ => Err(invocation.wrong_args("requires at least 2 arguments")),
+        },
+        ServiceCommand::Stats(args) => {
+            invocation.at_least_one_arg(&args.targets)?;
+            stats::stats(&args.flags, &args.targets, cli).await
+        }
+        ServiceCommand::Top(args) => {
+            invocation.at_least_one_arg(&args.words)?;
+            top::top(&args.words[0], &args.words[1..], cli).await
+        }
+        ServiceCommand::Cp(args) => match &args.paths[..] {
+            [source, destination] => cp::cp(args.all == Some(true), source, destination, cli).await,
+            _ => Err(invocation.wrong_args("requires 2 arguments")),
+        },
         ServiceCommand::Ps(args) => {
             invocation.at_least_one_arg(&args.services)?;
             ps::ps(&args.tasks, &args.services, cli).await

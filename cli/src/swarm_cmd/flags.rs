@@ -19,6 +19,9 @@ pub(crate) struct SpecFlags {
     /// Time after which a node that joined but never registered is removed, 0 for never (ns|us|ms|s|m|h) (default 24h)
     #[arg(long, value_name = "duration", value_parser = duration)]
     pub(crate) join_timeout: Option<Nanos>,
+    /// Let the clients of managers reach the containers of other nodes ("on", "off") (default "on")
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) remote_access: Option<bool>,
     /// Number of additional Raft snapshots to retain
     #[arg(long, value_name = "uint", value_parser = values::uint)]
     pub(crate) max_snapshots: Option<u64>,
@@ -43,6 +46,7 @@ impl SpecFlags {
         let period = &mut spec.dispatcher.heartbeat_period;
         *period = self.dispatcher_heartbeat.unwrap_or(*period);
         spec.dispatcher.join_timeout = self.join_timeout.or(spec.dispatcher.join_timeout);
+        spec.remote_access = self.remote_access.or(spec.remote_access);
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
@@ -52,6 +56,14 @@ impl SpecFlags {
                 ca_cert.clone_into(&mut ca.ca_cert);
             }
         }
+    }
+}
+
+fn on_or_off(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("expected \"on\" or \"off\""),
     }
 }
 

@@ -6,10 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
 use http::{HeaderMap, Method, Request, Uri};
-use http_body_util::Full;
 use hyper_util::client::legacy::connect::{Connected, Connection as PoolConnection};
 use hyper_util::client::legacy::{self, Client as PoolClient};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -19,7 +17,7 @@ use tower::util::BoxCloneSyncService;
 use crate::connect::{Connection, dial, find_tls_error, tls_reason};
 use crate::endpoint::Endpoint;
 use crate::error::{ClientError, ConnectError};
-use crate::request::RequestBuilder;
+use crate::request::{RequestBody, RequestBuilder};
 use crate::response::Response;
 use swarm_types::ApiVersion;
 
@@ -47,7 +45,7 @@ struct Inner {
     headers: HeaderMap,
     pinned: Option<ApiVersion>,
     negotiated: OnceCell<ApiVersion>,
-    pool: PoolClient<Connector, Full<Bytes>>,
+    pool: PoolClient<Connector, RequestBody>,
 }
 
 type Connector = BoxCloneSyncService<Uri, PoolIo, ConnectError>;
@@ -111,7 +109,7 @@ impl Client {
 
     /// Pings the daemon. A response with an error status still counts as success.
     pub async fn ping(&self) -> Result<Ping, ClientError> {
-        let ping = |method| self.exchange(method, "/_ping", HeaderMap::new(), Bytes::new());
+        let ping = |method| self.exchange(method, "/_ping", HeaderMap::new(), RequestBody::default());
         let head = ping(Method::HEAD).await?;
         if head.status().is_success() {
             return Ok(Ping::from_headers(head.headers()));
@@ -127,6 +125,10 @@ impl Client {
     /// `path` starts with a slash and has no API version.
     pub fn get(&self, path: &str) -> RequestBuilder {
         self.request(Method::GET, path)
+    }
+
+    pub fn head(&self, path: &str) -> RequestBuilder {
+        self.request(Method::HEAD, path)
     }
 
     pub fn post(&self, path: &str) -> RequestBuilder {
@@ -147,10 +149,16 @@ impl Client {
     }
 
     /// Sends a request and waits for the response head.
-    pub(crate) async fn exchange(&self, method: Method, path: &str, headers: HeaderMap, body: Bytes) -> Result<Response, ClientError> {
+    pub(crate) async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: RequestBody,
+    ) -> Result<Response, ClientError> {
         let endpoint = &self.inner.endpoint;
         let url = format!("{}://{}{}{path}", endpoint.scheme(), endpoint.authority(), endpoint.base_path);
-        let mut request = Request::builder().method(&method).uri(&url).body(Full::new(body))?;
+        let mut request = Request::builder().method(&method).uri(&url).body(body)?;
         *request.headers_mut() = self.inner.headers.clone();
         // The request's own headers override the configured ones.
         request.headers_mut().extend(headers);

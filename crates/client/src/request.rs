@@ -3,8 +3,11 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt as _};
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, UPGRADE};
 use http::{HeaderMap, Method, StatusCode};
+use http_body_util::{BodyExt as _, Full, StreamBody, combinators::BoxBody};
+use hyper::body::Frame;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,6 +15,8 @@ use serde::de::DeserializeOwned;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::response::{Response, Upgraded};
+
+pub(crate) type RequestBody = BoxBody<Bytes, std::io::Error>;
 
 /// A request under construction. Invalid parts are reported when it is sent.
 #[derive(Debug)]
@@ -22,7 +27,7 @@ pub struct RequestBuilder {
     path: String,
     query: String,
     headers: HeaderMap,
-    body: Bytes,
+    body: RequestBody,
     unversioned: bool,
     build_error: Option<ClientError>,
 }
@@ -35,7 +40,7 @@ impl RequestBuilder {
             path: path.into(),
             query: String::new(),
             headers: HeaderMap::new(),
-            body: Bytes::new(),
+            body: RequestBody::default(),
             unversioned: false,
             build_error: None,
         }
@@ -84,7 +89,18 @@ impl RequestBuilder {
 
     pub fn body(mut self, content_type: &'static str, body: impl Into<Bytes>) -> RequestBuilder {
         self.headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-        self.body = body.into();
+        self.body = Full::new(body.into()).map_err(|never| match never {}).boxed();
+        self
+    }
+
+    /// Sets a body of unknown length.
+    pub fn body_stream(
+        mut self,
+        content_type: &'static str,
+        chunks: impl Stream<Item = std::io::Result<Bytes>> + Send + Sync + 'static,
+    ) -> RequestBuilder {
+        self.headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        self.body = StreamBody::new(chunks.map_ok(Frame::data)).boxed();
         self
     }
 

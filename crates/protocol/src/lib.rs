@@ -17,6 +17,7 @@ pub mod frame;
 pub mod headers;
 pub mod logs;
 pub mod network;
+pub mod node_stream;
 pub mod paths;
 pub mod payloads;
 pub mod raft;

@@ -17,6 +17,8 @@ pub const CA_RENEW: &str = "/ca/renew";
 pub const SESSION: &str = "/session";
 /// `LogSubscriptionQuery` and frames of `LogMessage` → frames of `LogCommand`.
 pub const LOGS: &str = "/logs";
+/// `AcceptStreamQuery` and the chunks of the node → the chunks of the caller.
+pub const STREAM: &str = "/node-stream";
 /// No body: the calling node leaves the cluster.
 pub const LEAVE: &str = "/leave";
 /// A set of `NodeId` → the host names of those nodes that have a session, by id.
@@ -42,6 +44,10 @@ pub const DISPATCH_DIAGNOSE: &str = "/dispatch/diagnose";
 pub const DISPATCH_ENDPOINTS_REMOVED: &str = "/dispatch/endpoints-removed";
 /// `LogSubscriptionRelay` → `()`.
 pub const DISPATCH_LOGS: &str = "/dispatch/logs";
+/// `StreamCallRelay` → `CallDelivery`.
+pub const DISPATCH_STREAM: &str = "/dispatch/stream";
+/// `AccessRecord` → `()`.
+pub const ACCESS_RECORD: &str = "/access-record";
 /// The common prefix of all Raft paths.
 pub const RAFT_PREFIX: &str = "/raft/";
 /// `TargetMember` and openraft's `AppendEntriesRequest` → its result.
@@ -87,3 +93,11 @@ pub const INTERNAL_RENEW: &str = "/internal/renew";
 pub const INTERNAL_LEAVE: &str = "/internal/leave";
 /// `UnlockRequest`. Only a locked manager serves it.
 pub const INTERNAL_UNLOCK: &str = "/internal/unlock";
+/// `OpenStreamQuery` and the chunks of the caller → the chunks of the node.
+pub const INTERNAL_STREAM: &str = "/internal/stream";
+/// A name or an id → `Option<ContainerLocation>`.
+pub const INTERNAL_TASK_CONTAINER: &str = "/internal/task-container";
+/// `()` → `Vec<NodeSummary>`. Responds with 403 while remote access is off.
+pub const INTERNAL_NODES: &str = "/internal/nodes";
+/// `AccessRecord` → `()`.
+pub const INTERNAL_ACCESS_RECORD: &str = "/internal/access-record";

@@ -102,6 +102,9 @@ pub struct Hello {
     /// Whether the agent accepts [`FromManager::ReadLogs`].
     #[serde(default)]
     pub has_logs: bool,
+    /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent does not know that message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_access: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -138,6 +141,8 @@ pub enum FromManager {
     HeartbeatPeriod(Nanos),
     /// Repeated until the node connects. The agent ignores duplicates.
     ReadLogs(crate::LogSubscription),
+    /// Repeated until the node connects. The manager accepts only the first connection.
+    OpenStream(crate::node_stream::StreamCall),
     Close(CloseReason),
 }
 

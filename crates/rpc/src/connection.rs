@@ -55,6 +55,8 @@ impl ConnectOptions {
         ping_timeout: Duration::from_secs(4),
         is_pooled: false,
     };
+    /// A broken stream cannot resume, so it tolerates as long a silence as the manager does.
+    pub const NODE_STREAM: Self = Self { ping_interval: Duration::from_secs(5), ping_timeout: Duration::from_secs(10), ..Self::AGENT };
     pub const MANAGER: Self =
         Self { redial_after: Duration::MAX, ping_interval: Duration::from_secs(2), ping_timeout: Duration::from_secs(3), is_pooled: true };
 }

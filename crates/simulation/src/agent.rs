@@ -103,6 +103,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         network_inspector: None,
         tasks: worker,
         log_subscriptions_tx: None,
+        stream_calls_tx: None,
         dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,
         hint_rx: None,

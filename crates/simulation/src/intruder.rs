@@ -98,6 +98,7 @@ impl Intruder {
             data_path_addr: None,
             tunnel: None,
             has_logs: true,
+            remote_access: None,
         };
         let forge = |task: &Value| {
             let status = TaskStatus { state: TaskState::Failed, message: FORGED.into(), ..TaskStatus::default() };

@@ -106,6 +106,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         ca: ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: setup.raft_id },
         dispatcher,
         logs,
+        streams: swarm_manager::node_streams::NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, Default::default()),
         api: docker_api.clone(),
         store: store.clone(),
         cluster_id: cluster_id().to_string(),

@@ -106,6 +106,8 @@ id!(/// One connection between an agent and a manager.
     SessionId);
 id!(/// One client's request for the logs of tasks.
     SubscriptionId);
+id!(/// One byte stream from a manager to a node.
+    StreamId);
 
 /// Supplies the bytes of new ids: random in a daemon, seeded in tests and in the simulation.
 pub trait IdSource {

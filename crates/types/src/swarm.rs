@@ -59,6 +59,10 @@ pub struct SwarmSpec {
     pub ca_config: CaConfig,
     pub task_defaults: TaskDefaults,
     pub encryption_config: EncryptionConfig,
+    /// Whether the clients of a manager reach the containers of other nodes; `None` is on. Docker's clients do not know this field, so an
+    /// update without it keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remote_access: Option<bool>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -49,6 +49,7 @@ use swarm_pki::NodeIdentity;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
     LeaderMessage, LeaderResponse, LogSubscription,
+    node_stream::{CallDelivery, StreamCall},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
 use tokio::{
@@ -188,6 +189,22 @@ impl Dispatcher {
             None => true,
         });
         elsewhere
+    }
+
+    /// Requests that `node` connects to a manager and serves a stream, if its session is on this manager.
+    #[must_use]
+    pub fn request_stream(&self, node: NodeId, call: StreamCall) -> CallDelivery {
+        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
+        match session.remote_access {
+            None => CallDelivery::Unsupported,
+            Some(false) => CallDelivery::Forbidden,
+            Some(true) => {
+                // A full queue means a slow agent. The caller retries.
+                let _ = session.stream_calls_tx.try_send(call);
+                CallDelivery::Sent
+            }
+        }
     }
 
     /// Reports that a node left the swarm. If that fails, the leader notices the missing session.

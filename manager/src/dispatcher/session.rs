@@ -115,7 +115,7 @@ impl Session {
         if let Err(end) = self.register(&hello, session_id, from).await {
             return end;
         }
-        let inbox = self.shared.add_session(node_id, session_id);
+        let inbox = self.shared.add_session(node_id, session_id, hello.remote_access);
         drop(opening);
         // A stop before the session was added has not closed it.
         if *self.shared.stopping.borrow() {
@@ -204,7 +204,7 @@ impl Session {
         mut frames: Frames,
         inbox: SessionInbox,
     ) -> SessionEnd {
-        let SessionInbox { wake, mut closing, mut diagnose_rx, mut log_subscriptions } = inbox;
+        let SessionInbox { wake, mut closing, mut diagnose_rx, mut log_subscriptions, mut stream_calls_rx } = inbox;
         let mut sent = SentAssignments::new(hello.generation);
         let mut draining = DrainFutures::new();
         let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
@@ -271,6 +271,11 @@ impl Session {
                 // An agent without log support could not decode the message.
                 Some(subscription) = log_subscriptions.recv(), if hello.has_logs => {
                     if let Err(end) = self.send(&FromManager::ReadLogs(subscription)).await {
+                        return end;
+                    }
+                }
+                Some(call) = stream_calls_rx.recv() => {
+                    if let Err(end) = self.send(&FromManager::OpenStream(call)).await {
                         return end;
                     }
                 }

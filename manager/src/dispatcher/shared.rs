@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
 };
-use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, LogSubscription};
+use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, LogSubscription, node_stream::StreamCall};
 use swarm_types::{NetworkId, NodeId, SessionId};
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -15,6 +15,8 @@ use tokio::{
 
 /// Limits the queued log requests per agent. Further requests are dropped, and the caller retries.
 const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
+/// Limits the queued stream calls per agent, in the same way.
+const STREAM_CALLS_QUEUED_MAX: usize = 256;
 
 pub(super) struct DispatcherState {
     pub(super) store: Store,
@@ -53,6 +55,9 @@ pub(super) struct SessionHandle {
     pub(super) diagnose_tx: DiagnoseSender,
     pub(super) progress: draining::NetworkProgress,
     pub(super) log_subscriptions: mpsc::Sender<LogSubscription>,
+    pub(super) stream_calls_tx: mpsc::Sender<StreamCall>,
+    /// From the agent's Hello.
+    pub(super) remote_access: Option<bool>,
 }
 
 /// The receiving ends of a [`SessionHandle`].
@@ -61,6 +66,7 @@ pub(super) struct SessionInbox {
     pub(super) closing: watch::Receiver<Option<CloseReason>>,
     pub(super) diagnose_rx: mpsc::Receiver<(u64, DiagnoseRequest)>,
     pub(super) log_subscriptions: mpsc::Receiver<LogSubscription>,
+    pub(super) stream_calls_rx: mpsc::Receiver<StreamCall>,
 }
 
 /// Whether an agent can reach a leader through this or another manager.
@@ -76,14 +82,29 @@ pub(super) enum LeaderStatus {
 
 impl DispatcherState {
     /// Adds a session, and closes the node's previous one.
-    pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId) -> SessionInbox {
+    pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId, remote_access: Option<bool>) -> SessionInbox {
         let wake = Arc::new(Notify::new());
         let close = watch::Sender::new(None);
         let (diagnose_tx, diagnose_rx) = mpsc::channel(diagnostics::REQUESTS_QUEUED_MAX);
         let (log_subscriptions, subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
-        let inbox = SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), diagnose_rx, log_subscriptions: subscriptions_rx };
-        let entry =
-            SessionHandle { session_id, wake, close, diagnose_tx, progress: draining::NetworkProgress::default(), log_subscriptions };
+        let (stream_calls_tx, stream_calls_rx) = mpsc::channel(STREAM_CALLS_QUEUED_MAX);
+        let inbox = SessionInbox {
+            wake: Arc::clone(&wake),
+            closing: close.subscribe(),
+            diagnose_rx,
+            log_subscriptions: subscriptions_rx,
+            stream_calls_rx,
+        };
+        let entry = SessionHandle {
+            session_id,
+            wake,
+            close,
+            diagnose_tx,
+            progress: draining::NetworkProgress::default(),
+            log_subscriptions,
+            stream_calls_tx,
+            remote_access,
+        };
         let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {
             old.close.send_replace(Some(CloseReason::Replaced));

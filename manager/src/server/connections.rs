@@ -36,7 +36,7 @@ use tower::ServiceExt;
 const FILES_RESERVED: usize = 256;
 /// Limits concurrent handshakes, and separately connections without a certificate. A join needs two short requests.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 256;
-/// Connections of one node; more are closed. An agent has one for its session, and one for each of up to 1,024 clients that read logs.
+/// Connections of one node; more are closed. An agent has one for its session, and one for each client of its logs or containers.
 const NODE_CONNECTIONS_MAX: usize = 1100;
 /// A client that does not finish the TLS handshake by then is dropped.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,6 +11,7 @@ use swarm_pki::Peer;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
     LeaderMessage, LeaderResponse, LogSubscriptionRelay,
+    node_stream::{CallDelivery, StreamCallRelay},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
 
@@ -115,4 +116,11 @@ pub(super) async fn relay_log_subscription(
     // The sender also contacts the other managers, which hold the remaining sessions.
     let _ = dispatcher.request_logs(&nodes, &subscription);
     Ok(Msgpack(()))
+}
+
+pub(super) async fn relay_stream_call(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(StreamCallRelay { node, call }): Msgpack<StreamCallRelay>,
+) -> Msgpack<CallDelivery> {
+    Msgpack(dispatcher.request_stream(node, call))
 }

@@ -18,6 +18,7 @@ use swarm_manager::{
     dispatcher::{Dispatcher, Timing},
     leader_client::LeaderClient,
     logs::Logs,
+    node_streams::NodeStreams,
     peer::Peers,
     raft::{Member, Proposal, RaftNode, Tuning, TypeConfig, membership::Membership, routes::RaftRoutes},
     server::{self, Handlers},
@@ -93,6 +94,7 @@ async fn world() -> World {
         raft: RaftRoutes { node, membership, node_id: id(1) },
         ca: ca::Authority { store: store.clone(), peers, raft_id: 1 },
         dispatcher,
+        streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
         api: api::router(api::Context::new(store.clone(), leader_client as Arc<_>, id(1), events, logs.clone())),
         logs,
         store,
@@ -196,6 +198,19 @@ async fn every_route_admits_exactly_its_permitted_callers() {
                 }
             }
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_managers_call_nodes_and_only_the_private_socket_opens_streams() {
+    let world = world().await;
+    for path in [paths::DISPATCH_STREAM, paths::ACCESS_RECORD] {
+        assert!(world.routes.contains(&(path, Permission::ManagerOnly)), "{path}");
+    }
+    for prefix in ["", paths::FORWARD_PREFIX] {
+        let request = Request::post(format!("{prefix}{}?node={}&wait=false", paths::INTERNAL_STREAM, id(2))).body(Body::empty());
+        let response = Caller::Manager.peers(&world).send(&world.addr.to_string(), request.expect("a request")).await;
+        assert_eq!(response.expect("responds").status(), StatusCode::NOT_FOUND, "{prefix}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Opens the worker, then maintains the session with a manager and serves log requests.
+//! Opens the worker, then maintains the session with a manager and serves the calls for logs and streams.
 
 use super::attachment_client::AttachmentClient;
 use crate::{
@@ -6,9 +6,11 @@ use crate::{
     daemon::host::HostContext,
     doctor::ManagerChecks,
     logs::LogReader,
+    manager_dialer::ManagerDialer,
     metrics::MemberSources,
     network::{AttachmentApi, Networks},
     session::{HintListener, Session, SessionState, TlsDialer},
+    stream_calls::serve_calls,
     worker::{WorkerConfig, WorkerHandle},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -25,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 const WORKER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
+const STREAM_CALLS_QUEUED_MAX: usize = 256;
 
 pub(crate) struct SessionRunner {
     pub(crate) host: HostContext,
@@ -61,15 +64,15 @@ impl SessionRunner {
             session: self.state.subscribe(),
         };
         let (log_subscriptions_tx, log_subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
-        let logs = LogReader {
+        let (stream_calls_tx, stream_calls_rx) = mpsc::channel(STREAM_CALLS_QUEUED_MAX);
+        let dialer = ManagerDialer {
             node_id: self.node_id,
-            executor: Arc::clone(&self.host.executor),
-            worker: worker.clone(),
             identity: Arc::clone(&self.identity),
             roots: self.roots.clone(),
             local_manager_addrs: self.local_manager_addrs.clone(),
             managers: self.managers.clone(),
         };
+        let logs = LogReader { dialer: dialer.clone(), executor: Arc::clone(&self.host.executor), worker: worker.clone() };
         let hints = HintListener {
             listen_addr: self.listen_addr,
             node_id: self.node_id,
@@ -100,6 +103,7 @@ impl SessionRunner {
             network_inspector: Some(Arc::clone(&checks) as _),
             tasks: worker,
             log_subscriptions_tx: Some(log_subscriptions_tx),
+            stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
             managers: self.managers,
             hint_rx: Some(self.hint_rx),
@@ -112,13 +116,14 @@ impl SessionRunner {
             stop: self.stop,
         };
         let accepted = notify_networks_of_sessions(self.state, Arc::new(calls), self.host.networks);
-        // Log streams survive a reconnect. They stop only with the session loop.
+        // Streams survive a reconnect. They stop only with the session loop.
         tokio::select! {
             () = session.run() => {}
             () = accepted => {}
             () = hints.run() => {}
             () = checks.monitor_paths() => {}
             () = logs.run(log_subscriptions_rx) => {}
+            () = serve_calls(dialer, stream_calls_rx, self.host.streams_tx) => {}
         }
     }
 

@@ -12,32 +12,32 @@ const DAEMON_ERROR_STREAM: u8 = 3;
 const SOURCE_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Frame<'a> {
-    pub(super) stream: u8,
+pub(crate) struct Frame<'a> {
+    pub(crate) stream: u8,
     /// Includes the line feed.
-    pub(super) text: &'a [u8],
+    pub(crate) text: &'a [u8],
 }
 
 impl Frame<'_> {
-    pub(super) const STDERR: u8 = 2;
+    pub(crate) const STDERR: u8 = 2;
 }
 
 /// Reassembles frames from body chunks.
 #[derive(Debug, Default)]
-pub(super) struct FrameDecoder {
+pub(crate) struct FrameDecoder {
     buffer: Vec<u8>,
     read: usize,
 }
 
 impl FrameDecoder {
-    pub(super) fn extend(&mut self, chunk: &[u8]) {
+    pub(crate) fn extend(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.read);
         self.read = 0;
         self.buffer.extend_from_slice(chunk);
     }
 
     /// Returns the next complete frame. Fails on an invalid header and on an error frame from the daemon.
-    pub(super) fn next(&mut self) -> CliResult<Option<Frame<'_>>> {
+    pub(crate) fn next(&mut self) -> CliResult<Option<Frame<'_>>> {
         let Some((header, rest)) = self.buffer[self.read..].split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [stream, _, _, _, length @ ..] = *header;
         if stream > DAEMON_ERROR_STREAM {
@@ -53,7 +53,7 @@ impl FrameDecoder {
     }
 
     /// Fails if the stream ended inside a frame.
-    pub(super) fn finish(&self) -> CliResult {
+    pub(crate) fn finish(&self) -> CliResult {
         if self.read == self.buffer.len() { Ok(()) } else { Err(CliError::new("unexpected EOF")) }
     }
 }

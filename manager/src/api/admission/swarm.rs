@@ -82,8 +82,9 @@ impl StatefulSteps for UpdateSwarm {
         // The API shows the stored spec, so it must not contain the signing key.
         spec.ca_config.signing_ca_cert.clear();
         spec.ca_config.signing_ca_key.clear();
-        // Docker's client drops this field, because it does not know it.
+        // Docker's client drops these fields, because it does not know them.
         spec.dispatcher.join_timeout = spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
+        spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
         cluster.api.spec = spec;
         cluster.spec_version = Version::default();
         cluster.api.updated_at = Context::now();

@@ -156,6 +156,7 @@ impl Agent {
             data_path_addr: None,
             tunnel: None,
             has_logs: true,
+            remote_access: None,
         };
         agent.send(FromAgent::Hello(Box::new(hello))).await;
         agent

@@ -1,0 +1,98 @@
+//! Sends requests to the gateways of other nodes, through the local manager.
+
+use super::status::ApiError;
+use crate::{
+    backend::{self, BackendError, BufferedResponse, ByteStream, Endpoint},
+    chain,
+    manager_dialer::chunk_body,
+    node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+};
+use futures_util::TryStreamExt as _;
+use http::{Request, StatusCode, header};
+use http_body_util::BodyExt as _;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use swarm_protocol::{ErrorBody, paths};
+use swarm_types::NodeId;
+use tokio::{sync::mpsc, time::timeout};
+
+/// The manager responds from memory.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the manager waits for a node.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bounds the memory that one response of a node takes.
+pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The oldest is forgotten first. A client inspects its exec right after the stream ends.
+const BROKEN_EXECS_MAX: usize = 4096;
+
+#[derive(Clone)]
+pub(super) struct NodeClient {
+    pub(super) manager: Endpoint,
+    /// The execs whose stream broke. The docker CLI would take the end of such a stream for success.
+    broken_execs: Arc<Mutex<VecDeque<String>>>,
+}
+
+impl NodeClient {
+    pub(super) fn new(manager: Endpoint) -> Self {
+        Self { manager, broken_execs: Arc::default() }
+    }
+
+    /// Posts to a route of the manager's private socket.
+    pub(super) async fn call_manager<R: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<R, ApiError> {
+        let response = backend::post_json(&self.manager, path, &serde_json::json!(body), CALL_TIMEOUT, RESPONSE_BYTES_MAX).await;
+        let response = response.map_err(|error| manager_failure(&error))?;
+        if !response.status.is_success() {
+            return Err(error_of(&response));
+        }
+        serde_json::from_slice(&response.body).map_err(|error| manager_failure(&error))
+    }
+
+    /// Opens a stream to a node. `wait` tolerates a node between two sessions. A break of the stream fails the given `exec`.
+    pub(super) async fn open(&self, node: NodeId, wait: bool, exec: Option<String>) -> Result<Box<dyn ByteStream>, ApiError> {
+        let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let request = Request::post(format!("{}?node={node}&wait={wait}", paths::INTERNAL_STREAM)).header(header::HOST, "localhost");
+        let request = request.body(chunk_body(outgoing_rx)).expect("the parts are valid");
+        let response = timeout(OPEN_TIMEOUT, backend::send(&self.manager, request)).await.map_err(|error| manager_failure(&error))?;
+        let response = response.map_err(|error| manager_failure(&error))?;
+        if !response.status().is_success() {
+            let response = backend::collect(&self.manager, response, RESPONSE_BYTES_MAX).await;
+            return Err(response.map_or_else(|error| manager_failure(&error), |response| error_of(&response)));
+        }
+        let broken_execs = Arc::clone(&self.broken_execs);
+        Ok(node_stream(response.into_body().into_data_stream().map_err(io::Error::other), outgoing_tx, move |error| {
+            tracing::warn!(%node, error = %chain(error), "the stream to a node broke");
+            let mut execs = broken_execs.lock().expect("the lock is not poisoned");
+            execs.extend(exec);
+            if execs.len() > BROKEN_EXECS_MAX {
+                execs.pop_front();
+            }
+        }))
+    }
+
+    pub(super) fn is_exec_broken(&self, id: &str) -> bool {
+        self.broken_execs.lock().expect("the lock is not poisoned").iter().any(|broken| broken == id)
+    }
+}
+
+/// Converts an error response of the manager or of a node.
+pub(super) fn error_of(response: &BufferedResponse) -> ApiError {
+    let message = serde_json::from_slice::<ErrorBody>(&response.body).map_or_else(|_| response.status.to_string(), |body| body.message);
+    ApiError::new(response.status, message)
+}
+
+pub(super) fn node_failure(node: NodeId, error: &BackendError) -> ApiError {
+    let message = match error {
+        BackendError::TooLong { bytes_max, .. } => format!("the response of node {node} is longer than {bytes_max} bytes"),
+        _ => format!("the connection to node {node} broke; the request may have taken effect"),
+    };
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+}
+
+fn manager_failure(error: &(dyn std::error::Error + 'static)) -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the manager of this node does not respond: {}", chain(error)))
+}

@@ -1,0 +1,101 @@
+//! One end of a byte stream between two agents. [`swarm_protocol::node_stream`] describes the protocol.
+//!
+//! Invariant: a read returns the end of the data only after the other end has shut down its sending half. Every other end is an error.
+
+use crate::backend::ByteStream;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures_util::{Stream, StreamExt as _, stream};
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+use swarm_protocol::node_stream::CHUNK_BYTES_MAX;
+use tokio::{io::AsyncWrite, sync::mpsc};
+use tokio_util::{codec::LengthDelimitedCodec, io::StreamReader, sync::PollSender};
+
+/// A writer waits while this many chunks are queued.
+pub(crate) const QUEUED_CHUNKS_MAX: usize = 2;
+
+/// Decodes `incoming` and encodes into `outgoing_tx`. Calls `on_break` before a read returns an error.
+pub(crate) fn node_stream(
+    incoming: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    outgoing_tx: mpsc::Sender<Bytes>,
+    on_break: impl FnOnce(&io::Error) + Send + 'static,
+) -> Box<dyn ByteStream> {
+    let chunks = LengthDelimitedCodec::builder().max_frame_length(CHUNK_BYTES_MAX).new_read(StreamReader::new(incoming.boxed()));
+    let chunks = stream::try_unfold((chunks, on_break), |(mut chunks, on_break)| async move {
+        match chunks.next().await.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into())) {
+            Ok(chunk) => Ok((!chunk.is_empty()).then_some((chunk, (chunks, on_break)))),
+            Err(error) => {
+                on_break(&error);
+                Err(error)
+            }
+        }
+    });
+    let writer = ChunkWriter { chunks_tx: PollSender::new(outgoing_tx), is_shut_down: false };
+    Box::new(tokio::io::join(StreamReader::new(chunks.boxed()), writer))
+}
+
+struct ChunkWriter {
+    chunks_tx: PollSender<Bytes>,
+    is_shut_down: bool,
+}
+
+impl ChunkWriter {
+    fn poll_send(&mut self, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<()>> {
+        ready!(self.chunks_tx.poll_reserve(context)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        let mut chunk = BytesMut::with_capacity(size_of::<u32>() + data.len());
+        chunk.put_u32(u32::try_from(data.len()).expect("chunks are bounded"));
+        chunk.put_slice(data);
+        Poll::Ready(self.chunks_tx.send_item(chunk.freeze()).map_err(|_| io::ErrorKind::BrokenPipe.into()))
+    }
+}
+
+impl AsyncWrite for ChunkWriter {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let data = &data[..data.len().min(CHUNK_BYTES_MAX)];
+        // An empty chunk would be a half-close.
+        if !data.is_empty() {
+            ready!(self.poll_send(context, data))?;
+        }
+        Poll::Ready(Ok(data.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_shut_down {
+            ready!(self.poll_send(context, &[]))?;
+            self.is_shut_down = true;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio_stream::wrappers::ReceiverStream;
+
+    #[tokio::test]
+    async fn only_a_shutdown_is_the_end_of_the_data() {
+        for shuts_down in [true, false] {
+            let (chunks_tx, chunks_rx) = mpsc::channel(8);
+            let (broken_tx, mut broken_rx) = tokio::sync::oneshot::channel();
+            let mut near = node_stream(stream::pending(), chunks_tx, |_| ());
+            let mut far = node_stream(ReceiverStream::new(chunks_rx).map(Ok), mpsc::channel(1).0, |_| broken_tx.send(()).unwrap());
+            let (sent, mut received) = (vec![7; 2 * CHUNK_BYTES_MAX + 1], Vec::new());
+            near.write_all(&sent).await.unwrap();
+            if shuts_down {
+                near.shutdown().await.unwrap();
+            }
+            drop(near);
+            let end = far.read_to_end(&mut received).await;
+            assert_eq!((received == sent, end.is_ok(), broken_rx.try_recv().is_err()), (true, shuts_down, shuts_down));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds the containers of a service or a task, for `exec`, `stats`, `top` and `cp`.
+
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
+use crate::lenient_json;
+use crate::query::{Filters, escape};
+use swarm_types::{Node, NodeState, Service, Task, TaskState};
+
+/// Limits the open connections of a command that addresses all tasks.
+pub(super) const CONCURRENT_TASKS_MAX: usize = 64;
+
+pub(super) struct TaskContainer {
+    /// `SERVICE.SLOT`, or `SERVICE.NODE_ID` for a global service.
+    pub(super) name: String,
+    pub(super) hostname: String,
+    /// The path of the container in the API.
+    pub(super) path: String,
+    /// Whether the task is meant to keep running, on a node that is ready.
+    is_stable: bool,
+}
+
+/// Returns the running tasks of a service or of one `SERVICE.SLOT` in the order of their slots, or the task with this id or full name. A
+/// task counts as running only while it is healthy. The list is never empty.
+pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskContainer>> {
+    let (service_name, slot) = target.split_once('.').map_or((target, None), |(service, slot)| (service, Some(slot)));
+    let is_full_name = slot.is_some_and(|slot| slot.contains('.'));
+    let service: Option<Service> = if is_full_name { None } else { find(&format!("/services/{}", escape(service_name)), cli).await? };
+    let (service, mut tasks) = match service {
+        Some(service) => {
+            let mut filters = Filters::default();
+            filters.add("service", service.id.as_str());
+            let mut tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
+            tasks.retain(|task| task.status.state == TaskState::Running && slot.is_none_or(|slot| slot_of(task) == slot));
+            (service, tasks)
+        }
+        None => {
+            let task: Option<Task> = find(&format!("/tasks/{}", escape(target)), cli).await?;
+            let Some((service_id, task)) = task.and_then(|task| Some((task.service_id?, task))) else {
+                return Err(format!("no such task or service: {target}{}", cli.api.suggest_name(&["/services"], service_name).await).into());
+            };
+            (cli.api.get(&format!("/services/{service_id}")).await?, vec![task])
+        }
+    };
+    let nodes: Vec<Node> = cli.api.get("/nodes").await?;
+    let node_of = |task: &Task| nodes.iter().find(|node| Some(node.id) == task.node_id);
+    let is_ready = |task: &Task| node_of(task).is_some_and(|node| node.status.state == NodeState::Ready);
+    // The replaced task of a node that is down keeps its last state.
+    tasks.retain(|task| is_ready(task) || task.desired_state <= TaskState::Running);
+    tasks.sort_by_key(|task| (task.slot, task.node_id));
+    let container_of = |task: &Task| {
+        let id = &task.status.container_status.as_ref().filter(|status| !status.container_id.is_empty())?.container_id;
+        Some(TaskContainer {
+            name: format!("{}.{}", service.spec.name, slot_of(task)),
+            hostname: node_of(task)?.description.hostname.clone(),
+            path: format!("/containers/{}", escape(id)),
+            is_stable: is_ready(task) && task.desired_state == TaskState::Running,
+        })
+    };
+    let containers: Vec<_> = tasks.iter().filter_map(container_of).collect();
+    if containers.is_empty() { Err(format!("{target} has no running task").into()) } else { Ok(containers) }
+}
+
+/// Picks the lowest slot, so that consecutive commands reach the same task. Prefers a task that is not about to stop.
+pub(super) async fn find_one(target: &str, cli: &Cli) -> CliResult<TaskContainer> {
+    Ok(find_all(target, cli).await?.into_iter().min_by_key(|container| !container.is_stable).expect("the list is never empty"))
+}
+
+fn slot_of(task: &Task) -> String {
+    task.node_id.filter(|_| task.slot == 0).map_or_else(|| task.slot.to_string(), |node| node.to_string())
+}
+
+async fn find<T: serde::de::DeserializeOwned>(path: &str, cli: &Cli) -> CliResult<Option<T>> {
+    let decode = |text: String| lenient_json::from_slice(text.as_bytes()).map_err(|e| CliError::new(format!("Error reading JSON: {e}")));
+    cli.api.find_text(path).await?.map(decode).transpose()
+}

@@ -1,0 +1,53 @@
+//! Finds the container of the task that a client names.
+
+use std::sync::Arc;
+use swarm_protocol::node_stream::ContainerLocation;
+use swarm_state::{State, Task};
+use swarm_types::{TaskId, TaskState};
+
+/// A shorter prefix of a task id is more likely the name of another object.
+const TASK_PREFIX_CHARS_MIN: usize = 4;
+/// A shorter prefix of a container id may also match a container that is not a task, so the agent asks the engines.
+const CONTAINER_PREFIX_CHARS_MIN: usize = 12;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is the prefix of several ids")]
+pub(super) struct AmbiguousPrefix(String);
+
+/// Accepts `SERVICE.SLOT`, `SERVICE.NODE_ID`, the full name of a task, and the id of a task or of its container, or a prefix of either.
+pub(super) fn find_task_container(state: &State, name: &str) -> Result<Option<ContainerLocation>, AmbiguousPrefix> {
+    let task = if name.contains('.') { find_by_name(state, name) } else { find_by_id(state, name)? };
+    Ok(task.and_then(|task| {
+        let api_task = task.id.as_str().starts_with(name).then(|| state.api_task(task)).flatten();
+        let container_name = task.full_name(state.spec(task.spec)?);
+        Some(ContainerLocation { node: task.node_id?, container_id: container_id(task)?.to_owned(), container_name, task: api_task })
+    }))
+}
+
+fn find_by_name<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
+    let full_name = |task: &Task| state.spec(task.spec).map(|spec| task.full_name(spec));
+    let (start, end) = name.rsplit_once('.')?;
+    if let Some(task) = TaskId::parse(end).ok().and_then(|id| state.task(id)) {
+        return Some(task).filter(|task| full_name(task).as_deref() == Some(name));
+    }
+    let tasks = state.tasks_of_service(state.service_named(start)?.id).filter(|task| container_id(task).is_some());
+    let in_slot = tasks.filter(|task| full_name(task) == Some(format!("{name}.{}", task.id)));
+    // In a crash loop the newest task waits for its start, and the one before it has the logs.
+    in_slot.max_by_key(|task| (task.status.state == TaskState::Running, task.status.state >= TaskState::Starting, task.created_at))
+}
+
+fn find_by_id<'a>(state: &'a State, prefix: &str) -> Result<Option<&'a Arc<Task>>, AmbiguousPrefix> {
+    let has_prefix = |id: &str, chars_min| prefix.len() >= chars_min && id.starts_with(prefix);
+    let mut tasks = state.tasks().filter(|task| {
+        container_id(task)
+            .is_some_and(|id| has_prefix(id, CONTAINER_PREFIX_CHARS_MIN) || has_prefix(task.id.as_str(), TASK_PREFIX_CHARS_MIN))
+    });
+    match (tasks.next(), tasks.next()) {
+        (task, None) => Ok(task),
+        _ => Err(AmbiguousPrefix(prefix.to_owned())),
+    }
+}
+
+fn container_id(task: &Task) -> Option<&str> {
+    task.status.container_status.as_ref().map(|status| status.container_id.as_str()).filter(|id| !id.is_empty())
+}

@@ -1,0 +1,178 @@
+//! Connects the local agent with the agent of any node, for remote access to containers ([`swarm_protocol::node_stream`]).
+//!
+//! The module reads only this manager's copy of the state, so an election does not delay it.
+//!
+//! Invariants:
+//! - Only the local agent opens a stream, and only the called node can accept it.
+//! - A stream ends when the cluster forbids remote access or removes the node.
+//! - The manager neither parses nor queues the bytes of a stream.
+
+mod locate;
+pub(crate) mod routes;
+
+pub use routes::private_router;
+
+use crate::{
+    events::{Actor, ClusterEvent, EventLog},
+    store::Store,
+};
+use axum::body::Body;
+use futures_util::{StreamExt as _, future::BoxFuture};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use swarm_protocol::node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery};
+use swarm_state::State;
+use swarm_types::{NodeId, NodeState, StreamId, limits::truncate_status_text};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
+
+/// Longer than a node needs to notice the loss of its manager and to open a session with another one.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+/// A call is lost if its session breaks. Each repetition costs the node a connection.
+const RESEND_DELAY: Duration = Duration::from_secs(2);
+/// The delay between calls to a node without a session.
+const NO_SESSION_DELAY: Duration = Duration::from_millis(200);
+
+/// Reaches the sessions and the event logs of all managers.
+pub trait StreamLink: Send + Sync {
+    /// Asks `node` to connect to this manager.
+    fn call_node(&self, node: NodeId, id: StreamId) -> BoxFuture<'_, CallDelivery>;
+    /// Sends the record to the other managers. A manager that does not respond misses it.
+    fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()>;
+}
+
+/// The texts name a node by its hostname.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum OpenError {
+    #[error("remote access is off in this swarm; turn it on with \"swarm update --remote-access=on\"")]
+    ClusterForbids,
+    #[error("node {0} forbids remote access in the configuration of its agent")]
+    NodeForbids(String),
+    #[error("the agent of node {0} does not support remote access; upgrade it")]
+    Unsupported(String),
+    #[error("node {0} is not in this swarm")]
+    UnknownNode(NodeId),
+    #[error("node {0} is down")]
+    Down(String),
+    #[error("node {0} has no session with a reachable manager")]
+    NoSession(String),
+    #[error("node {0} did not connect to this manager within {OPEN_TIMEOUT:?}")]
+    Timeout(String),
+}
+
+/// The streams of this manager. Cheap to clone.
+#[derive(Clone)]
+pub struct NodeStreams {
+    store: Store,
+    link: Arc<dyn StreamLink>,
+    events: EventLog,
+    pending: Arc<Mutex<HashMap<(NodeId, StreamId), PendingStream>>>,
+}
+
+/// A stream that waits for its node.
+struct PendingStream {
+    to_node: Body,
+    from_node_tx: oneshot::Sender<Body>,
+}
+
+impl NodeStreams {
+    #[must_use]
+    pub fn new(store: Store, link: Arc<dyn StreamLink>, events: EventLog) -> Self {
+        Self { store, link, events, pending: Arc::default() }
+    }
+
+    /// Calls the node until it connects, and returns its bytes. Dropping the future withdraws the call.
+    async fn open(&self, OpenStreamQuery { node, wait }: OpenStreamQuery, to_node: Body) -> Result<Body, OpenError> {
+        let state = self.store.state();
+        check_access(&state, node)?;
+        let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
+        let hostname = hostname(&state, node);
+        let (id, (from_node_tx, from_node_rx)) = (StreamId::from_random(rand::random()), oneshot::channel());
+        let stream = PendingStream { to_node: self.end_when_forbidden(node, to_node), from_node_tx };
+        self.pending.lock().expect("the lock is not poisoned").insert((node, id), stream);
+        let _registration = Registration(self, (node, id));
+        let calls = async {
+            loop {
+                match self.link.call_node(node, id).await {
+                    CallDelivery::Forbidden => return OpenError::NodeForbids(hostname.clone()),
+                    CallDelivery::Unsupported => return OpenError::Unsupported(hostname.clone()),
+                    CallDelivery::NoSession if is_down => return OpenError::Down(hostname.clone()),
+                    CallDelivery::NoSession if !wait => return OpenError::NoSession(hostname.clone()),
+                    CallDelivery::NoSession => sleep(NO_SESSION_DELAY).await,
+                    CallDelivery::Sent => sleep(RESEND_DELAY).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            Ok(from_node) = from_node_rx => Ok(self.end_when_forbidden(node, from_node)),
+            error = timeout(OPEN_TIMEOUT, calls) => Err(error.unwrap_or_else(|_| OpenError::Timeout(hostname.clone()))),
+        }
+    }
+
+    /// Returns the bytes for the node, or `None` if no stream waits for it under this id.
+    fn accept(&self, node: NodeId, id: StreamId, from_node: Body) -> Option<Body> {
+        let stream = self.pending.lock().expect("the lock is not poisoned").remove(&(node, id))?;
+        stream.from_node_tx.send(from_node).ok().map(|()| stream.to_node)
+    }
+
+    fn end_when_forbidden(&self, node: NodeId, body: Body) -> Body {
+        let mut state_rx = self.store.watch_state();
+        // The channel closes when the manager stops, which also ends the stream.
+        let forbidden = async move { drop(state_rx.wait_for(|state| check_access(state, node).is_err()).await) };
+        Body::from_stream(body.into_data_stream().take_until(forbidden))
+    }
+
+    /// Lists the nodes that have registered.
+    fn list_nodes(&self) -> Result<Vec<NodeSummary>, OpenError> {
+        let state = self.store.state();
+        check_cluster_setting(&state)?;
+        let nodes = state.nodes().map(|node| &node.api).filter(|node| !node.description.hostname.is_empty());
+        Ok(nodes
+            .map(|node| NodeSummary { id: node.id, hostname: node.description.hostname.clone(), addr: node.status.addr.clone() })
+            .collect())
+    }
+
+    /// Reports an access that a client made on the host of `manager`.
+    fn add_event(&self, manager: NodeId, record: AccessRecord) {
+        let AccessRecord { node, container_id, container_name, mut attributes } = record;
+        let state = self.store.state();
+        attributes.extend([("node".into(), hostname(&state, node)), ("manager".into(), hostname(&state, manager))]);
+        let mut actor = Actor { id: container_id, name: container_name, changed: attributes.into_iter().collect() };
+        actor.changed.iter_mut().map(|(_, value)| value).chain([&mut actor.id, &mut actor.name]).for_each(truncate_status_text);
+        let time_nano = crate::now().as_nanos();
+        let time = time_nano.div_euclid(1_000_000_000);
+        self.events.add([ClusterEvent { kind: "container", action: "remote_access", actor, scope: "swarm", time, time_nano }]);
+    }
+}
+
+/// Withdraws a pending stream on drop.
+struct Registration<'a>(&'a NodeStreams, (NodeId, StreamId));
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.pending.lock().expect("the lock is not poisoned").remove(&self.1);
+    }
+}
+
+fn check_access(state: &State, node: NodeId) -> Result<(), OpenError> {
+    check_cluster_setting(state)?;
+    state.node(node).map(drop).ok_or(OpenError::UnknownNode(node))
+}
+
+fn check_cluster_setting(state: &State) -> Result<(), OpenError> {
+    let is_off = state.cluster().is_some_and(|cluster| cluster.api.spec.remote_access == Some(false));
+    if is_off { Err(OpenError::ClusterForbids) } else { Ok(()) }
+}
+
+fn hostname(state: &State, node: NodeId) -> String {
+    state.node(node).map_or_else(|| node.to_string(), |node| node.api.description.hostname.clone())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,80 @@
+//! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`] describes the requests.
+
+use super::{NodeStreams, OpenError, locate::find_task_container};
+use crate::server::{CallError, Msgpack, caller, node_of};
+use axum::{
+    Extension, Json, Router,
+    body::Body,
+    extract::{Query, State},
+    routing::post,
+};
+use http::StatusCode;
+use swarm_pki::Peer;
+use swarm_protocol::{
+    node_stream::{AcceptStreamQuery, AccessRecord, ContainerLocation, NodeSummary, OpenStreamQuery},
+    paths,
+};
+use swarm_types::NodeId;
+
+/// Returns the routes for the agent of `node_id`. Port 2377 must not serve them.
+pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
+    Router::new()
+        .route(paths::INTERNAL_STREAM, post(open))
+        .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
+        .route(paths::INTERNAL_NODES, post(list_nodes))
+        .route(paths::INTERNAL_ACCESS_RECORD, post(move |streams, record| record_access(streams, node_id, record)))
+        .with_state(streams)
+}
+
+async fn open(State(streams): State<NodeStreams>, Query(query): Query<OpenStreamQuery>, body: Body) -> Result<Body, CallError> {
+    Ok(streams.open(query, body).await?)
+}
+
+async fn locate(State(streams): State<NodeStreams>, Json(name): Json<String>) -> Result<Json<Option<ContainerLocation>>, CallError> {
+    find_task_container(&streams.store.state(), &name).map(Json).map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))
+}
+
+async fn list_nodes(State(streams): State<NodeStreams>, Json(()): Json<()>) -> Result<Json<Vec<NodeSummary>>, CallError> {
+    Ok(Json(streams.list_nodes()?))
+}
+
+async fn record_access(State(streams): State<NodeStreams>, node_id: NodeId, Json(record): Json<AccessRecord>) -> Json<()> {
+    tracing::info!(node = %record.node, container = record.container_name, attributes = ?record.attributes, "remote access");
+    streams.add_event(node_id, record.clone());
+    // A manager that does not respond must not delay the client.
+    tokio::spawn(async move { streams.link.share_record(record).await });
+    Json(())
+}
+
+pub(crate) async fn accept(
+    State(streams): State<NodeStreams>,
+    Extension(peer): Extension<Peer>,
+    Query(AcceptStreamQuery { id }): Query<AcceptStreamQuery>,
+    body: Body,
+) -> Result<Body, CallError> {
+    streams
+        .accept(node_of(caller(&peer)?)?, id, body)
+        .ok_or_else(|| CallError::new(StatusCode::NOT_FOUND, "no client waits for this stream"))
+}
+
+pub(crate) async fn receive_record(
+    State(streams): State<NodeStreams>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(record): Msgpack<AccessRecord>,
+) -> Result<Msgpack<()>, CallError> {
+    streams.add_event(node_of(caller(&peer)?)?, record);
+    Ok(Msgpack(()))
+}
+
+impl From<OpenError> for CallError {
+    fn from(error: OpenError) -> Self {
+        let status = match error {
+            OpenError::ClusterForbids | OpenError::NodeForbids(_) => StatusCode::FORBIDDEN,
+            OpenError::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
+            OpenError::UnknownNode(_) | OpenError::Down(_) | OpenError::NoSession(_) | OpenError::Timeout(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+        };
+        Self::new(status, error.to_string())
+    }
+}
