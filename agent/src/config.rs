@@ -12,6 +12,7 @@ use swarm_types::{GenericResource, Labels};
 const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
 const DEFAULT_RUNTIME_DIR: &str = "/run/swarm";
 const DEFAULT_HOST: &str = "unix:///run/swarm/swarm.sock";
+const DEFAULT_CLUSTER_HOST: &str = "unix:///run/swarm/cluster.sock";
 const DEFAULT_DOCKER_HOST: &str = "unix:///var/run/docker.sock";
 const DEFAULT_PLUGIN_DIR: &str = "/run/docker/plugins";
 const MANAGER_BINARY: &str = "swarm-manager";
@@ -49,6 +50,9 @@ struct Settings {
     /// Where to serve the API: unix://PATH or tcp://IP:PORT; may be repeated [default: unix:///run/swarm/swarm.sock]
     #[arg(short = 'H', long, value_name = "HOST")]
     host: Vec<String>,
+    /// Where to serve the API for all nodes; may be repeated [default: unix:///run/swarm/cluster.sock with the default host]
+    #[arg(long, value_name = "HOST")]
+    cluster_host: Vec<String>,
     /// Serve tcp hosts over TLS
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     tls: Option<bool>,
@@ -206,6 +210,8 @@ pub struct Config {
     pub state_dir: PathBuf,
     /// The API's listeners; at least one.
     pub hosts: Vec<Endpoint>,
+    /// The listeners of the API for all nodes.
+    pub cluster_hosts: Vec<Endpoint>,
     /// `None` serves the TCP listeners in clear text.
     pub tls: Option<TlsFiles>,
     pub docker_host: Endpoint,
@@ -282,6 +288,7 @@ impl Settings {
         Self {
             state_dir: self.state_dir.or(fallback.state_dir),
             host: list(self.host, fallback.host),
+            cluster_host: list(self.cluster_host, fallback.cluster_host),
             tls: self.tls.or(fallback.tls),
             tlsverify: self.tlsverify.or(fallback.tlsverify),
             tlscacert: self.tlscacert.or(fallback.tlscacert),
@@ -314,6 +321,10 @@ impl Settings {
             }
             hosts.push(host);
         }
+        // Agents that share a machine have other sockets, and must not compete for this one.
+        let has_default_cluster_host = self.cluster_host.is_empty() && hosts.iter().any(|host| host.to_string() == DEFAULT_HOST);
+        let cluster_hosts = if has_default_cluster_host { vec![DEFAULT_CLUSTER_HOST.to_owned()] } else { self.cluster_host };
+        let cluster_hosts = cluster_hosts.iter().map(|value| endpoint("cluster-host", value, port)).collect::<Result<_, _>>()?;
         let docker_host = self.docker_host.as_deref().unwrap_or(DEFAULT_DOCKER_HOST);
         let hostname = match self.hostname {
             Some(name) if name.trim().is_empty() => return Err(ConfigError::EmptyHostname),
@@ -330,6 +341,7 @@ impl Settings {
         Ok(Config {
             state_dir: self.state_dir.unwrap_or_else(|| DEFAULT_STATE_DIR.into()),
             hosts,
+            cluster_hosts,
             tls,
             docker_host: endpoint("docker-host", docker_host, PORT_PLAIN)?,
             plugin_dir: self.plugin_dir.unwrap_or_else(|| DEFAULT_PLUGIN_DIR.into()),
@@ -409,7 +421,7 @@ impl Config {
         if self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some()) {
             return Vec::new();
         }
-        self.hosts.iter().filter(is_exposed).collect()
+        self.hosts.iter().chain(&self.cluster_hosts).filter(is_exposed).collect()
     }
 }
 

@@ -24,6 +24,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("tasks of both engines reach each other on two networks, by address and name", tasks_reach_each_other),
     ("the mesh reaches tasks of either engine, which see the client", the_mesh_reaches_both_engines),
     ("the agent shows the containers of either engine as tasks", containers_are_tasks),
+    ("the manager reaches the containers of either engine", remote_access_reaches_both_engines),
     ("nothing is left on either engine", nothing_is_left),
     ("volumes, disk usage and pruning", |cluster| crate::swarm_cli::host_commands(cluster, 2)),
 ];
@@ -48,6 +49,15 @@ pub(crate) fn mixed_cluster() -> Result<Cluster> {
     let minor: u32 = api.split('.').nth(1).context("no API version")?.parse()?;
     ensure!(minor >= 44, "API {api} is older than 1.44");
     Ok(cluster)
+}
+
+fn remote_access_reaches_both_engines(cluster: &Cluster) -> Result<()> {
+    for task in cluster.running_tasks("web")? {
+        let name = format!("web.{}", text_at(&task, "/NodeID").context("a task without node")?);
+        let output = cluster.docker(1, &["exec", &name, "sh", "-c", "echo out; exit 4"])?;
+        ensure!(output.code() == Some(4) && output.stdout == "out\n", "{output}");
+    }
+    Ok(())
 }
 
 fn set_up() -> Result<Cluster> {

@@ -1,16 +1,18 @@
 //! Tests the access to containers of other nodes, on two managers and a worker. Unless noted, the client runs on the second manager and the
 //! container on the worker.
 
+mod cluster_socket;
 mod commands;
 mod faults;
 
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, BUSYBOX, Cluster, Output, Testbed, bin_dir, docker_client, run};
+use swarm_testkit::{AgentOptions, BUSYBOX, Cluster, Host, Output, Testbed, bin_dir, docker_client, run};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, wait_for_container};
 use swarm_tests::{TIMEOUT, expect_stdout, text_at};
@@ -21,6 +23,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("terminals", terminals_work),
     ("life cycle and events", signals_reach_the_container_and_the_events),
     ("swarm service exec, top, stats and cp", commands::service_commands_reach_all_tasks),
+    ("the cluster socket", cluster_socket::responses_cover_all_nodes),
     ("the cluster or the node forbids it", faults::settings_forbid_the_access),
     ("a killed manager", faults::a_killed_manager_breaks_only_its_streams),
     ("a node that is cut off", faults::a_lost_node_ends_its_streams),
@@ -32,8 +35,11 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 /// `web.1` runs on the worker. The agent of the first manager forbids remote access to its own containers.
 fn set_up() -> Result<Cluster> {
-    let options = |number| AgentOptions { extra_args: vec![format!("--remote-access={}", number != 1)], ..AgentOptions::default() };
-    let cluster = Cluster::with_options(Testbed::up(3)?, |host| options(host.number()))?.form(2, 1)?;
+    let options = |host: &Host| {
+        let cluster_host = format!("--cluster-host=unix://{}", cluster_socket::socket(host).display());
+        AgentOptions { extra_args: vec![cluster_host, format!("--remote-access={}", host.number() != 1)], ..AgentOptions::default() }
+    };
+    let cluster = Cluster::with_options(Testbed::up(3)?, options)?.form(2, 1)?;
     let script = "echo started; exec sleep infinity";
     create(&cluster, &format!("--name web --constraint node.role==worker --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
     wait_for_container(&cluster, "web")?;
@@ -72,7 +78,8 @@ impl<'a> Client<'a> {
         let directory = cluster.host(number).dir();
         let output = directory.join(format!("client-{}.txt", fs::read_dir(directory)?.count()));
         let file = File::create(&output)?;
-        let child = shell(cluster, number, script)?.stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file).spawn()?;
+        let child =
+            shell(cluster, number, script)?.process_group(0).stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file).spawn()?;
         Ok(Self { cluster, child, output })
     }
 
@@ -97,6 +104,16 @@ impl<'a> Client<'a> {
         let output = fs::read_to_string(&self.output)?;
         ensure!(status.code() == Some(code) && output.contains(expected), "not {code} and {expected:?}: {status}, {output:?}");
         Ok(())
+    }
+}
+
+impl Drop for Client<'_> {
+    fn drop(&mut self) {
+        // The script is a descendant of the child. A client that has already exited needs no signal.
+        if let Ok(None) = self.child.try_wait() {
+            drop(Command::new("sh").args(["-c", &format!("kill -KILL -{}", self.child.id())]).status());
+            drop(self.child.wait());
+        }
     }
 }
 

@@ -156,8 +156,9 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone()).with_networks(networks).with_doctor(doctor);
     critical_loops.push(loops.spawn(serve_node_streams(streams_rx, gateway.clone(), stop.clone())));
-    for listener in listeners {
-        critical_loops.push(loops.spawn(listener.serve(gateway.clone(), stop.clone())));
+    for (index, listener) in listeners.into_iter().enumerate() {
+        let gateway = if index < config.hosts.len() { gateway.clone() } else { gateway.for_cluster() };
+        critical_loops.push(loops.spawn(listener.serve(gateway, stop.clone())));
     }
     loops.spawn(stop.clone().run_until_cancelled_owned(systemd::feed_watchdog()));
     systemd::ready();
@@ -195,7 +196,8 @@ fn prepare_containers(
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
         .map_err(|error| engine_error(chain(&error)))?;
-    let executor = Arc::new(executor.with_files(paths.files.clone()).with_api_sockets(&config.hosts));
+    let executor =
+        Arc::new(executor.with_files(paths.files.clone()).with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()));
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
     executor.watch_networks(networks.status());
@@ -214,13 +216,14 @@ fn create_state_dir(dir: &Path) -> io::Result<()> {
     fs::set_permissions(dir, fs::Permissions::from_mode(STATE_DIR_MODE))
 }
 
+/// Returns the listeners of `hosts`, followed by those of `cluster_hosts`.
 async fn bind(config: &Config, inherited: &mut InheritedSockets) -> Result<Vec<Listener>, DaemonError> {
     for host in config.exposed_hosts() {
         tracing::warn!(%host, "[WARNING] Binding to {host} without --tlsverify is insecure: everyone who can reach it has root on this machine");
     }
     let tls = config.tls.as_ref().map(server_tls).transpose()?.map(Arc::new);
     let mut listeners = Vec::new();
-    for host in &config.hosts {
+    for host in config.hosts.iter().chain(&config.cluster_hosts) {
         if let Endpoint::Unix(path) = host
             && let Some(socket) = inherited.take(path)
         {

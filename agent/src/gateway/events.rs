@@ -1,7 +1,7 @@
 //! Serves `/events` by merging the engine's and the cluster's events into one stream.
 
 use super::{
-    Gateway, NEWEST, Target, proxy,
+    Gateway, NEWEST, Scope, Target, proxy,
     reply::{self, Body},
     rewrite::EventEditor,
     status::ApiError,
@@ -35,10 +35,7 @@ impl Gateway {
     /// Includes cluster events whenever this host is a manager. The stream survives a manager restart and ends with the engine's stream.
     pub(super) async fn events(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let now = Timestamp::from_system(SystemTime::now()).as_nanos();
-        let cluster = match self.membership.view().manager {
-            ManagerView::Ready => self.cluster_events(target).await?,
-            ManagerView::None | ManagerView::NotReady | ManagerView::Locked => None,
-        };
+        let cluster = if self.has_cluster_events() { self.cluster_events(target).await? } else { None };
         let cluster = match cluster {
             // The engine would reject the same parameters.
             Some(response) if !response.status().is_success() => return Ok(response.map(|body| body.boxed_unsync())),
@@ -72,6 +69,11 @@ impl Gateway {
         let cluster = stream::unfold(cluster, |mut cluster| async move { Some((Ok(cluster.next().await?), cluster)) });
         let both = stream::select(engine, cluster).map(|line| line.map(Frame::data));
         Ok(Response::from_parts(head, StreamBody::new(both).boxed_unsync()))
+    }
+
+    /// The caller of a node stream has the cluster's events from its own manager.
+    fn has_cluster_events(&self) -> bool {
+        self.scope != Scope::NodeStream && self.membership.view().manager == ManagerView::Ready
     }
 
     /// Returns `None` if the manager does not respond.
@@ -140,7 +142,7 @@ impl ClusterEvents {
     }
 
     async fn subscribe(&mut self) {
-        if self.gateway.membership.view().manager != ManagerView::Ready {
+        if !self.gateway.has_cluster_events() {
             return;
         }
         let since = self.sent.since(Timestamp::from_system(SystemTime::now()).as_nanos());

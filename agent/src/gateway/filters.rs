@@ -40,6 +40,20 @@ impl Filters {
         self.0.remove(key);
     }
 
+    /// Removes the values of `key` that start with `prefix`, and returns them without it.
+    pub(super) fn take_words(&mut self, key: &str, prefix: &str) -> Vec<String> {
+        let taken = self.words(key).into_iter().filter_map(|word| word.strip_prefix(prefix)).map(str::to_owned).collect();
+        match self.0.get_mut(key) {
+            Some(Value::Array(list)) => list.retain(|word| !word.as_str().is_some_and(|word| word.starts_with(prefix))),
+            Some(Value::Object(map)) => map.retain(|word, _| !word.starts_with(prefix)),
+            _ => {}
+        }
+        if self.words(key).is_empty() {
+            self.remove(key);
+        }
+        taken
+    }
+
     /// Returns `query` with these filters instead of its own.
     pub(super) fn replace_in(&self, query: &str) -> String {
         with_parameter(query, "filters", &json!(self.0).to_string())

@@ -31,6 +31,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const GROUP: &str = "docker";
 const SOCKET_MODE: u32 = 0o660;
 const DIRECTORY_MODE: u32 = 0o755;
+const IN_PROCESS_BUFFER_BYTES: usize = 64 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits the idle time between requests and the time to send a request head. Same as in dockerd.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -164,6 +165,13 @@ pub(crate) async fn serve_node_streams(mut streams_rx: mpsc::Receiver<Box<dyn By
     while let Some(stream) = stop.run_until_cancelled(streams_rx.recv()).await.flatten() {
         tokio::spawn(serve_stream(stream, Gateway { scope: Scope::NodeStream, ..gateway.clone() }, stop.clone()));
     }
+}
+
+/// Returns a connection to a gateway of this agent. Dropping it ends the requests.
+pub(super) fn connect_in_process(gateway: Gateway) -> Box<dyn ByteStream> {
+    let (client, server) = tokio::io::duplex(IN_PROCESS_BUFFER_BYTES);
+    tokio::spawn(serve_stream(server, gateway, CancellationToken::new()));
+    Box::new(client)
 }
 
 /// Returns `None` at shutdown. Pauses before it returns an error.

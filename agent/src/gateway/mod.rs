@@ -10,6 +10,7 @@
 
 mod backing;
 mod body;
+mod cluster;
 mod container_call;
 mod container_filter;
 mod container_networks;
@@ -23,6 +24,8 @@ mod info;
 pub mod listen;
 mod local;
 mod manager_client;
+mod merge;
+mod merged_events;
 mod networks;
 mod node_client;
 mod node_networks;
@@ -54,6 +57,7 @@ use container_call::{ContainerCall, split_exec_path};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use manager_client::ManagerClient;
+use merge::MergedRequest;
 use node_client::NodeClient;
 use reply::{Body, relay};
 use route::{Route, route};
@@ -89,6 +93,8 @@ pub struct Gateway {
 enum Scope {
     /// Those of this host and, by name, those of other nodes.
     Host,
+    /// Those of all nodes.
+    Cluster,
     /// The client is the agent of a manager. It reaches only the containers of this host, with the requests of remote access.
     NodeStream,
 }
@@ -116,6 +122,11 @@ impl Gateway {
     #[must_use]
     pub fn with_networks(self, networks: Networks) -> Self {
         Self { networks: Some(networks), ..self }
+    }
+
+    /// Returns the gateway of the cluster socket.
+    pub(crate) fn for_cluster(&self) -> Self {
+        Self { scope: Scope::Cluster, ..self.clone() }
     }
 
     pub(crate) fn with_doctor(self, doctor: Arc<Doctor>) -> Self {
@@ -148,8 +159,12 @@ impl Gateway {
         };
         let names_container = ContainerCall::of(request.method(), &target.path).is_some() || split_exec_path(&target.path).is_some();
         match (self.scope, names_container) {
+            (Scope::Cluster, _) => self.serve_on_cluster(request, &target, names_container).await,
             (Scope::Host, true) => self.serve_on_any_node(request, &target).await,
             (Scope::Host, false) | (Scope::NodeStream, true) => self.serve_on_this_node(request, &target).await,
+            (Scope::NodeStream, false) if target.path == "/events" || MergedRequest::of(request.method(), &target.path).is_some() => {
+                self.serve_on_this_node(request, &target).await
+            }
             (Scope::NodeStream, false) => Err(ApiError::new(StatusCode::FORBIDDEN, "this node does not serve the request to other nodes")),
         }
     }

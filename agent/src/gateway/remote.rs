@@ -45,7 +45,7 @@ const PREFIX_CHARS_MIN: usize = 4;
 const SHORT_ID_CHARS: usize = 12;
 
 impl Gateway {
-    /// Serves a request that names a container or an exec, wherever that is.
+    /// Serves a request that names a container or an exec, wherever that is. The response of another node has its id as an extension.
     pub(super) async fn serve_on_any_node(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         if let Some((id, action)) = split_exec_path(&target.path)
             && let Some((id, node)) = split_remote_exec_id(id)
@@ -146,8 +146,8 @@ impl Gateway {
         }
     }
 
-    /// `docker exec TASK_ID` and `docker inspect TASK_ID` send the same request, and the second expects the task. The response therefore has
-    /// the fields of both objects. After a 404 the client inspects the task alone.
+    /// `docker exec TASK_ID` and `docker inspect TASK_ID` send the same request, and the second expects the task. The response therefore
+    /// has the fields of both objects. After a 404 the client inspects the task alone.
     async fn inspect_task(&self, container: &ContainerLocation, target: &Target) -> Result<Response<Body>, ApiError> {
         let response = match self.is_this_node(container.node) {
             true => self.inspect_container(target).await,
@@ -164,7 +164,9 @@ impl Gateway {
         let id = fields.remove("Id").unwrap_or_default();
         fields.extend(task);
         let text = format!("{{\"Id\":{id},{}", &Value::Object(fields).to_string()[1..]);
-        Ok(relay(BufferedResponse { body: text.into(), ..response }))
+        let mut response = relay(BufferedResponse { body: text.into(), ..response });
+        response.extensions_mut().insert(container.node);
+        Ok(response)
     }
 
     async fn create_exec(
@@ -230,6 +232,7 @@ impl Gateway {
         super::engine::remove_server_headers(response.headers_mut());
         // A redirect would let a compromised worker choose the next request of the client.
         response.headers_mut().remove(header::LOCATION);
+        response.extensions_mut().insert(node);
         Ok(response)
     }
 

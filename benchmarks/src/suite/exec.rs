@@ -60,7 +60,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 /// Times a plain TCP stream from the worker to the manager.
 fn time_tcp_stream(cluster: &Cluster, megabytes: u32) -> Result<Duration> {
     let script = format!(
-        "import socket\nclient, _ = socket.create_server(('', {TCP_PORT})).accept()\nblock = bytes(1000000)\nfor _ in range({megabytes}): client.sendall(block)"
+        "import socket\nclient, _ = socket.create_server(('', {TCP_PORT})).accept()\n\
+         block = bytes(1000000)\nfor _ in range({megabytes}): client.sendall(block)"
     );
     let mut server = cluster.host(2).command("python3").args(["-c", &script]).spawn()?;
     let stream = cluster.until("the TCP server", TIMEOUT, || cluster.host(1).connect((cluster.host(2).ip(), TCP_PORT), TIMEOUT))?;

@@ -143,11 +143,15 @@ impl NodeStreams {
         let AccessRecord { node, container_id, container_name, mut attributes } = record;
         let state = self.store.state();
         attributes.extend([("node".into(), hostname(&state, node)), ("manager".into(), hostname(&state, manager))]);
-        let mut actor = Actor { id: container_id, name: container_name, changed: attributes.into_iter().collect() };
+        let (kind, id, name) = match container_id.is_empty() {
+            true => ("node", node.to_string(), hostname(&state, node)),
+            false => ("container", container_id, container_name),
+        };
+        let mut actor = Actor { id, name, changed: attributes.into_iter().collect() };
         actor.changed.iter_mut().map(|(_, value)| value).chain([&mut actor.id, &mut actor.name]).for_each(truncate_status_text);
         let time_nano = crate::now().as_nanos();
         let time = time_nano.div_euclid(1_000_000_000);
-        self.events.add([ClusterEvent { kind: "container", action: "remote_access", actor, scope: "swarm", time, time_nano }]);
+        self.events.add([ClusterEvent { kind, action: "remote_access", actor, scope: "swarm", time, time_nano }]);
     }
 }
 

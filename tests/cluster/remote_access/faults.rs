@@ -5,7 +5,7 @@ use swarm_testkit::Cluster;
 use swarm_tests::services::swarm_stdout;
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
 
-use super::{Client, run_standalone, sh};
+use super::{Client, cluster_socket::on_cluster, run_standalone, sh};
 
 const BROKEN: &str = "broke during the exec";
 
@@ -56,6 +56,7 @@ pub(super) fn a_lost_node_ends_its_streams(cluster: &Cluster) -> Result<()> {
     let sessions = [start_session(cluster, 2, "$DOCKER exec -i web.1")?, start_session(cluster, 2, "$SWARM service exec -i web")?];
     cluster.host(3).disconnect()?;
     let hostname = cluster.host(3).hostname();
+    expect_stdout(sh(cluster, &on_cluster(cluster, "$DOCKER ps -q -f name=web"))?, "")?;
     sh(cluster, "$NEW_DOCKER top nothing")?.fails_with("No such container: nothing")?;
     sessions.into_iter().try_for_each(|session| session.expect_exit(1, BROKEN))?;
     cluster.until("the error for the lost node", TIMEOUT, || {

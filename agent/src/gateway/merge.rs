@@ -1,0 +1,139 @@
+//! Merges the responses of several engines into the response of one.
+
+use http::Method;
+use serde_json::{Value, json};
+use std::{cmp::Reverse, collections::HashMap};
+use swarm_protocol::node_stream::NodeSummary;
+
+/// Names the node of a container, an image or a volume. As a filter it selects nodes.
+pub(super) const LABEL_NODE_NAME: &str = "com.docker.swarm.node.name";
+
+/// A request that the cluster socket sends to all nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MergedRequest {
+    Containers,
+    Images,
+    Volumes,
+    DiskUsage,
+    Prune,
+    /// Inspects an image or a volume on the first node that has it.
+    Inspection,
+}
+
+impl MergedRequest {
+    pub(super) fn of(method: &Method, path: &str) -> Option<Self> {
+        match (method.as_str(), &path.split('/').skip(1).collect::<Vec<_>>()[..]) {
+            ("GET", ["containers", "json"]) => Some(Self::Containers),
+            ("GET", ["images", "json"]) => Some(Self::Images),
+            ("GET", ["volumes"]) => Some(Self::Volumes),
+            ("GET", ["system", "df"]) => Some(Self::DiskUsage),
+            ("GET", ["images", .., "json"] | ["volumes", _]) => Some(Self::Inspection),
+            ("POST", ["containers" | "images" | "volumes" | "networks" | "build", "prune"]) => Some(Self::Prune),
+            _ => None,
+        }
+    }
+
+    /// `limit` is the greatest number of containers in a list.
+    pub(super) fn merge(self, responses: Vec<(NodeSummary, Value)>, limit: usize) -> Value {
+        let mut merged = Value::Null;
+        for (node, mut response) in responses {
+            self.name_node(&mut response, &node);
+            if self == Self::Inspection {
+                return response;
+            }
+            add(&mut merged, response);
+        }
+        if let Some(items) = merged.as_array_mut() {
+            items.sort_by_key(|item| Reverse(item["Created"].as_i64()));
+            match self {
+                Self::Containers => items.truncate(limit),
+                _ => *items = without_repeated_images(std::mem::take(items)),
+            }
+        }
+        merged
+    }
+
+    fn name_node(self, response: &mut Value, node: &NodeSummary) {
+        let lists: &[&str] = match self {
+            Self::Containers | Self::Images => &[""],
+            Self::Volumes | Self::DiskUsage => &["/Containers", "/Images", "/Volumes"],
+            Self::Prune | Self::Inspection => &[],
+        };
+        for pointer in lists {
+            for item in response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten() {
+                set_entry(item, "Labels", LABEL_NODE_NAME, &node.hostname);
+                if self == Self::Containers {
+                    set_node_field(item, node);
+                }
+            }
+        }
+    }
+}
+
+/// Adds the field `Node` in the form of the classic Swarm.
+pub(super) fn set_node_field(container: &mut Value, node: &NodeSummary) {
+    if let Some(fields) = container.as_object_mut() {
+        fields.insert("Node".to_owned(), json!({"ID": node.id, "Name": node.hostname, "IP": node.addr, "Addr": node.addr}));
+    }
+}
+
+/// Sets a key in the map `field` of an object. Tolerates every shape, because a node may send anything.
+pub(super) fn set_entry(object: &mut Value, field: &str, key: &str, text: &str) {
+    let Some(map) = object.as_object_mut().map(|fields| fields.entry(field).or_insert(Value::Null)) else { return };
+    if map.is_object() || map.is_null() {
+        map[key] = text.into();
+    }
+}
+
+/// Concatenates lists and adds numbers, field by field.
+fn add(total: &mut Value, part: Value) {
+    match (total, part) {
+        (total @ Value::Null, part) => *total = part,
+        (Value::Array(total), Value::Array(part)) => total.extend(part),
+        (Value::Object(total), Value::Object(part)) => {
+            part.into_iter().for_each(|(key, part)| add(total.entry(key).or_insert(Value::Null), part))
+        }
+        (Value::Number(total), Value::Number(part)) => {
+            *total = total.as_i64().unwrap_or_default().saturating_add(part.as_i64().unwrap_or_default()).into();
+        }
+        _ => {}
+    }
+}
+
+/// Lists an image once for all nodes that have it under the same tags. Its label names these nodes.
+fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
+    let (mut unique, mut positions) = (Vec::<Value>::new(), HashMap::new());
+    for image in images {
+        let position = *positions.entry(format!("{} {}", image["Id"], image["RepoTags"])).or_insert(unique.len());
+        match unique.get_mut(position) {
+            Some(first) => {
+                let nodes = [&*first, &image].map(|image| image["Labels"][LABEL_NODE_NAME].as_str().unwrap_or_default()).join(",");
+                set_entry(first, "Labels", LABEL_NODE_NAME, &nodes);
+            }
+            None => unique.push(image),
+        }
+    }
+    unique
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn merge(request: MergedRequest, responses: [Value; 2], limit: usize) -> Value {
+        let node = |name: &str| NodeSummary { id: swarm_types::NodeId::from_random([1; 16]), hostname: name.into(), addr: String::new() };
+        request.merge([node("h1"), node("h2")].into_iter().zip(responses).collect(), limit)
+    }
+
+    #[test]
+    fn the_limit_keeps_the_newest_containers_of_all_nodes() {
+        let merged = merge(MergedRequest::Containers, [json!([{"Created": 1}, 7]), json!([{"Created": 2, "Labels": null}])], 1);
+        assert_eq!((&merged[0]["Node"]["Name"], &merged[0]["Labels"][LABEL_NODE_NAME], merged.get(1)), (&json!("h2"), &json!("h2"), None));
+    }
+
+    #[test]
+    fn reports_are_added_up() {
+        let reports = [json!({"Deleted": null, "SpaceReclaimed": 1}), json!({"Deleted": ["a"], "SpaceReclaimed": 2})];
+        assert_eq!(merge(MergedRequest::Prune, reports, 0), json!({"Deleted": ["a"], "SpaceReclaimed": 3}));
+    }
+}

@@ -1,0 +1,180 @@
+//! Serves `/events` on the cluster socket: the events of the cluster and those of all engines, in the order of their arrival.
+//!
+//! A stream without `until` follows nodes that join or return. It resumes after a node's last event, as far as its engine remembers.
+
+use super::{
+    Gateway, Scope, Target, cluster::parameter, listen::connect_in_process, merge::set_entry, reply::Body, status::ApiError,
+    target::with_parameter,
+};
+use crate::chain;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http::{Method, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
+use serde_json::Value;
+use std::{
+    collections::HashMap,
+    io,
+    time::{Duration, SystemTime},
+};
+use swarm_protocol::node_stream::NodeSummary;
+use swarm_types::{NodeId, Timestamp};
+use tokio::{sync::mpsc, task::JoinSet, time::interval};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::{
+    codec::{FramedRead, LinesCodec},
+    io::StreamReader,
+};
+
+/// How often the stream looks for nodes that it does not follow.
+const NODE_POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// A longer event breaks the subscription of its node.
+const EVENT_BYTES_MAX: usize = 1 << 20;
+/// The nodes wait while this many events are queued for the client.
+const QUEUED_EVENTS_MAX: usize = 64;
+
+/// The subscription to one node.
+struct NodeEvents {
+    node: NodeSummary,
+    /// Its `since` advances with each event.
+    target: Target,
+    events_tx: mpsc::Sender<Bytes>,
+    /// Only this host's stream has events of the cluster. Another node must not forge them.
+    is_own: bool,
+    /// Limits the warnings to one per outage.
+    has_failed: bool,
+}
+
+impl Gateway {
+    pub(super) async fn merged_events(&self, target: &Target) -> Result<Response<Body>, ApiError> {
+        let has_end = parameter(target, "until").is_some();
+        // The nodes connect after the client has received the head of the response.
+        let target = match parameter(target, "since") {
+            None if !has_end => with_since(target, Timestamp::from_system(SystemTime::now()).as_nanos()),
+            _ => target.clone(),
+        };
+        let (nodes, at_nodes) = self.select_nodes(&target).await?;
+        // This host's stream also has the events of the cluster, and its engine validates the parameters.
+        let own_id = self.membership.view().node_id.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
+        let stream = connect_in_process(Gateway { scope: Scope::Host, ..self.clone() });
+        let (mut head, own_events) = self.send_on(own_id, stream, Method::GET, &at_nodes, Bytes::new()).await?.into_parts();
+        head.headers.remove(header::TRANSFER_ENCODING);
+        if !head.status.is_success() {
+            return Ok(Response::from_parts(head, own_events.boxed_unsync()));
+        }
+        let (events_tx, events_rx) = mpsc::channel(QUEUED_EVENTS_MAX);
+        let gateway = self.clone();
+        tokio::spawn(async move {
+            let own = async {
+                let Some(node) = nodes.iter().find(|node| node.id == own_id).cloned() else {
+                    return if has_end { Ok(()) } else { std::future::pending().await };
+                };
+                let forwarded =
+                    NodeEvents { node, target: at_nodes.clone(), events_tx: events_tx.clone(), is_own: true, has_failed: false }
+                        .forward(own_events)
+                        .await;
+                // As on one host, the end of the engine's stream ends the response.
+                forwarded.and(if has_end { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) })
+            };
+            let others = async {
+                gateway.follow_nodes(nodes.clone(), &target, &at_nodes, &events_tx).await;
+                Ok(())
+            };
+            tokio::select! {
+                () = events_tx.closed() => {}
+                ended = futures_util::future::try_join(own, others) => if let Err(error) = ended {
+                    tracing::debug!(%error, "the events of this host ended");
+                },
+            }
+        });
+        Ok(Response::from_parts(head, StreamBody::new(ReceiverStream::new(events_rx).map(|line| Ok(Frame::data(line)))).boxed_unsync()))
+    }
+
+    /// Returns only if the target has an `until`. `at_nodes` lacks the filters that select nodes.
+    async fn follow_nodes(&self, mut nodes: Vec<NodeSummary>, target: &Target, at_nodes: &Target, events_tx: &mpsc::Sender<Bytes>) {
+        let mut loops = JoinSet::new();
+        // `None` while the loop of the node runs.
+        let mut subscriptions: HashMap<NodeId, Option<NodeEvents>> = HashMap::new();
+        let mut poll = interval(NODE_POLL_INTERVAL);
+        poll.reset();
+        loop {
+            for node in nodes.iter().filter(|node| !self.is_this_node(node.id)) {
+                let new = || {
+                    Some(NodeEvents {
+                        node: node.clone(),
+                        target: at_nodes.clone(),
+                        events_tx: events_tx.clone(),
+                        is_own: false,
+                        has_failed: false,
+                    })
+                };
+                if let Some(events) = subscriptions.entry(node.id).or_insert_with(new).take() {
+                    loops.spawn(events.run(self.clone()));
+                }
+            }
+            if parameter(target, "until").is_some() {
+                return drop(loops.join_all().await);
+            }
+            poll.tick().await;
+            while let Some(ended) = loops.try_join_next() {
+                match ended {
+                    Ok(events) => drop(subscriptions.insert(events.node.id, Some(events))),
+                    Err(error) => tracing::error!(%error, "the loop that follows the events of a node panicked"),
+                }
+            }
+            match self.select_nodes(target).await {
+                Ok((current, _)) => nodes = current,
+                Err(error) => tracing::debug!(error = error.message, "could not list the nodes for a stream of events"),
+            }
+        }
+    }
+}
+
+impl NodeEvents {
+    /// Forwards events until the node's stream ends.
+    async fn run(mut self, gateway: Gateway) -> Self {
+        let response =
+            async { gateway.send_on(self.node.id, gateway.connect_to(&self.node).await?, Method::GET, &self.target, Bytes::new()).await };
+        let error = match response.await {
+            Ok(response) if response.status().is_success() => {
+                self.has_failed = false;
+                self.forward(response.into_body()).await.err().map(|error| chain(&error))
+            }
+            Ok(response) => Some(response.status().to_string()),
+            Err(error) => Some(error.message),
+        };
+        if let Some(error) = error
+            && !std::mem::replace(&mut self.has_failed, true)
+        {
+            tracing::warn!(node = self.node.hostname, error, "the cluster's events lack a node");
+        }
+        self
+    }
+
+    async fn forward(&mut self, body: Incoming) -> io::Result<()> {
+        let bytes = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
+        let mut lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(EVENT_BYTES_MAX));
+        while let Some(line) = lines.try_next().await.map_err(io::Error::other)? {
+            let mut event: Value = serde_json::from_str(&line)?;
+            if let Some(time) = event["timeNano"].as_i64() {
+                self.target = with_since(&self.target, time.saturating_add(1));
+            }
+            let is_of_engine = !self.is_own || event["scope"] != "swarm";
+            if let Some(scope) = event.get_mut("scope").filter(|_| is_of_engine) {
+                *scope = "local".into();
+            }
+            if let Some(actor) = event.get_mut("Actor").filter(|_| is_of_engine) {
+                set_entry(actor, "Attributes", "node.name", &self.node.hostname);
+                set_entry(actor, "Attributes", "node.id", self.node.id.as_str());
+            }
+            self.events_tx.send(format!("{event}\n").into()).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        }
+        Ok(())
+    }
+}
+
+fn with_since(target: &Target, nanos: i64) -> Target {
+    let since = format!("{}.{:09}", nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+    target.with_query(with_parameter(&target.query, "since", &since))
+}
