@@ -3,7 +3,8 @@
 use super::*;
 use crate::network::{
     attachments::NameServers,
-    dataplane_loop::{ContainerLink}, link_repair::LinkSpec,
+    dataplane_loop::ContainerLink,
+    link_repair::LinkSpec,
     routes::{ContainerRoutes, Route},
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
