@@ -239,7 +239,8 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     // Only the host sends to loopback addresses. Such ports are rare, so they get single rules instead of a set lookup.
     out.extend(open.not_on_loopback.iter().map(|(protocol, port)| format!("{family} daddr {loopback} {protocol} dport {port} return")));
     out.push(lookup.into());
-    block(&mut base, "chain out", &out);
+    // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see findings/nft-chain-named-out.sh.
+    block(&mut base, "chain output", &out);
     let mut post = vec![
         "type nat hook postrouting priority srcnat - 5; policy accept;".into(),
         format!("oifgroup {to_tasks} {family} saddr {loopback} masquerade"),
