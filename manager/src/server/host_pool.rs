@@ -45,7 +45,7 @@ impl HostPool {
         let eviction_rx = self.register(host)?;
         let evict = async {
             loop {
-                tokio::time::sleep(self.evict_oldest()).await;
+                tokio::time::sleep(self.evict_oldest(host)).await;
             }
         };
         tokio::select! {
@@ -55,10 +55,12 @@ impl HostPool {
         }
     }
 
-    /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt.
-    fn evict_oldest(&self) -> Duration {
+    /// Evicts the oldest connection if it is old enough. Returns the time until the next attempt. Skips the `waiting` host, whose new
+    /// connection has no permit to free.
+    fn evict_oldest(&self, waiting: IpAddr) -> Duration {
         let mut hosts = self.connections.lock().expect("the lock is not poisoned");
-        let ages = hosts.values_mut().filter_map(|connections| Some((connections.front()?.0.elapsed(), connections)));
+        let others = hosts.iter_mut().filter(|(host, _)| **host != waiting);
+        let ages = others.filter_map(|(_, connections)| Some((connections.front()?.0.elapsed(), connections)));
         match ages.max_by_key(|(age, _)| *age) {
             Some((age, _)) if age < EVICTION_AGE => return EVICTION_AGE - age,
             Some((_, connections)) => drop(connections.pop_front()),
@@ -106,12 +108,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_hosts_keep_others_out_for_a_short_time() {
-        let (pool, start) = (HostPool::new(8), Instant::now());
-        for n in 0..16 {
-            let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await.expect("it is the host's first");
-            tokio::spawn(async move { lease.run(std::future::pending::<()>()).await });
+        // Connections of equal age are evicted in the order of a hash map, which differs between pools.
+        for _ in 0..100 {
+            let (pool, start) = (HostPool::new(8), Instant::now());
+            for n in 0..16 {
+                let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await.expect("it is the host's first");
+                tokio::spawn(async move { lease.run(std::future::pending::<()>()).await });
+            }
+            assert_eq!(start.elapsed(), EVICTION_AGE);
         }
-        assert_eq!(start.elapsed(), EVICTION_AGE);
     }
 
     #[tokio::test(start_paused = true)]
