@@ -60,7 +60,7 @@ check_units() {
 check_upgrades() {
 	count=$1
 	shift
-	echo '# kept' >>"$root/etc/swarm/agent.toml"
+	echo 'metrics-addr = "tcp://127.0.0.1:9324"' >>"$root/etc/swarm/agent.toml"
 	before=$(containers)
 	for round in $(seq "$count"); do
 		agent=$(pid_of swarm-agent)
@@ -71,7 +71,8 @@ check_upgrades() {
 		expect "upgrade $round replaces the manager" runs_installed_manager
 	done
 	[ "$(containers)" = "$before" ] || fail "the upgrades have replaced containers"
-	expect "the configuration is kept" grep '# kept' "$root/etc/swarm/agent.toml"
+	expect "the configuration is kept, and the metrics read systemd's cgroups" inside sh -c \
+		'/busybox wget -qO- http://127.0.0.1:9324/metrics | grep "^swarm_task_cpu_seconds_total.*web"'
 }
 
 # Prints what Swarm has on the host outside its state directory. The names of its kernel objects start with sw34ca50.
